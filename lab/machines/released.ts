@@ -14,8 +14,8 @@ const ROOT = join(import.meta.dirname, '../..')
  * (b34da5e0)”: when this constant changes, test/house lists all that can go.
  */
 export const RELEASE_BEFORE = 'b34da5e0'
-/** The latest release. (61cb4b5a hears no release after e5018a46.) */
-export const RELEASE_BETWEEN = 'e5018a46'
+/** The latest release. */
+export const RELEASE_BETWEEN = 'cdb368ca'
 /** Its clusters must be updated all at once. Later releases open its state. */
 export const FIRST_RELEASE = '0536c11'
 
