@@ -3,6 +3,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
+import { clusterIn } from '../../src/cli/image/serve.ts'
 import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
 import { documentOf, run } from './run.ts'
 
@@ -137,4 +138,21 @@ it.each(['a b', '52:54:00', ''])('--wipe %j names no machine', async (name) => {
   const ran = await run(['image', 'stick', 'shop.img', 'stick.img', `--wipe=${name}`])
   expect(ran.code).toBe(2)
   expect(ran.stderr).toMatch(/is neither the address of a network card nor .* disk\n.*52:54:00:12:34:56/)
+})
+
+it.each([
+  ['a key twice outside of muster’s block', 'stages: {boot: [], boot: []}', ', address: 192.0.2.10'],
+  ['an old token in a comment', `# until May: ${tokenFor(5)}`, ', address: 192.0.2.10'],
+  ['a name that begins like a token', 'hostname: muster1a', ', address: 192.0.2.10'],
+  ['the address where Kairos has it', 'kubevip: {eip: 192.0.2.10}', ''],
+])('serving reads token and address as the machines do: %s', (_, before, more) => {
+  const file = configured(`#cloud-config\n${before}\nmuster: {token: ${tokenFor(3)}${more}}\n`)
+  expect(clusterIn(file, expect.unreachable)).toMatchObject({ token: { expect: 3 }, address: '192.0.2.10' })
+})
+
+it('serving goes on, and says what it cannot do, with a key of a later release', () => {
+  const remarks: string[] = []
+  const file = configured(`#cloud-config\nmuster: {token: ${tokenFor(3)}, teleport: true}\n`)
+  expect(clusterIn(file, (text) => remarks.push(text))).toBeNull()
+  expect(remarks).toEqual([expect.stringMatching(/muster\.teleport .*cannot show them join/)])
 })

@@ -1,7 +1,8 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
+import { ConfigError, readConfig } from '../../config.ts'
 import type { Machine } from '../../host/install/machines.ts'
-import { serveImage } from '../../host/install/serve.ts'
+import { type ClusterOnDisk, serveImage } from '../../host/install/serve.ts'
 import type { Context } from '../framework/context.ts'
 import { jsonText, plain, plainly } from '../terminal/plain.ts'
 import { addWipeTarget } from './wipe-option.ts'
@@ -69,6 +70,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
     isDhcp: options.dhcp === true,
     wipe: options.wipe,
     signal,
+    readCluster: (cloudConfig) => clusterIn(cloudConfig, remark),
     onStep: remark,
     onReady: ({ name, address }) =>
       remark(`serving on ${name} (${address}): switch the machines on, and let them boot from the network`),
@@ -83,6 +85,21 @@ async function serve(path: string, options: Options, context: Context): Promise<
   remark('ended')
   if (begun.size > 0)
     remark(`not installed yet: ${[...begun].join(', ')}. Run the command again, and they start over`)
+}
+
+/** Reads it as the machines will. Theirs may be a later release, with keys that this one refuses. */
+export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterOnDisk | null {
+  try {
+    const { token, settings } = readConfig({ files: [cloudConfig], env: {}, flags: {}, isForOthers: true })
+    return { token, address: settings.cluster.address ?? null }
+  } catch (error) {
+    if (!(error instanceof ConfigError)) throw error
+    const why = error.faults.map(({ key, message }) => `${key ?? 'it'} ${message}`).join('; ')
+    remark(
+      `this muster cannot read the image’s configuration (${why}): it installs the machines, but cannot show them join, or keep --dhcp from giving out their shared address`,
+    )
+    return null
+  }
 }
 
 /** Prints a line for each change, and for every 10 % of an installation. */

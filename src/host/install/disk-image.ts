@@ -1,11 +1,9 @@
 /** A file of `muster image make`, for those that copy it. */
-import { access, constants, readFile } from 'node:fs/promises'
+import { access, constants } from 'node:fs/promises'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import { errorCode } from '../../core/ground/error-text.ts'
-import { parseToken, type Token } from '../../core/ground/token.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { PLATFORMS } from '../disk-images/grub.ts'
 import { readSuperblock } from '../slots/engines/kairos/superblock.ts'
@@ -77,30 +75,11 @@ function entryFor(partitions: Partitions): Buffer {
   return bootEntry('muster', { number: index + 1, id, start, size }, `\\EFI\\BOOT\\${file}`)
 }
 
-const TOKEN = /\bmuster1[1-9A-HJ-NP-Za-km-z]+/
-
-export interface ClusterOnDisk {
-  /** Null where the machines' network comes from another kind of token. */
-  readonly token: Token | null
-  /** That the servers will share. */
-  readonly address: string | null
-}
-const addressSchema = z.object({ muster: z.object({ address: z.string() }) })
-
-export async function readCluster({ path, begins }: DiskImage, work: string): Promise<ClusterOnDisk> {
-  const to = join(work, 'cloud-config')
+/** @returns the path of the copy */
+export async function copyCloudConfig({ path, begins }: DiskImage, work: string): Promise<string> {
+  const to = join(work, 'cloud-config.yaml')
   await copyOut(`${path}?offset=${begins.get('oem')}`, [['/90_custom.yaml', to]])
-  return clusterIn(await readFile(to, 'utf8'))
-}
-
-export function clusterIn(cloudConfig: string): ClusterOnDisk {
-  const [token] = TOKEN.exec(cloudConfig) ?? []
-  // Outside of `muster:` a key may stand twice: `muster image make` takes that, too.
-  const config: unknown = parseDocument(cloudConfig, { uniqueKeys: false, merge: true }).toJS()
-  return {
-    token: token === undefined ? null : parseToken(token),
-    address: addressSchema.safeParse(config).data?.muster.address ?? null,
-  }
+  return to
 }
 
 /** The first three groups of a GUID are stored with their last byte first (UEFI, appendix A). */

@@ -1,11 +1,12 @@
 /** `muster image serve`: lets the machines of a LAN install themselves. */
 import { chmod, copyFile, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Token } from '../../core/ground/token.ts'
 import { modulesOf } from '../disk-images/grub.ts'
 import { workBeside } from '../disk-images/output.ts'
 import { needTools, runTool } from '../disk-images/tools.ts'
 import { type Card, chooseCard, findDhcpServer } from './card.ts'
-import { type ClusterOnDisk, type DiskImage, readCluster, readDiskImage } from './disk-image.ts'
+import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
 import { startImageServer } from './image-server.ts'
@@ -14,6 +15,13 @@ import { type Machine, Machines } from './machines.ts'
 import { piecesOf } from './pieces.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
+/** That the machines will form. */
+export interface ClusterOnDisk {
+  readonly token: Token
+  /** That the servers will share. */
+  readonly address: string | null
+}
+
 export interface ServeOptions {
   /** Null: the only one. */
   readonly card: string | null
@@ -21,6 +29,8 @@ export interface ServeOptions {
   readonly isDhcp: boolean
   readonly wipe: readonly string[]
   readonly signal: AbortSignal
+  /** @param cloudConfig path of a copy of the image's @returns null if it cannot be read */
+  readCluster(cloudConfig: string): ClusterOnDisk | null
   onStep(text: string): void
   /** Machines can be switched on. */
   onReady(card: Card): void
@@ -58,7 +68,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   await checkDhcp(card, directory, options)
 
   options.onStep('reading the disk')
-  const { token, address } = await prepare(image, directory, signal)
+  const { token = null, address = null } = (await prepare(image, directory, options)) ?? {}
   const programs = PROGRAMS[process.arch] ?? []
   const machines = new Machines(
     programs.flatMap(({ kinds }) => kinds),
@@ -137,8 +147,12 @@ async function checkDhcp(card: Card, work: string, { isDhcp, signal, onStep }: S
     )
 }
 
-/** Kernel and initrd, as machines load them. @returns the cluster that the machines will form */
-async function prepare(image: DiskImage, directory: string, signal: AbortSignal): Promise<ClusterOnDisk> {
+/** Kernel and initrd, as machines load them. */
+async function prepare(
+  image: DiskImage,
+  directory: string,
+  { signal, readCluster }: ServeOptions,
+): Promise<ClusterOnDisk | null> {
   const work = await workBeside(image.path)
   try {
     const pieces = await piecesOf(image.path, image.size, signal)
@@ -147,7 +161,7 @@ async function prepare(image: DiskImage, directory: string, signal: AbortSignal)
     await mkdir(tftp, { mode: 0o755 })
     await copyFile(kernel, join(tftp, 'vmlinuz'))
     await copyFile(initrd, join(tftp, 'initrd'))
-    return await readCluster(image, work)
+    return readCluster(await copyCloudConfig(image, work))
   } finally {
     await rm(work, { recursive: true, force: true })
   }

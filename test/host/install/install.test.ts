@@ -4,7 +4,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { clusterIn } from '../../../src/host/install/disk-image.ts'
 import { dnsmasqArguments, rangeBeside, reader } from '../../../src/host/install/dnsmasq.ts'
 import { needsIn } from '../../../src/host/install/drivers.ts'
 import { startImageServer } from '../../../src/host/install/image-server.ts'
@@ -67,12 +66,6 @@ it.each([
   ['10.1.0.9', '255.255.0.0', ['10.1.0.10', '10.1.3.241']],
 ])('a computer at %s gives out addresses beside its own', (address, netmask, range) => {
   expect(rangeBeside(address, netmask)).toEqual(range)
-})
-
-it('the address is read from any cloud-config that an image can have', () => {
-  const twice = '#cloud-config\nstages: {boot: [], boot: []}\n'
-  expect(clusterIn(`${twice}muster: {address: 192.0.2.10}\n`)).toEqual({ token: null, address: '192.0.2.10' })
-  expect(clusterIn(twice)).toEqual({ token: null, address: null })
 })
 
 it('no machine gets the address that the servers will share', () => {
