@@ -40,10 +40,10 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-/** @param kind 0: BIOS; 7: UEFI. @returns what to load, and from where */
-async function askAsFirmware(host: LabHost, kind: number): Promise<string> {
+/** @param kind 0: BIOS; 7: UEFI. @param what to return, in udhcpc's variables */
+async function askAsFirmware(host: LabHost, kind: number, what = '$boot_file from $siaddr'): Promise<string> {
   const script = join(directory, 'offered')
-  writeFileSync(script, '#!/bin/sh\n[ "$1" != bound ] || echo "$boot_file from $siaddr"\n', { mode: 0o755 })
+  writeFileSync(script, `#!/bin/sh\n[ "$1" != bound ] || echo "${what}"\n`, { mode: 0o755 })
   const number = String(kind).padStart(5, '0')
   const asked = await host.exec([
     ...['busybox', 'udhcpc', '-i', 'eth0', '-n', '-q', '-f', '-t', '30', '-T', '1'],
@@ -88,6 +88,25 @@ it(
       exitCode: 1,
       stderr: expect.stringContaining(`a DHCP server already, ${LAPTOP}`),
     })
+  },
+  PATIENCE_MS,
+)
+
+it(
+  'gives no address again that a machine has from an earlier run',
+  async () => {
+    const [asking, installed] = [cluster.host(1), cluster.host(2)]
+    const offered = async (): Promise<string> => {
+      await using serving = serve('--dhcp')
+      await serving.until(IS_SERVING)
+      return await askAsFirmware(asking, 0, '$ip')
+    }
+    // dnsmasq derives it from the card's address, so this one is next again.
+    const first = await offered()
+    await installed.exec(['ip', 'address', 'add', `${first}/16`, 'dev', 'eth0'])
+    const second = await offered()
+    expect(second).toMatch(/^10\.77\./)
+    expect(second).not.toBe(first)
   },
   PATIENCE_MS,
 )

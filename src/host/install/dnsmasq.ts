@@ -100,8 +100,9 @@ export function dnsmasqArguments({
   const [first, last] = rangeBeside(address, netmask)
   return [
     ...usual,
-    // The machines keep their addresses for as long as they run, also when this computer has gone.
-    ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative', '--no-ping'],
+    // The machines keep their addresses for as long as they run, also when this computer has gone. A later
+    // run knows none of these leases: dnsmasq's ping before each offer keeps it from giving one out again.
+    ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${NOBODY},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [
       `--dhcp-match=set:kind${kind},option:client-arch,${kind}`,
