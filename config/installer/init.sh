@@ -258,9 +258,13 @@ choose() {
 	return 1
 }
 
+has_slots() { for each in $(own_disks); do describe "$each"; done | grep -q 'ext4 COS_STATE'; }
+
 # Waits for a person, who may name the machine meanwhile. Beside a server it then boots what it has.
 wait_for_person() {
 	tell "$state" "$why"
+	# GRUB sent it here only because other machines are named, and its cluster is waiting for it.
+	if [ -n "$server" ] && has_slots; then start_again; fi
 	for try in $(seq 60); do
 		[ -n "$server" ] || say 'Remove the stick to boot what is already on the disks.'
 		sleep 5

@@ -10,7 +10,7 @@ const SECTORS = 8_192
 const SETTINGS = `set -f; MIB=1048576 STICK=muster-image image_mib=2 image_id=none card=${CARD} named=''`
 const installer = readFileSync('config/installer/init.sh', 'utf8')
 const functions = installer
-  .slice(installer.indexOf('find_stick() {'), installer.indexOf('wait_for_person() {'))
+  .slice(installer.indexOf('find_stick() {'), installer.indexOf('# fetch WHERE'))
   .replaceAll('/sys/', 'sys/')
   .replaceAll('/dev/$', 'dev/$')
 
@@ -68,6 +68,17 @@ it('who names the machine loses the disk that was named to them, and none that c
   expect(run(`choose || echo "$why"; mv late sys/block/nvme0n1; ${named}`)).toMatch(
     new RegExp(`To install on sda .*--wipe ${CARD}\ntakes sda\n$`),
   )
+})
+
+it.each([
+  ['COS_STATE', 'boots what it has'],
+  ['photos', 'waits'],
+])('beside a server, a machine that nobody named and that has the file system %s %s', (label, what) => {
+  addDisk('sda', '')
+  execFileSync('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', label, join(root, 'dev/sda')])
+  const machine =
+    'tell() { :; }; start_again() { echo boots what it has; exit; }; sleep() { echo waits; exit; }'
+  expect(run(`${machine}; server=laptop; choose || wait_for_person`)).toBe(`${what}\n`)
 })
 
 it.each([
