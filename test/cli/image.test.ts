@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { clusterIn } from '../../src/cli/image/serve.ts'
+import { addWipeTarget } from '../../src/cli/image/wipe-option.ts'
 import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
 import { documentOf, run } from './run.ts'
 
@@ -138,6 +139,10 @@ it.each(['a b', '52:54:00', ''])('--wipe %j names no machine', async (name) => {
   const ran = await run(['image', 'stick', 'shop.img', 'stick.img', `--wipe=${name}`])
   expect(ran.code).toBe(2)
   expect(ran.stderr).toMatch(/is neither the address of a network card nor .* disk\n.*52:54:00:12:34:56/)
+})
+
+it.each(['52:54:00:AB:34:56', '52-54-00-AB-34-56', '525400ab3456'])('--wipe %s names a card', (name) => {
+  expect(addWipeTarget(name, [])).toContain('52:54:00:ab:34:56')
 })
 
 it.each([
