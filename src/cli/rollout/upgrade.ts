@@ -63,7 +63,7 @@ A name for the system's own tool, which downloads it on each machine: ref:WORDS,
   ref:debian:stable/amd64          OSTree: REMOTE:BRANCH, or a fixed one with @COMMIT
   ref:fedora:fedora/41/x86_64/iot  rpm-ostree: also a version or a commit
   ref:pc-kernel=1234               Ubuntu Core: a snap and its revision
-  ref:4081.2.0                     Flatcar
+  ref:4081.2.0                     Flatcar, which from then on no longer updates itself
   ref:v0.21.5-k3s2r1               k3OS
 
 If os.keys is set, images need signatures of minisign, made over the image's file; muster does not check cosign. For
