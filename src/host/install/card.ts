@@ -3,6 +3,7 @@ import { writeFile } from 'node:fs/promises'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
+import ipaddr from 'ipaddr.js'
 import { ServeError } from './errors.ts'
 
 export interface Card {
@@ -36,6 +37,16 @@ export function chooseCard(name: string | null): Card {
     `it is not clear which network card leads to the machines: ${known}`,
     'name it with --interface',
   )
+}
+
+/** No reason to refuse: machines may be installed on a bench, and shipped. @returns null if all is well */
+export function sharedAddressRemark(shared: string, { name, address, netmask }: Card): string | null {
+  if (shared === address)
+    return `the shared address ${shared} is this computer’s own (${name}): no server takes it until this computer has another one`
+  const wanted = ipaddr.parse(shared)
+  const prefix = ipaddr.IPv4.parse(netmask).prefixLengthFromSubnetMask() ?? 0
+  if (wanted.kind() === 'ipv6' || wanted.match(ipaddr.parse(address), prefix)) return null
+  return `the shared address ${shared} is not in the network of ${name} (${address}/${prefix}), so it will not answer here: if the machines stay here, correct \`address:\` and make the image again`
 }
 
 /** Asks for an address as any machine does, and does not use it. @returns who offers one; null: nobody */

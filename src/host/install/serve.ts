@@ -5,7 +5,7 @@ import type { Token } from '../../core/ground/token.ts'
 import { modulesOf } from '../disk-images/grub.ts'
 import { workBeside } from '../disk-images/output.ts'
 import { needTools, runTool } from '../disk-images/tools.ts'
-import { type Card, chooseCard, findDhcpServer } from './card.ts'
+import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './card.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
@@ -69,6 +69,8 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
 
   options.onStep('reading the disk')
   const { token = null, address = null } = (await prepare(image, directory, options)) ?? {}
+  const remark = address === null ? null : sharedAddressRemark(address, card)
+  if (remark !== null) options.onStep(remark)
   const programs = PROGRAMS[process.arch] ?? []
   const machines = new Machines(
     programs.flatMap(({ kinds }) => kinds),

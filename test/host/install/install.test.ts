@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { sharedAddressRemark } from '../../../src/host/install/card.ts'
 import { dnsmasqArguments, rangeBeside, reader } from '../../../src/host/install/dnsmasq.ts'
 import { needsIn } from '../../../src/host/install/drivers.ts'
 import { startImageServer } from '../../../src/host/install/image-server.ts'
@@ -72,6 +73,16 @@ it('no machine gets the address that the servers will share', () => {
   const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
   const options = { card, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
   expect(dnsmasqArguments(options)).toContain('--dhcp-host=02:00:00:00:00:00,192.0.2.10')
+})
+
+it.each([
+  ['192.0.2.10', null],
+  ['2001:db8::10', null],
+  ['192.0.2.1', expect.stringContaining('is this computer’s own (eth0)')],
+  ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
+])('a person hears before the first machine is installed if %s cannot be shared there', (shared, remark) => {
+  const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
+  expect(sharedAddressRemark(shared, card)).toEqual(remark)
 })
 
 describe('a machine is followed', () => {
