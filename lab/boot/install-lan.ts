@@ -86,6 +86,11 @@ export class InstallLan implements AsyncDisposable {
     return this.#lan.pid
   }
 
+  /** Makes it a switch of its own. */
+  endDhcp(): void {
+    this.#dhcp.kill()
+  }
+
   /** Runs `muster image serve` on the laptop, until machines can be switched on. */
   async serve(image: string, ...more: readonly string[]): Promise<Serving> {
     const serving = beginToServe(this.pid, image, '--interface', CARD, ...more)
@@ -94,7 +99,7 @@ export class InstallLan implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#dhcp.kill()
+    this.endDhcp()
     await this.#site.unplugAll()
     await this.#lan.unplugAll()
   }

@@ -21,20 +21,26 @@ const CARD = '52:54:00:00:00:07'
 const MIB = 1024 * 1024
 
 let directory: string
+let system: string
 let image: string
 
 beforeAll(async () => {
   directory = mkdtempSync(join(PARENT, 'muster-install-'))
-  const system = await makeSmallSystem(await gatherParts(directory))
+  system = await makeSmallSystem(await gatherParts(directory))
+  image = await makeImage('shop')
+})
+afterAll(() => rmSync(directory, { recursive: true, force: true }))
+
+async function makeImage(name: string): Promise<string> {
   const config = join(directory, 'shop.yaml')
   writeFileSync(config, `#cloud-config\nmuster: {token: ${TOKEN}, distribution: {kind: none}}\n`, {
     mode: 0o600,
   })
-  image = join(directory, 'shop.img')
-  const made = await run(['image', 'make', system, config, '--output', image])
+  const path = join(directory, `${name}.img`)
+  const made = await run(['image', 'make', system, config, '--output', path])
   expect(made.code, made.stderr).toBe(0)
-})
-afterAll(() => rmSync(directory, { recursive: true, force: true }))
+  return path
+}
 
 const makeStick = (to: string, ...more: readonly string[]): Promise<CommandResult> =>
   run(['image', 'stick', image, to, ...more])
@@ -121,17 +127,17 @@ async function spoil(): Promise<void> {
   await file.close()
 }
 
+async function switchedOn(lan: InstallLan, disk: string, devices: readonly string[]): Promise<QemuMachine> {
+  const hardware = { memoryMiB: 512, diskGiB: null, networkOf: lan.pid, devices }
+  const machine = await QemuMachine.on(directory, disk, hardware)
+  await machine.powerOn()
+  return machine
+}
+
 it('machines with BIOS and UEFI install themselves over the network, beside the DHCP server that is there', async () => {
   await using lan = await InstallLan.of(directory, 3)
   await using laptop = await lan.serve(image)
   const disk = await zeros('empty', '2G')
-  const switchedOn = async (number: number, firmware: 'BIOS' | 'UEFI', more: readonly string[] = []) => {
-    const hardware = { memoryMiB: 512, diskGiB: null, networkOf: lan.pid }
-    const devices = [...lan.machine(number, firmware), ...more]
-    const machine = await QemuMachine.on(directory, disk, { ...hardware, devices })
-    await machine.powerOn()
-    return machine
-  }
   const saidOf = (number: number): string =>
     laptop.text
       .split('\n')
@@ -139,13 +145,13 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
       .join('\n')
 
   await spoil()
-  await using old = await switchedOn(3, 'BIOS', ['-cpu', 'qemu32'])
-  await using bios = await switchedOn(1, 'BIOS')
+  await using old = await switchedOn(lan, disk, [...lan.machine(3, 'BIOS'), '-cpu', 'qemu32'])
+  await using bios = await switchedOn(lan, disk, lan.machine(1, 'BIOS'))
   const broken = 'The image does not arrive intact'
   await laptop.until(broken)
   expect(bios.console).toContain(broken)
   await spoil()
-  await using uefi = await switchedOn(2, 'UEFI')
+  await using uefi = await switchedOn(lan, disk, lan.machine(2, 'UEFI'))
   // BIOS boots from the network again, and the disk from there.
   await Promise.all([bios, uefi].map((machine) => onScreen(machine, IS_UP)))
   expect(uefi.console).toContain('starting Boot4D55 "muster"')
@@ -159,6 +165,22 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
     )
   expect(saidOf(3)).toContain('is not the kind of machine')
 })
+
+// CI has --dhcp without firmware (test/lab/install.slow.test.ts).
+if (process.env.MUSTER_BOOT !== 'ci')
+  it('on a switch of their own too, where a named machine is wiped, and another one boots what it has', async () => {
+    await using lan = await InstallLan.of(directory, 3)
+    lan.endDhcp()
+    await using laptop = await lan.serve(image, '--dhcp', '--wipe', InstallLan.cardOf(1).replaceAll(':', '-'))
+    const earlier = await makeImage('earlier')
+    await using named = await switchedOn(lan, earlier, lan.machine(1, 'BIOS'))
+    await using blank = await switchedOn(lan, await zeros('new', '2G'), lan.machine(2, 'UEFI'))
+    await using member = await switchedOn(lan, earlier, lan.machine(3, 'BIOS'))
+    await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
+    for (const machine of [named, blank]) expect(machine.console).toContain('Installed.')
+    expect(member.console).not.toContain('Installing')
+    expect(laptop.text).toContain(`--wipe ${InstallLan.cardOf(3)}`)
+  })
 
 it('writes a stick itself, and asks first where there is something on it, or somebody uses it', async () => {
   const { stdout: device } = await execa('losetup', ['--find', '--show', await zeros('stick', '300M')])
