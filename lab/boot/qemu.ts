@@ -12,7 +12,9 @@ import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
 import { execa } from 'execa'
 import { type GuestMessage, type GuestOrder, wordSchema } from './serial.ts'
+import type { SlowTime } from './slow-time.ts'
 
+const QEMU = 'qemu-system-x86_64'
 const MEMORY_MIB = 512
 /**
  * A boot takes 8 s on an idle core, and a fallback takes three boots. On a busy computer it was forty times
@@ -29,6 +31,8 @@ export interface Hardware {
   readonly diskGiB: number | null
   /** A process whose network namespace it joins; by default this one's. */
   readonly networkOf?: number
+  /** By default the real one. */
+  readonly time?: SlowTime
 }
 /**
  * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds, byte by byte: a kernel that loaded a
@@ -174,9 +178,10 @@ export class QemuMachine implements AsyncDisposable {
     rmSync(at('line'), { force: true })
     rmSync(at('monitor'), { force: true })
     const messages = openSync(at('console.log'), 'a')
-    const { networkOf } = this.#hardware
+    const { networkOf, time } = this.#hardware
     const inside = networkOf === undefined ? [] : ['nsenter', '--target', String(networkOf), '--net', '--']
-    const [program = '', ...first] = [...inside, 'qemu-system-x86_64']
+    const qemu = time?.inside([QEMU, '-rtc', `base=${time.now.toISOString().slice(0, 19)}`]) ?? [QEMU]
+    const [program = '', ...first] = [...inside, ...qemu]
     const process = spawn(
       program,
       [

@@ -3,7 +3,7 @@
  * the network, and form their cluster with k3s' double. The machine that has the address loses power, and all three are
  * upgraded, while a client asks there all the time. The system is one like Kairos', with musl and busybox.
  *
- * It takes hours on two cores, and so is for the night. What it plays is in CI in two parts: the installation, with a small
+ * It takes an hour on two cores, and so is for the night. What it plays is in CI in two parts: the installation, with a small
  * system (install.test.ts), and the address, on machines in namespaces (test/k3s/address.test.ts).
  */
 import { createHash } from 'node:crypto'
@@ -20,6 +20,7 @@ import { addK3s } from '../../lab/boot/kairos/k3s.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { Asker, SLOW } from '../../lab/machines/asker.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -31,6 +32,9 @@ const DISK_GIB = 5
 const SLOW_MS = 8 * 3_600_000
 /** So many answers in a row, and the address is there. */
 const STEADY = 5
+/** By the machines' clocks; as for those in namespaces. */
+const GAP_MAX_MS = 30_000
+const time = new SlowTime(4)
 
 let directory: string
 let lan: InstallLan
@@ -48,7 +52,7 @@ beforeAll(async () => {
   directory = mkdtempSync('/var/tmp/muster-from-blank-')
   const { muster, tarball } = await buildMuster()
   lan = await InstallLan.of(directory, FIRMWARE.length)
-  person = new RemoteOperator(inLan(muster), directory)
+  person = new RemoteOperator(inLan(time.inside(muster)), directory)
   const config = join(directory, 'shop.yaml')
   const distribution = { bin: '/usr/bin/k3s', flannel: 'host-gw', args: ['--disable-network-policy'] }
   const settings = await person.settings(FIRMWARE.length, {}, { address: ADDRESS, distribution })
@@ -89,7 +93,7 @@ it(
       process.stderr.write(`${laptop.text}\n${screens.join('\n\n')}\n`)
     })
     for (const [i, firmware] of FIRMWARE.entries()) {
-      const hardware = { memoryMiB: 1_024, diskGiB: null, networkOf: lan.pid }
+      const hardware = { memoryMiB: 1_024, diskGiB: null, networkOf: lan.pid, time }
       const devices = lan.machine(i + 1, firmware)
       const machine = await QemuMachine.on(directory, join(directory, 'blank.img'), { ...hardware, devices })
       running.use(machine)
@@ -100,13 +104,15 @@ it(
     const asker = running.use(new Asker(`https://${ADDRESS}:6443/ping`, inLan, SLOW))
     const patient = { timeoutMs: SLOW_MS, everyMs: 1_000, describe: () => laptop.text }
     const answered = () => until('the address answers', () => asker.answeredLately >= STEADY, patient)
-    const tell = (what: string): void => {
+    const expectShortGaps = (what: string): void => {
       const { asked, failed, longestGapMs } = asker.answers
-      console.log(`${what}: ${failed} of ${asked} requests failed, ${longestGapMs} ms without an answer`)
+      const gapMs = time.of(longestGapMs)
+      console.log(`${what}: ${failed} of ${asked} requests failed, ${gapMs} ms without an answer`)
+      expect.soft(gapMs, `${what}\n${asker.failures.join('\n')}`).toBeLessThan(GAP_MAX_MS)
     }
 
     await answered()
-    console.log(`${Math.round((performance.now() - begun) / 1_000)} s from power-on to the address`)
+    console.log(`${time.of(performance.now() - begun)} ms from power-on to the address`)
     for (const name of machines.keys()) await laptop.until(`is in the cluster: ${name}, server`)
     await person.meet(FIRMWARE.map((_, i) => `192.0.2.${11 + i}`))
     const isWhole = ({ nodes }: StatusDocument): boolean =>
@@ -122,18 +128,22 @@ it(
     await holder?.cutPower()
     await until('the client notices', () => asker.answers.failed > 0, patient)
     await answered()
-    tell('power cut of its holder')
+    expectShortGaps('power cut of its holder')
+    await person.until('another machine has it', (status) => ![holder, undefined].includes(holderIn(status)))
     await holder?.powerOn()
     await person.until('all are back', isWhole)
+    await answered()
 
     asker.begin()
-    await person.order('upgrade', next, '--named', 'v2', '--health-deadline', '2h', '--yes')
+    await person.order('upgrade', next, '--named', 'v2', '--yes')
     const { rollout } = await person.until('the end of the rollout', ({ rollout }) =>
       ['done', 'halted'].includes(rollout?.state ?? ''),
     )
     expect(rollout).toMatchObject({ state: 'done', reason: null })
-    tell('upgrade of all three')
     const { nodes } = await person.until('all are ready', isWhole)
+    await answered()
+    expectShortGaps('upgrade of all three')
+    expect(asker.answers.failed / asker.answers.asked).toBeLessThan(0.1)
     expect(nodes.map(({ os }) => os?.version)).toEqual(FIRMWARE.map(() => 'v2'))
   },
   SLOW_MS,
