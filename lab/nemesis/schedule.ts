@@ -75,7 +75,9 @@ function drawLane(seed: number, lane: Lane, options: ScheduleOptions): NemesisSt
   }
   for (const kind of random.shuffled(kinds)) add(kind, true)
   while (spentMs < options.lengthMs) add(random.pick(kinds), false)
-  return steps
+  // The killed daemon needs time to find its etcd: a power cut 0.4 s after its restart would end both.
+  const afterKill = steps.findIndex(({ kind }) => kind === 'kill') + 1
+  return steps.map((step, i) => (i === afterKill ? { ...step, afterCalm: true } : step))
 }
 
 function drawStep(

@@ -39,6 +39,9 @@ describe('a schedule', () => {
       const { servers, agents } = drawSchedule(seed, OPTIONS)
       expect(servers.find(({ kind }) => kind === 'power')?.atLeader).toBe(true)
       expect(servers.find(({ kind }) => kind === 'kill')?.afterCalm).toBe(true)
+      // After the last step the run itself waits for calm.
+      const next = servers[servers.findIndex(({ kind }) => kind === 'kill') + 1]
+      expect(next?.afterCalm ?? true).toBe(true)
       expect(agents.filter(({ atLeader }) => atLeader)).toEqual([])
     }
   })
