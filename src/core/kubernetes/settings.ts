@@ -124,10 +124,11 @@ function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): 
   // A machine without a release in its configuration agrees with any: `muster k3s upgrade` gives them all the
   // same.
   const isOpen = version === null && artefacts.length === 0
-  const keys = Object.keys(inPlan) as (keyof KubernetesSettings)[]
+  // An optional key, such as `manifests`, may be absent on either side.
+  const keys = Object.keys({ ...inPlan, ...here }) as (keyof KubernetesSettings)[]
   return keys
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
-    .filter((key) => !sameBytes(encode(here[key]), encode(inPlan[key])))
+    .filter((key) => !sameBytes(encode(here[key] ?? null), encode(inPlan[key] ?? null)))
     .map((key) =>
       key === 'version'
         ? `version is ${version} here, ${inPlan.version ?? 'not set'} in the plan`
