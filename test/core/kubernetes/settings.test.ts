@@ -71,7 +71,7 @@ describe('settings of k3s', () => {
     expect(k3sDifferences(null, plainKubernetes())).toEqual([])
   })
 
-  it('names manifests that only one side has, as on a machine whose file has only the token', () => {
+  test('name manifests that only one side has, as on a machine whose file has only the token', () => {
     const withApp = { ...plainKubernetes(), manifests: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }
     expect(k3sDifferences(plainKubernetes(), withApp)).toEqual(['different manifests'])
     expect(k3sDifferences(withApp, plainKubernetes())).toEqual(['different manifests'])
