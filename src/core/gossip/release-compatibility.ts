@@ -1,5 +1,5 @@
 /**
- * Which releases work together: this one, the three before it and the next. Others are only shown the
+ * Which releases work together: this one, the four before it and the next. Others are only shown the
  * cluster, so that they found no second one: a vote, a permit or a cause may mean something else there.
  */
 import type { Millis, NodeId } from '../ground/ids.ts'

@@ -43,8 +43,8 @@ export const claimSchema = z.strictObject({
 })
 export type Claim = z.infer<typeof claimSchema>
 
-/** `rules` in records. b34da5e0 has 11, 61cb4b5a 12, e5018a46 13, cdb368ca 14. See gossip/release-compatibility.ts. */
-export const RELEASE = 14
+/** `rules` in records. b34da5e0 has 11, 61cb4b5a 12, e5018a46 13, 3613af61 14. See gossip/release-compatibility.ts. */
+export const RELEASE = 15
 
 export const recordSchema = z.strictObject({
   id: nodeIdSchema,
