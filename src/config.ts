@@ -35,6 +35,8 @@ export interface NodeConfig extends HostSettings {
   readonly formerToken: Token | null
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
+  /** Those warnings that concern the cluster's settings; a daemon does not show them. */
+  readonly advice: readonly HostProblem[]
   /** They prevent founding a cluster or, with a pinned token, joining one. Thrown unless `mayBeMember`. */
   readonly newcomerFaults: readonly ConfigFault[]
   /** For all other machines. */
@@ -65,6 +67,7 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   const faults: ConfigFault[] = []
   const foundingFaults: ConfigFault[] = []
   const warnings: HostProblem[] = []
+  const advice: HostProblem[] = []
   const brought: LocalManifest[] = []
 
   const texts = new Map<string, string>()
@@ -91,7 +94,17 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   }
   const beside = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
   foundingFaults.push(...beside)
-  const settings = readSettings({ muster, kairos, text, token, faults, foundingFaults, warnings, brought })
+  const settings = readSettings({
+    muster,
+    kairos,
+    text,
+    token,
+    faults,
+    foundingFaults,
+    warnings,
+    advice,
+    brought,
+  })
   const host = readHostSettings({ flags, env, root, muster, kairos, faults, warnings })
 
   const here = faults.filter((fault) => !isForOthers || !isAbsence(fault))
@@ -104,7 +117,8 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
     formerToken: token.former,
     settings,
     ...host,
-    warnings: [...warnings, ...kairos.warnings],
+    warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
+    advice,
     newcomerFaults: inOrder(settings.pin === null ? foundingFaults : beside).map((fault) =>
       explained(fault, texts),
     ),

@@ -83,7 +83,15 @@ function read(text: string, before: ClusterSettings): Reading {
     if (fault !== null) faults.push({ ...fault, ...muster.place(key) })
   }
   const kairos = readKairosBlocks([], () => true, [])
-  const cluster = readCluster({ muster, kairos, faults, foundingFaults: faults, warnings: [], brought })
+  const cluster = readCluster({
+    muster,
+    kairos,
+    faults,
+    foundingFaults: faults,
+    warnings: [],
+    advice: [],
+    brought,
+  })
   if (cluster === null || cluster.k3s === null) return { cluster, manifests: brought, faults }
   const k3s = { ...cluster.k3s, external: before.k3s?.external ?? false }
   return { cluster: { ...cluster, k3s }, manifests: brought, faults }

@@ -100,12 +100,27 @@ export function readConfigFile(
   place: ConfigLocation = NOWHERE,
   bytesMax: number = CONFIG_BYTES_MAX,
 ): ConfigFile | null {
+  const tooLarge = { message: `has more than ${bytesMax} bytes`, hint: 'keep only what muster needs in it' }
+  const read = readBytes(file, faults, place, bytesMax, tooLarge)
+  if (read === null) return null
+  const { bytes, isPublic } = read
+  const { text, brokenLine } = decodeText(bytes)
+  if (text === null && !isFound) {
+    faults.push(faultOf(file, place, ...notText(bytes, brokenLine)))
+    return null
+  }
+  return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
+}
+
+export function readBytes(
+  file: string,
+  faults: ConfigFault[],
+  place: ConfigLocation,
+  bytesMax: number,
+  tooLarge: Pick<ConfigFault, 'message' | 'hint'>,
+): { readonly bytes: Buffer; readonly isPublic: boolean } | null {
   const refuse = (message: string, hint: string): null => {
-    faults.push(
-      place.key === null
-        ? { file, line: null, key: null, message, hint }
-        : { ...place, message: `${file} ${message}`, hint },
-    )
+    faults.push(faultOf(file, place, message, hint))
     return null
   }
   let fd: number
@@ -118,18 +133,8 @@ export function readConfigFile(
   try {
     const stat = fstatSync(fd)
     if (!stat.isFile()) return refuse('is not a regular file', 'name the file itself')
-    if (stat.size > bytesMax) {
-      return refuse(`has more than ${bytesMax} bytes`, 'keep only what muster needs in it')
-    }
-    const bytes = readFileSync(fd)
-    const { text, brokenLine } = decodeText(bytes)
-    if (text === null && !isFound) {
-      const [message, hint] = notText(brokenLine)
-      // Text never contains zeros, in any encoding.
-      return refuse(message, (bytes.includes(0) ? stray(bytes.toString('latin1', 0, 64)) : null) ?? hint)
-    }
-    const isPublic = (stat.mode & 0o004) !== 0 && isReachable(file)
-    return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
+    if (stat.size > bytesMax) return refuse(tooLarge.message, tooLarge.hint)
+    return { bytes: readFileSync(fd), isPublic: (stat.mode & 0o004) !== 0 && isReachable(file) }
   } catch (error) {
     return refuse(...unreadable(error))
   } finally {
@@ -137,7 +142,21 @@ export function readConfigFile(
   }
 }
 
-export const notText = (line: number): readonly [message: string, hint: string] => [
+const faultOf = (file: string, place: ConfigLocation, message: string, hint: string): ConfigFault =>
+  place.key === null
+    ? { file, line: null, key: null, message, hint }
+    : { ...place, message: `${file} ${message}`, hint }
+
+export function notText(bytes: Uint8Array, line: number): readonly [message: string, hint: string] {
+  if (bytes[0] === 0x1f && bytes[1] === 0x8b)
+    return ['is compressed with gzip', 'unpack it: `gunzip < FILE > FILE.yaml`']
+  const [message, hint] = otherEncoding(line)
+  // Text never contains zeros, in any encoding.
+  const first = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''
+  return [message, stray(first) ?? hint]
+}
+
+export const otherEncoding = (line: number): readonly [message: string, hint: string] => [
   `is not UTF-8 text: line ${line} contains a character in another encoding`,
   'save it as UTF-8',
 ]

@@ -36,6 +36,12 @@ function taintFault(value: string): string | null {
     : `must be key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute, not ${shown(value)}`
 }
 
+/** `- app.yaml` stands for `- file: app.yaml`, and an address for `url`. */
+export const manifestEntry = (value: unknown): unknown =>
+  typeof value !== 'string' || value.includes('\n')
+    ? value
+    : { [/^https?:\/\//.test(value) ? 'url' : 'file']: value }
+
 export function distributionKeys() {
   const argument = z.preprocess(
     (value) => (typeof value === 'string' ? withoutQuotes(value) : value),
@@ -69,13 +75,16 @@ export function distributionKeys() {
     name: text('a name').regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/, wants('the name of a file')),
   })
 
-  const manifest = item({
-    url,
-    checksum,
-    file: text('a path'),
-    content: text('the text of a manifest'),
-    name: text('a name').max(200, wants('a short name')),
-  })
+  const manifest = z.preprocess(
+    manifestEntry,
+    item({
+      url,
+      checksum,
+      file: text('a path'),
+      content: text('the text of a manifest'),
+      name: text('a name').max(200, wants('a short name')),
+    }),
+  )
 
   const kubevip = {
     eip: checked('an IP address', (value) =>

@@ -9,9 +9,10 @@ import {
   type Node,
   parseDocument,
   visit,
+  type YAMLError,
 } from 'yaml'
 import { type ConfigFault, type ConfigLocation, keyText } from './config-error.ts'
-import { type ConfigFile, notText } from './config-files.ts'
+import { type ConfigFile, otherEncoding } from './config-files.ts'
 
 /** cloud-init's, and Kairos' variants. Text may follow only in the first line. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
@@ -31,6 +32,9 @@ const QUOTABLE: ReadonlySet<string> = new Set([
   'MISSING_CHAR',
   'TAB_AS_INDENT',
 ])
+
+export const whyInvalid = ({ code, message }: YAMLError): string =>
+  QUOTABLE.has(code) ? ` (${message})` : ''
 
 export class ConfigDocument {
   readonly file: string
@@ -58,7 +62,7 @@ export class ConfigDocument {
       faults.push({ file: source.file, line, key: null, message, hint })
       return null
     }
-    if (source.brokenLine !== null) return refuse(source.brokenLine, ...notText(source.brokenLine))
+    if (source.brokenLine !== null) return refuse(source.brokenLine, ...otherEncoding(source.brokenLine))
     const text = plainYaml(source.text)
     const lines = new LineCounter()
     let document: Document
@@ -85,10 +89,9 @@ export class ConfigDocument {
         if (isIdle) return ConfigDocument.parse({ ...source, text: first }, ours, faults)
         return refuse(line, 'contains more than one YAML document', 'keep one, or split the file in two')
       }
-      const why = QUOTABLE.has(error.code) ? ` (${error.message})` : ''
       return refuse(
         line,
-        `is not valid YAML here${why}`,
+        `is not valid YAML here${whyInvalid(error)}`,
         'check indentation, quotes and brackets at this line',
       )
     }

@@ -29,6 +29,8 @@ export interface KubernetesInputs {
   /** A member follows the plan, whatever its file says. */
   readonly foundingFaults: ConfigFault[]
   readonly warnings: HostProblem[]
+  /** Warnings for whoever checks or applies the file. A daemon would show them for good, so it leaves them out. */
+  readonly advice: HostProblem[]
   /** Their texts are in the configuration, or in files that it names. */
   readonly brought: LocalManifest[]
 }

@@ -1,15 +1,13 @@
 /** The manifests under `muster.distribution:`. Other machines get the texts of local files from this one. */
 import { createHash } from 'node:crypto'
 import { basename } from 'node:path'
-import { parseAllDocuments } from 'yaml'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { fileNameOf, readChecksum } from './checksums.ts'
-import { type ConfigFault, type ConfigLocation, shown } from './config-error.ts'
-import { besideFile, readConfigFile } from './config-files.ts'
+import { type ConfigFault, type ConfigLocation, locationText, shown } from './config-error.ts'
+import { besideFile, readBytes } from './config-files.ts'
 import type { KubernetesInputs } from './k3s.ts'
+import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from './manifest/read-manifest.ts'
 
-/** etcd accepts objects up to 1.5 MiB; the largest sets of CRDs have about four megabytes. */
-export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
 const NAME_MAX = 40
 
 export interface LocalManifest {
@@ -35,26 +33,45 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
       return refuse('has more than one source', 'keep only one of url, file and content')
     const called = name ?? (url !== undefined ? fileNameOf(url) : file && basename(file))
     if (called === undefined) return refuse('has no name', 'add a short name, such as shop')
-    const kept = nameOf(called)
+    const kept = manifestName(called)
     if (kept === '')
       return refuse(`cannot be named ${shown(called)}`, 'use a name with letters, such as shop')
+    const at = muster.place(`distribution.manifests.${index}.checksum`)
     if (file === undefined && content === undefined) {
       if (checksum === undefined)
         return refuse('has no checksum: muster verifies every download', 'add checksum: the hash of the file')
-      const at = muster.place(`distribution.manifests.${index}.checksum`)
       const sha256 = readChecksum(checksum, called, at, faults)
       return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
     }
     // Only prevents a founding: a member follows the plan, even if the file is gone.
-    const text = content ?? textOf(file ?? '', place, foundingFaults)
-    if (text === null) return []
-    const fault = manifestFault(text)
-    if (fault !== null) {
-      const hint = 'correct it: `kubectl apply --dry-run=client -f FILE` shows the details'
-      foundingFaults.push({ ...place, message: fault, hint })
+    const own =
+      content === undefined
+        ? fromFile(file ?? '', place, foundingFaults)
+        : { bytes: Buffer.from(content), source: `the content of ${kept}` }
+    if (own === null) return []
+    const reading = readManifest(own.bytes, own.source)
+    if (reading.kind === 'fault') {
+      foundingFaults.push({ ...place, message: reading.message, hint: reading.hint })
       return []
     }
-    const sha256 = createHash('sha256').update(text).digest('hex')
+    for (const { message, hint } of reading.warnings)
+      inputs.advice.push({
+        code: 'config.manifest',
+        severity: 'warning',
+        message: `${locationText(place)}: ${message}`,
+        hint,
+      })
+    const text = content ?? reading.text
+    const sha256 = sumOf(text)
+    const wanted =
+      checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, foundingFaults)
+    // `sha256sum` gives that of the file, and `muster config print --plan` that of its decoded text.
+    if (wanted !== null && wanted !== sha256 && wanted !== sumOf(own.bytes)) {
+      const message = `does not match: ${own.source} has the checksum ${sumOf(own.bytes)}`
+      const hint = 'if the text is the right one, correct the checksum or leave it out: only a url needs one'
+      foundingFaults.push({ ...at, message, hint })
+      return []
+    }
     inputs.brought.push({ name: kept, sha256, text })
     return [{ name: kept, url: null, sha256 }]
   })
@@ -69,7 +86,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
 }
 
 /** k3s names a Kubernetes object after the file, up to its first dot. */
-const nameOf = (name: string): string =>
+export const manifestName = (name: string): string =>
   name
     .replace(/\.(ya?ml|json)$/i, '')
     .toLowerCase()
@@ -77,21 +94,15 @@ const nameOf = (name: string): string =>
     .slice(0, NAME_MAX)
     .replace(/^-+|-+$/g, '')
 
-const textOf = (file: string, place: ConfigLocation, faults: ConfigFault[]): string | null =>
-  readConfigFile(besideFile(place.file, file), false, faults, place, MANIFEST_BYTES_MAX)?.text ?? null
-
-function manifestFault(text: string): string | null {
-  const documents = parseAllDocuments(text, { logLevel: 'error' })
-  if (!Array.isArray(documents)) return 'is empty'
-  let objects = 0
-  for (const document of documents) {
-    const [error] = document.errors
-    if (error !== undefined) return `is not valid YAML: ${error.message.split('\n')[0]}`
-    const value: unknown = document.toJS()
-    if (value === null) continue
-    objects += 1
-    const isObject = typeof value === 'object' && 'kind' in value && 'apiVersion' in value
-    if (!isObject) return `lacks apiVersion or kind in document ${objects}`
-  }
-  return objects === 0 ? 'is empty' : null
+function fromFile(file: string, place: ConfigLocation, faults: ConfigFault[]): Given | null {
+  const source = besideFile(place.file, file)
+  const read = readBytes(source, faults, place, MANIFEST_BYTES_MAX, TOO_LARGE)
+  return read === null ? null : { bytes: read.bytes, source }
 }
+
+interface Given {
+  readonly bytes: Uint8Array
+  readonly source: string
+}
+
+const sumOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex')

@@ -67,12 +67,45 @@ describe('a manifest', () => {
     ['[{content: "a: 1"}]', 'has no name'],
     ['[{name: "…", content: "a: 1"}]', 'cannot be named "…"'],
     ['[{name: a, content: "a: 1"}]', 'lacks apiVersion or kind in document 1'],
-    ['[{name: a, content: "a: [1"}]', 'is not valid YAML: '],
+    ['[{name: a, content: "a: [1"}]', 'the content of a is not valid YAML at line 1'],
     ['[{name: a, content: "# nothing"}]', 'is empty'],
     ['[{file: lost.yaml}]', 'lost.yaml does not exist'],
   ] as const)('%s is refused: %s', ([list, message]) => {
     files.write('shop.yaml', SHOP)
     expect(faultsIn(list)).toEqual([expect.stringContaining(message)])
+  })
+
+  it('may be named by its file alone', () => {
+    files.write('shop.yaml', SHOP)
+    expect(manifestsOf('[shop.yaml]')).toEqual([{ name: 'shop', url: null, sha256: sumOf(SHOP) }])
+    expect(faultsIn('["https://get.example/shop.yaml"]')).toEqual([
+      expect.stringContaining('has no checksum'),
+    ])
+  })
+
+  it('is compared with a checksum beside its file, as sha256sum or the plan gives it', () => {
+    const saved = SHOP.replaceAll('\n', '\r\n')
+    files.write('shop.yaml', saved)
+    for (const text of [saved, SHOP])
+      expect(manifestsOf(`[{file: shop.yaml, checksum: ${sumOf(text)}}]`)).toHaveLength(1)
+    expect(faultsIn(`[{file: shop.yaml, checksum: ${HASH}}]`)).toEqual([
+      expect.stringContaining(`shop.yaml has the checksum ${sumOf(saved)}`),
+    ])
+  })
+
+  it('has its warnings told to whoever checks the file, but not by a daemon for good', () => {
+    files.write('shop.yaml', `${SHOP}kind: Namespace\n`)
+    const told = (mayBeMember: boolean) =>
+      read([write('[shop.yaml]')], { mayBeMember }).warnings.filter(({ code }) => code === 'config.manifest')
+    expect(told(false)).toMatchObject([
+      { message: expect.stringContaining('shop.yaml has the key "kind" twice') },
+    ])
+    expect(told(true)).toEqual([])
+  })
+
+  it('that is too large is to be split', () => {
+    files.write('shop.yaml', Buffer.alloc(8 * 1024 ** 2 + 1, '#'))
+    expect(faultsOf([write('[shop.yaml]')])).toMatchObject([{ hint: expect.stringContaining('split it') }])
   })
 
   it('has a name of its own', () => {

@@ -1,0 +1,152 @@
+/**
+ * YAML as Kubernetes reads it. Its parser follows YAML 1.1 and is lenient, so it takes files that the `yaml`
+ * package refuses: a key twice, or brackets and quotes that go on in a line without indentation.
+ */
+import { type Document, isCollection, isScalar, Lexer, LineCounter, parseDocument, visit } from 'yaml'
+import { shown } from '../config-error.ts'
+import { whyInvalid } from '../document.ts'
+
+/** The message goes on after the name of the file. */
+export interface Remark {
+  readonly message: string
+  readonly hint: string
+}
+
+type YamlDocument =
+  | { readonly value: unknown; readonly line: number; readonly warnings: readonly Remark[] }
+  | { readonly fault: Remark }
+
+/** Against alias bombs ("billion laughs"). */
+const ALIASES_MAX = 10_000
+const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
+const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
+
+/** One at a time, because a parsed document takes some forty times its size in memory. */
+export function* yamlDocuments(text: string): Generator<YamlDocument> {
+  let line = 1
+  for (const part of text.split(SEPARATOR)) {
+    yield readDocument(part, line)
+    line += part.split('\n').length - 1
+  }
+}
+
+function readDocument(text: string, firstLine: number): YamlDocument {
+  try {
+    const strictly = parse(text)
+    const { document, lines, error } = strictly.error === undefined ? strictly : parse(indented(text))
+    const lineOf = (offset = 0): number => firstLine + lines.linePos(offset).line - 1
+    if (error !== undefined) {
+      const message = `is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
+      return { fault: { message, hint: 'check indentation, quotes and brackets at this line' } }
+    }
+    const { faults, warnings } = inspect(document, lineOf)
+    if (faults[0] !== undefined) return { fault: faults[0] }
+    const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
+    return { value, line: lineOf(document.contents?.range?.[0]), warnings }
+  } catch {
+    const message = `cannot be read from line ${firstLine} on: it is nested too deeply, merges with << what is no map, or uses a YAML anchor more than ${ALIASES_MAX} times`
+    return { fault: { message, hint: 'write the values out in full' } }
+  }
+}
+
+function parse(text: string) {
+  const lines = new LineCounter()
+  const document = parseDocument(text, {
+    lineCounter: lines,
+    prettyErrors: false,
+    uniqueKeys: false,
+    merge: true,
+    logLevel: 'error',
+    // Kubernetes needs no space before a comment.
+    strict: false,
+  })
+  return { document, lines, error: document.errors[0] }
+}
+
+/** Also turns `yes` and `off` into the booleans that they are for Kubernetes. */
+function inspect(document: Document, lineOf: (offset?: number) => number) {
+  const faults: Remark[] = []
+  const warnings: Remark[] = []
+  const anchors = new Set<string>()
+  const keysOf = new Map<object, Set<unknown>>()
+  visit(document, {
+    Alias(_, { source, range }) {
+      if (anchors.has(source)) return
+      faults.push({
+        message: `is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * must name an anchor`,
+        hint: 'put the value in quotes, such as "*.example.org"',
+      })
+    },
+    Value(place, node) {
+      if (node.anchor !== undefined) anchors.add(node.anchor)
+      if (place === 'key' && isCollection(node))
+        faults.push({
+          message: `has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or another key that is no text`,
+          hint: 'fill in the template first; if the braces are meant, put the value in quotes',
+        })
+      if (place === 'key' || !isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return
+      const truth = FALSE_OR_TRUE.exec(node.source ?? '')
+      if (truth !== null) node.value = truth[1] === undefined
+    },
+    Pair(_, { key }, path) {
+      const map = path.at(-1)
+      if (map === undefined || !isScalar(key) || typeof key.value === 'symbol') return
+      const seen = keysOf.get(map) ?? new Set()
+      if (seen.has(key.value))
+        warnings.push({
+          message: `has the key ${shown(key.value)} twice in one map, at line ${lineOf(key.range?.[0])}: the last one counts`,
+          hint: 'keep one of the two',
+        })
+      keysOf.set(map, seen.add(key.value))
+    },
+  })
+  return { faults, warnings }
+}
+
+/** No manifest is nested deeper than this many columns. */
+const INDENT_MAX = 200
+
+/** Indents the further lines of what stands in brackets or quotes. That changes no value and no line number. */
+function indented(text: string): string {
+  let done = ''
+  let rest = text
+  for (let start = firstOpener(rest); start !== null; start = firstOpener(rest)) {
+    const end = start + lengthOfValue(rest.slice(start))
+    const column = start - rest.lastIndexOf('\n', start)
+    const value = rest.slice(start, end).replaceAll('\n', `\n${' '.repeat(Math.min(column, INDENT_MAX))}`)
+    done += rest.slice(0, start) + value
+    rest = rest.slice(end)
+  }
+  return done + rest
+}
+
+/** The lexer's marks, which are not in the text. */
+const [DOCUMENT, BROKEN_FLOW, SCALAR] = ['\x02', '\x18', '\x1f']
+
+/** Tokens with their offsets. Those of plain and block scalars are left out, since they may begin with anything. */
+function* tokensOf(text: string): Generator<readonly [token: string, offset: number]> {
+  let offset = 0
+  let isScalar = false
+  for (const token of new Lexer().lex(text)) {
+    const isMark: boolean = !isScalar && [DOCUMENT, BROKEN_FLOW, SCALAR].includes(token)
+    if (!isScalar && !isMark) yield [token, offset]
+    if (!isMark) offset += token.length
+    isScalar = isMark && token === SCALAR
+  }
+}
+
+function firstOpener(text: string): number | null {
+  for (const [token, offset] of tokensOf(text)) if (/^[[{"']/.test(token)) return offset
+  return null
+}
+
+/** At the top of a document the lexer asks for no indentation, and so finds the value's true end. */
+function lengthOfValue(text: string): number {
+  let depth = 0
+  for (const [token, offset] of tokensOf(text)) {
+    if (token === '[' || token === '{') depth += 1
+    if (token === ']' || token === '}') depth -= 1
+    if (depth === 0) return offset + token.length
+  }
+  return text.length
+}

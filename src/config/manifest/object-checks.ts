@@ -1,0 +1,77 @@
+/** What Kubernetes refuses in an object, as far as that is known without asking it. */
+import { keyText } from '../config-error.ts'
+import type { Remark } from './kubernetes-yaml.ts'
+
+export const at = (value: unknown, ...path: readonly string[]): unknown =>
+  path.reduce<unknown>(
+    (inside, key) => (typeof inside === 'object' && inside !== null ? Reflect.get(inside, key) : undefined),
+    value,
+  )
+
+export function objectRemarks(value: unknown, { apiVersion, kind, name }: Names): Remark[] {
+  const called = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
+  const remarks: Remark[] = []
+  if (name === '')
+    remarks.push({
+      message: `has ${called} without a name: Kubernetes will refuse it`,
+      hint: 'give it a text as metadata.name',
+    })
+  if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
+    remarks.push({
+      message: `has a resourceVersion in ${called}, as \`kubectl get\` prints it: Kubernetes will refuse to create the object`,
+      hint: 'remove resourceVersion, uid and status from each object',
+    })
+  const containers = containersOf(value)
+  const maps = [...TEXT_MAPS, ...(apiVersion === 'v1' ? (DATA.get(kind) ?? []) : [])]
+  const texts = [
+    ...maps.flatMap((path) => entriesOf(at(value, ...path)).map(([key, text]) => ({ key, text }))),
+    ...containers
+      .flatMap((container) => listOf(at(container, 'env')))
+      .map((variable) => ({ key: String(at(variable, 'name')), text: at(variable, 'value') })),
+  ]
+  const noText = texts.find(({ text }) => typeof text === 'number' || typeof text === 'boolean')
+  if (noText !== undefined)
+    remarks.push({
+      message: `has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes takes only a text there`,
+      hint: 'put the value in quotes',
+    })
+  const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]
+  if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word)))
+    remarks.push({
+      message: `has a template’s placeholder in the name, the namespace or an image of ${called}: nothing fills it in`,
+      hint: 'fill in the template first',
+    })
+  return remarks
+}
+
+interface Names {
+  readonly apiVersion: string
+  readonly kind: string
+  readonly name: string
+}
+
+const TEXT_MAPS = [
+  ['metadata', 'labels'],
+  ['metadata', 'annotations'],
+]
+const DATA = new Map([
+  ['ConfigMap', [['data']]],
+  ['Secret', [['data'], ['stringData']]],
+])
+
+/** Of a Pod, of a Deployment and its like, and of a CronJob. */
+const POD_SPECS = [
+  ['spec'],
+  ['spec', 'template', 'spec'],
+  ['spec', 'jobTemplate', 'spec', 'template', 'spec'],
+]
+
+const containersOf = (value: unknown): unknown[] =>
+  POD_SPECS.flatMap((path) =>
+    ['initContainers', 'containers'].flatMap((key) => listOf(at(value, ...path, key))),
+  )
+
+const listOf = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])
+
+const entriesOf = (value: unknown): [string, unknown][] =>
+  typeof value === 'object' && value !== null ? Object.entries(value) : []

@@ -1,0 +1,90 @@
+import { gzipSync } from 'node:zlib'
+import { describe, expect, it } from 'vitest'
+import { readManifest } from '../../src/config/manifest/read-manifest.ts'
+
+const HEAD = 'apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: shop\n'
+const SHOP = { apiVersion: 'v1', kind: 'ConfigMap', namespace: null, name: 'shop' }
+const read = (text: string | Uint8Array) => readManifest(Buffer.from(text), 'app.yaml')
+const pod = (container: string): string =>
+  `apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: shop}\nspec: {template: {spec: {containers: [${container}]}}}`
+
+const bomb = (use: (anchor: string) => string): string =>
+  Array.from({ length: 40 }, (_, n) => `a${n + 1}: &a${n + 1} ${use(`*a${n}`)}`).join('\n')
+
+describe('reading a manifest', () => {
+  it('gives its objects, with the items of lists in their place', () => {
+    const lists = `apiVersion: v1
+kind: List
+items:
+- {apiVersion: apps/v1, kind: Deployment, metadata: {name: till, namespace: shop}}
+--- # A typed list implies the kind.
+{"apiVersion": "v1", "kind": "SecretList", "items": [{"metadata": {"name": "db"}}]}`
+    expect(read(`---\n${HEAD}---\n# nothing\n---\n${lists}`)).toMatchObject({
+      objects: [
+        SHOP,
+        { apiVersion: 'apps/v1', kind: 'Deployment', namespace: 'shop', name: 'till' },
+        { apiVersion: 'v1', kind: 'Secret', namespace: null, name: 'db' },
+      ],
+      warnings: [],
+    })
+  })
+
+  it('gives the text in UTF-8, whatever saved it', () => {
+    expect(read(Buffer.from(`\ufeff${HEAD.replaceAll('\n', '\r\n')}`, 'utf16le'))).toMatchObject({
+      text: HEAD,
+    })
+  })
+
+  // kubectl 1.32 reads each of these.
+  it.for([
+    ['a list in brackets, not indented', '  finalizers: [\n  "example.org/one",\n"a/b"\n  ]\n'],
+    ['a map in braces, not indented', '  labels: {\na: "b\nc", d: e\n}\ndata:\n  text: |\n    "open [\n'],
+    [
+      'quoted texts on two lines',
+      `data:\n  a: "one\n  two"\n  b: >\n    it's\n  c: 'one\ntwo''s'\n  d: it's\n`,
+    ],
+    ['a comment without a space', 'data:\n  a: "one"# two\n'],
+    ['an anchor that is used often', `  labels: &l {a: b}\nmore: [${'*l, '.repeat(500)}]\n`],
+    ['merged maps', '  labels: &l {a: b}\n  annotations:\n    <<: *l\n    <<: *l\n    a: c\n'],
+    ['placeholders in a script', `data:\n  a: |\n    echo \${HOME} {{ .Values.a }}\n`],
+    ['a date and a time of day', 'data: {a: 2026-01-02, b: 12:30, c: "yes"}\n'],
+  ])('takes %s', ([, rest]) => {
+    expect(read(HEAD + rest)).toMatchObject({ kind: 'manifest', objects: [SHOP], warnings: [] })
+  })
+
+  it.for([
+    [
+      `${HEAD}---\n${HEAD}  labels:\n    app: a\n    app: b\n`,
+      'has the key "app" twice in one map, at line 12',
+    ],
+    [`${HEAD}  resourceVersion: "48213"\n`, 'has a resourceVersion in ConfigMap shop'],
+    [`${HEAD}data: {port: 80}\n`, 'has a number for port in ConfigMap shop'],
+    [`${HEAD}  labels: {open: yes}\n`, 'has a boolean for open in ConfigMap shop'],
+    [pod('{env: [{name: PORT, value: 80}]}'), 'has a number for PORT in Deployment shop'],
+    [pod(`{image: "shop:\${version}"}`), 'has a template’s placeholder'],
+    ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
+  ] as const)('warns of %j', ([text, message]) => {
+    expect(read(text)).toMatchObject({
+      warnings: [{ message: expect.stringContaining(`app.yaml ${message}`) }],
+    })
+  })
+
+  it.for([
+    ['a wildcard', `${HEAD}data:\n  host: *.example.org\n`, /at line 6: a value that begins with \*/],
+    ['a quote that never ends', `${HEAD}data:\n  a: "one\n  b: two\n`, /is not valid YAML at line/],
+    ['a wrong indentation', `${HEAD}---\n${HEAD} a: b\n`, /is not valid YAML at line 10/],
+    ['a kustomization', 'apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n', /kustomize/],
+    ['a bare kustomization', 'resources: [app.yaml]\n', /kustomize/],
+    ['a compose file', 'services: {web: {image: nginx}}\n', /lacks apiVersion or kind in document 1/],
+    ['a web page', '<!DOCTYPE html>\n<html></html>\n', /web page/],
+    ['a template of Helm', `${HEAD}  namespace: {{ .Release.Namespace }}\n`, /helm template/],
+    ['another template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],
+    ['a compressed file', gzipSync(HEAD), /gzip/],
+    ['an alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
+    ['a bomb of merges', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
+  ] as const)('refuses %s, and names the file', ([, text, cause]) => {
+    const reading = read(text)
+    expect(reading).toMatchObject({ kind: 'fault', message: expect.stringMatching(/^app\.yaml /) })
+    expect(JSON.stringify(reading)).toMatch(cause)
+  })
+})
