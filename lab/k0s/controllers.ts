@@ -3,11 +3,13 @@
  * (k0s has a lease for that) also promotes started learners (EtcdMemberReconciler), and marks silent nodes as
  * unknown. Deleting a node leaves its etcd member.
  */
+import { join } from 'node:path'
 import { announce, every } from '../kubernetes/api-servers.ts'
 import { makeCoreDns } from '../kubernetes/coredns.ts'
 import { log, wordsOf } from '../kubernetes/log.ts'
 import { NodeWatch } from '../kubernetes/node-watch.ts'
 import { NODES } from '../kubernetes/objects.ts'
+import { Applier } from './applier.ts'
 import type { K0sControllerState } from './cluster-state.ts'
 
 export class K0sControllers {
@@ -26,6 +28,8 @@ export class K0sControllers {
     every(10_000, () => this.#promote(), failed)
     every(10_000, () => makeCoreDns(this.#state.objects, 'k0s'), failed)
     every(5_000, () => this.#watchNodes(), failed)
+    const applier = new Applier(this.#state.objects, join(this.#state.vars.data, 'manifests'))
+    every(1_000, async () => ((await this.#leads()) ? applier.round() : applier.resign()), failed)
   }
 
   async #leads(): Promise<boolean> {

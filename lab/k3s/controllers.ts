@@ -7,13 +7,13 @@ import { join } from 'node:path'
 import { announce, apiServers, every } from '../kubernetes/api-servers.ts'
 import { scaled } from '../kubernetes/baked.ts'
 import { makeCoreDns } from '../kubernetes/coredns.ts'
-import { deploy } from '../kubernetes/deploy.ts'
 import type { GatewayMember } from '../kubernetes/etcd-gateway.ts'
 import { log, wordsOf } from '../kubernetes/log.ts'
 import { ignoreMissing, NodeWatch, setCondition } from '../kubernetes/node-watch.ts'
 import { type Kube, NODES, SECRETS } from '../kubernetes/objects.ts'
 import { keepAddresses } from './cloud-provider.ts'
 import type { K3sServerState } from './cluster-state.ts'
+import { DeployController } from './deploy-controller.ts'
 import { passwordSecret } from './node-password.ts'
 
 const NAME = 'etcd.k3s.cattle.io/node-name'
@@ -42,7 +42,8 @@ export class K3sControllers {
     if (member !== null) this.#every(15_000, () => this.#tendMembers())
     this.#every(5_000, () => this.#tendNodes())
     this.#every(15_000, () => makeCoreDns(this.#state.objects, 'k3s'))
-    this.#every(15_000, () => deploy(this.#state.objects, join(settings.directory, 'manifests')))
+    const deploy = new DeployController(this.#state.objects, join(settings.directory, 'manifests'))
+    this.#every(15_000, () => deploy.round())
     if (!settings.disableAgent) this.#every(2_000, () => this.#label())
     if (settings.critical.DisableCCM !== '') return
     // By then no other server leads: leases expire after 15 s.

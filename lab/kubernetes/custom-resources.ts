@@ -87,8 +87,19 @@ interface Found {
 const ROUTE =
   /^\/apis\/([a-z0-9.-]+)\/(v[a-z0-9]+)(?:\/namespaces\/([^/]+))?\/([a-z]+)(?:\/([^/]+)(\/status)?)?$/
 
-export const definedGroups = async (objects: Objects): Promise<string[]> =>
-  (await objects.list(DEFINITIONS, '')).map(({ spec }) => Definition.parse(spec).group)
+/** The kinds of all definitions, once for each version. The schema is not looked at. */
+export async function definedKinds(objects: Objects): Promise<ResourceKind[]> {
+  return (await objects.list(DEFINITIONS, '')).flatMap(({ spec }) => {
+    const { group, names, scope, versions } = Definition.parse(spec)
+    return versions.map(({ name }) => ({
+      group: `/apis/${group}/${name}`,
+      plural: names.plural,
+      place: `${group}/${names.plural}`,
+      isNamespaced: scope === 'Namespaced',
+      kind: names.kind,
+    }))
+  })
+}
 
 async function find(objects: Objects, path: string): Promise<Found | null> {
   const [, group, wanted, namespace = '', plural, name, status] = ROUTE.exec(path) ?? []
@@ -145,6 +156,7 @@ export async function serveCustom(
   if (request.method === 'POST' && name === null) {
     const { status: _, ...given } = admit(JSON.parse(body))
     const metadata = { ...given.metadata, generation: 1 }
+    if (searchParams.has('dryRun')) return json({ ...given, metadata }, 201)
     return json(await objects.create(kind, namespace, { ...given, metadata }), 201)
   }
   if (name === null) return null
@@ -154,6 +166,7 @@ export async function serveCustom(
   if (request.method === 'PATCH' && type !== 'application/merge-patch+json')
     return failed(415, 'UnsupportedMediaType', `the body of the request was in an unknown format: ${type}`)
   const given: unknown = JSON.parse(body)
+  if (searchParams.has('dryRun')) return json(admit(merge(await objects.get(kind, namespace, name), given)))
   const changed = await objects.change(kind, namespace, name, (old) => {
     const next = admit(request.method === 'PATCH' ? merge(old, given) : given)
     const expected = next.metadata.resourceVersion

@@ -3,9 +3,11 @@ import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import { errorText } from '../../src/core/ground/error-text.ts'
 import { ADMIN, type Caller, isOneOf, NODE } from './access.ts'
+import { admit } from './admission.ts'
 import { failed, type HttpAnswer, json } from './answer.ts'
 import { apiServers } from './api-servers.ts'
-import { checkDefinition, definedGroups, serveCustom } from './custom-resources.ts'
+import { checkDefinition, serveCustom } from './custom-resources.ts'
+import { discover, selected } from './discovery.ts'
 import type { EtcdGatewayClient } from './etcd-gateway.ts'
 import { checkNodeChange, endPod, evict, forbidden, podsOf } from './eviction.ts'
 import {
@@ -74,11 +76,8 @@ async function serveObjects(
   body: string,
 ): Promise<HttpAnswer> {
   const { objects } = state
-  if (path === '/apis') {
-    const own = KINDS.flatMap(({ group }) => /^\/apis\/([^/]+)/.exec(group)?.[1] ?? [])
-    const names = new Set([...own, ...(await definedGroups(objects))])
-    return json({ kind: 'APIGroupList', apiVersion: 'v1', groups: [...names].map((name) => ({ name })) })
-  }
+  const discovered = await discover(objects, path)
+  if (discovered !== null) return json(discovered)
   const eviction = /^\/api\/v1\/namespaces\/([^/]+)\/pods\/([^/]+)\/eviction$/.exec(path)
   if (eviction !== null && request.method === 'POST')
     return json(await evict(objects, caller, eviction[1] ?? '', eviction[2] ?? '', body), 201)
@@ -97,11 +96,17 @@ async function serveObjects(
     if (kind === DEFINITIONS) checkDefinition(object)
     return object
   }
+  const { searchParams } = new URL(request.url ?? '/', 'https://server')
+  if (searchParams.has('dryRun')) {
+    const old = name === null ? {} : await objects.get(kind, namespace, name)
+    return json(await admit(objects, kind, namespace, merge(old, JSON.parse(body))))
+  }
   switch (request.method) {
     case 'GET':
       if (name !== null) return json(await objects.get(kind, namespace, name))
-      if (kind === PODS) return list(kind.kind, await listPods(state, caller, request, namespace))
-      return list(kind.kind, await objects.list(kind, namespace))
+      if (kind === PODS)
+        return list(kind.kind, selected(await listPods(state, caller, request, namespace), searchParams))
+      return list(kind.kind, selected(await objects.list(kind, namespace), searchParams))
     case 'POST':
       if (name !== null) break
       return json(await objects.create(kind, namespace, typed(kind, given())), 201)

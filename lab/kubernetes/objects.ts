@@ -76,6 +76,15 @@ export const DEFINITIONS: ResourceKind = {
   isNamespaced: false,
   kind: 'CustomResourceDefinition',
 }
+const clusterWide = (kind: string, plural: string, group = CORE): ResourceKind => ({
+  ...namespaced(kind, plural, group),
+  isNamespaced: false,
+})
+export const NAMESPACES = clusterWide('Namespace', 'namespaces')
+export const EVENTS = namespaced('Event', 'events')
+export const ADDONS = namespaced('Addon', 'addons', '/apis/k3s.cattle.io/v1')
+const APPS = '/apis/apps/v1'
+const RBAC = '/apis/rbac.authorization.k8s.io/v1'
 export const KINDS: readonly ResourceKind[] = [
   DEFINITIONS,
   NODES,
@@ -84,7 +93,25 @@ export const KINDS: readonly ResourceKind[] = [
   BUDGETS,
   CONFIG_MAPS,
   namespaced('ServiceAccount', 'serviceaccounts'),
-  namespaced('DaemonSet', 'daemonsets', '/apis/apps/v1'),
+  NAMESPACES,
+  EVENTS,
+  ADDONS,
+  // No controller of the doubles acts on the kinds below. They are only stored.
+  namespaced('Service', 'services'),
+  namespaced('PersistentVolumeClaim', 'persistentvolumeclaims'),
+  clusterWide('PersistentVolume', 'persistentvolumes'),
+  namespaced('DaemonSet', 'daemonsets', APPS),
+  namespaced('Deployment', 'deployments', APPS),
+  namespaced('StatefulSet', 'statefulsets', APPS),
+  namespaced('Job', 'jobs', '/apis/batch/v1'),
+  namespaced('CronJob', 'cronjobs', '/apis/batch/v1'),
+  namespaced('Ingress', 'ingresses', '/apis/networking.k8s.io/v1'),
+  namespaced('Role', 'roles', RBAC),
+  namespaced('RoleBinding', 'rolebindings', RBAC),
+  clusterWide('ClusterRole', 'clusterroles', RBAC),
+  clusterWide('ClusterRoleBinding', 'clusterrolebindings', RBAC),
+  namespaced('HelmChart', 'helmcharts', '/apis/helm.cattle.io/v1'),
+  namespaced('HelmChartConfig', 'helmchartconfigs', '/apis/helm.cattle.io/v1'),
 ]
 
 export interface WatchEvent {
@@ -197,6 +224,9 @@ export class Objects {
   async delete(kind: ResourceKind, namespace: string, name: string): Promise<Kube> {
     const old = await this.get(kind, namespace, name)
     await this.#etcd.deleteIf(keyOf(kind, namespace, name), old.metadata.resourceVersion ?? '0')
+    if (kind !== NAMESPACES) return old
+    for (const inner of KINDS.filter(({ isNamespaced }) => isNamespaced))
+      for (const { metadata } of await this.list(inner, name)) await this.delete(inner, name, metadata.name)
     return old
   }
 }
