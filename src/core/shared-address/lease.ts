@@ -12,7 +12,7 @@
  * - Voters may change: {a} grants itself the address, then b and c become voters, and {b, c} is a majority.
  *   So only voters that know the same voters as the sender grant its request, and for ADDRESS_PROMISE_MS
  *   after a change they grant only renewals.
- * - The kernel drops the address when the lease is over, even if the daemon is frozen or dead (host/address).
+ * - The kernel drops the address when the lease is over, even if the daemon is frozen or dead (host/shared-address).
  * - A machine that slept, kernel included, wakes with the address, and notices within about a second.
  *   Meanwhile the neighbours send to the newer holder, which announced itself last.
  *
@@ -22,6 +22,7 @@ import { tellAddressHolder } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { eraOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
+import { errandDecision } from '../errands/errand-phase.ts'
 import { sameItems } from '../ground/codec.ts'
 import { type Millis, millis, type NodeId } from '../ground/ids.ts'
 import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../ground/step.ts'
@@ -140,10 +141,17 @@ function mayHold(state: NodeState): boolean {
 /** Acts that take down Kubernetes or the whole machine. */
 const TAKES_DOWN: ReadonlySet<string> = new Set(['upgrade', 'reboot', 'run'])
 
+/** A command's permit ends when the command begins. It may restart k3s or reboot at any time after that. */
+function isGoingDown(state: NodeState): boolean {
+  const [plan, act] = [planOf(state), ownAct(state)]
+  if (plan === null || act === null || !TAKES_DOWN.has(act.kind)) return false
+  const command = errandDecision(state, plan, act.attempt)
+  return isPermitted(state) || (command?.began === true && command.boot === state.boot)
+}
+
 function fitnessOf(state: NodeState, now: Millis): Fitness {
   const { leaves, wellAt, heldUntil } = state.address
-  const act = ownAct(state)
-  if (leaves || (act !== null && TAKES_DOWN.has(act.kind) && isPermitted(state))) return GOES_DOWN
+  if (leaves || isGoingDown(state)) return GOES_DOWN
   // One late answer of the API server moves nothing.
   const patience = heldUntil === null ? 0 : ADDRESS_LEASE_MS
   return wellAt !== null && now <= wellAt + patience ? IS_WELL : IS_UP

@@ -4,7 +4,7 @@ import { NEVER } from '../../../src/core/ground/step.ts'
 import type { AddressOrder } from '../../../src/core/plan/orders.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
-import { type Actor, type Cast, formed, leaderOf } from '../cast.ts'
+import { type Actor, type Cast, formed, leaderOf, planIn } from '../cast.ts'
 
 const ADDRESS = '192.168.0.10'
 
@@ -69,6 +69,20 @@ describe('the shared address', () => {
     stage.tell(holder, { kind: 'address.leave' })
     expect(untilMoved(stage, holder)).toBeLessThan(1_000)
     expect(orderOf(holder)?.hold).toBe('no')
+  })
+
+  it('leaves a server that runs a command, which may reboot it at any time', async () => {
+    const { stage, holder } = await held()
+    stage.pass(10_000)
+    const command = { verb: 'act-run', node: holder.id, acceptDowntime: false } as const
+    stage.tell(holder, { kind: 'command', request: 'run', command, who: 'root', why: '', operator: null })
+    stage.until(() => planIn(holder).plan.act !== null)
+    const attempt = planIn(holder).plan.act?.attempt ?? 0
+    stage.tell(holder, { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false })
+    stage.pass(10_000)
+    expect(holder.effects).toContainEqual({ kind: 'errand', process: '7 7' })
+    expect(holders(stage)).toHaveLength(1)
+    expect(holders(stage)).not.toContain(holder)
   })
 
   it('stays where it is while a fitter server could not get it', async () => {
