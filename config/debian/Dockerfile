@@ -23,7 +23,8 @@ COPY muster_*.deb /tmp/
 RUN arch=$(dpkg --print-architecture) \
  && apt-get update \
  && apt-get install -y --no-install-recommends \
-      busybox ca-certificates fdisk initramfs-tools systemd-resolved systemd-sysv systemd-timesyncd udev zstd \
+      busybox ca-certificates fdisk initramfs-tools iputils-arping systemd-resolved systemd-sysv systemd-timesyncd \
+      udev zstd \
       "$(ls /tmp/muster_*_"$arch".deb | sort -V | tail -n 1)" \
  && cp -r /usr/share/muster/initramfs-tools /etc/ \
  && echo 'link_in_boot = yes' >/etc/kernel-img.conf \

@@ -6,6 +6,7 @@ import { writeFile } from 'node:fs/promises'
 import { isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { execa } from 'execa'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { ipv4FromNumber, ipv4ToNumber } from '../../core/ground/ipv4.ts'
@@ -62,7 +63,7 @@ export async function placeOf(address: string): Promise<AddressPlace> {
   for (const { ifname, addr_info } of held) {
     const found = addr_info.find(({ local }) => local === address)
     if (ifname === undefined || found === undefined) continue
-    // muster deprecates it, so that it is never a source address.
+    // muster's own has this mark. With IPv6 it also keeps the kernel from choosing it as a source.
     const isShared = found.deprecated === true && found.prefixlen === (isIPv6(address) ? 128 : 32)
     return isShared ? { kind: 'card', card: ifname, isSet: true } : { kind: 'own', card: ifname }
   }
@@ -170,7 +171,10 @@ export async function answererOf(address: string, card: string): Promise<string 
 /** The kernel ignores answers during an entry's first second, and then asks again. */
 const RIVAL_MS = 2_000
 
-/** IPv6 only: somebody else had the address first, so the kernel does not use it. */
+/**
+ * IPv6 only: somebody else had the address first, so the kernel does not use it. Only an address without a
+ * lifetime stays on the card with this mark. The kernel deletes others.
+ */
 export async function isRefused(address: string, card: string): Promise<boolean> {
   if (!isIPv6(address)) return false
   await sleep(RIVAL_MS)
@@ -196,15 +200,37 @@ export async function rivalOf(address: string, card: string): Promise<string | n
 
 const EVERYBODY = 'ff:ff:ff:ff:ff:ff'
 
+/** Tells the neighbours where the address is now. For IPv6 the kernel does. */
+export async function announce(address: string, card: string): Promise<void> {
+  if (isIPv6(address) || (await sendGratuitousArp(address, card))) return
+  await askInItsName(address, card)
+}
+
+const ARPING_MS = 3_000
+
 /**
- * Tells the neighbours where the address is now. For IPv6 the kernel does. For IPv4, sending from it to an
- * unknown neighbour has the kernel broadcast an ARP request in its name.
+ * Some routers heed only a request whose sender and target are the same (RFC 5227). That takes a raw socket,
+ * which Node does not have. arping refuses an address that the card has lost meanwhile.
+ * @returns false on a machine without the arping of iputils or busybox
+ */
+async function sendGratuitousArp(address: string, card: string): Promise<boolean> {
+  const { failed } = await execa('arping', ['-U', '-c', '1', '-I', card, address], {
+    env: toolEnvironment(),
+    extendEnv: false,
+    stdio: 'ignore',
+    reject: false,
+    timeout: ARPING_MS,
+  })
+  return !failed
+}
+
+/**
+ * Sending from the address to an unknown neighbour has the kernel broadcast an ARP request in its name.
  *
  * This machine must send nothing else to that neighbour: otherwise the kernel asks in its own name first, and
  * clients use the former holder until their entries are half a minute old.
  */
-export async function announce(address: string, card: string): Promise<void> {
-  if (isIPv6(address)) return
+async function askInItsName(address: string, card: string): Promise<void> {
   const known = (await ask(neighboursSchema, '-4', 'neighbour', 'show', 'dev', card)) ?? []
   const own = Object.values(networkInterfaces()).flatMap((list = []) => list.map((each) => each.address))
   const used = new Set([...own, ...known.map(({ dst }) => dst)])
@@ -212,7 +238,10 @@ export async function announce(address: string, card: string): Promise<void> {
     family === 'IPv4' && cidr !== null ? [cidr] : [],
   )
   const quiet = neighboursOf(address, networks).find((each) => !used.has(each))
-  if (quiet !== undefined) await sendFrom(address, quiet)
+  if (quiet === undefined) return
+  await sendFrom(address, quiet)
+  // The kernel keeps such entries for long, and one day no neighbour would be unknown.
+  await runTool('ip', ['neighbour', 'delete', quiet, 'dev', card])
 }
 
 const NEIGHBOURS = 64

@@ -29,13 +29,14 @@ import { contested, notSet, outside, ownAddress, taken } from './problems.ts'
 
 const LOOK_MS = 10_000
 /** Repeats the announcement: a broadcast may be lost. */
-const AGAIN_MS = [1_000, 3_000] as const
+const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const
 /** For another server to take the address before this daemon ends. */
 const HAND_OVER_MS = 1_500
 const FAREWELL_MS = 250
 
 /** For a machine outside the cluster to give the address up. */
 const STRANGER_MS = 30_000
+/** Each look ends with an announcement, for a router that was away when the address moved. */
 const RIVAL_LOOK_MS = 30_000
 /** The kernel removes several at a time, up to this late. */
 const KERNEL_MS = 250
@@ -105,6 +106,10 @@ export function startSharedAddress({ stateDirectory, expected, log, onFacts }: P
     problems = stranger.problems
   }
 
+  const announceIfHeld = (): void => {
+    if (set !== null && isOn(set.address)) announce(set.address, set.card).catch(() => undefined)
+  }
+
   /** Nobody can be kept from using the address, but this server can report it and announce itself again. */
   const lookForRival = async (): Promise<void> => {
     const mine = set
@@ -114,7 +119,7 @@ export function startSharedAddress({ stateDirectory, expected, log, onFacts }: P
     if (set !== mine) return
     if (isNotOurs) keepFree(address, null)
     contest = rival === null ? [] : [contested(address, rival)]
-    if (rival !== null) await announce(address, card)
+    announceIfHeld()
     begin()
   }
   const watchForRival = (): void => void lookForRival().catch(() => undefined)
@@ -140,7 +145,9 @@ export function startSharedAddress({ stateDirectory, expected, log, onFacts }: P
   const hold = async (address: string, isFirst: boolean): Promise<void> => {
     if (place.kind !== 'card' || isKeptFree()) return
     const { card } = place
-    const mac = isFirst && !isOn(address) ? await answererOf(address, card) : null
+    // The kernel deletes an IPv6 address that fails duplicate address detection.
+    const mayBeTaken = isFirst || (set !== null && isIPv6(address))
+    const mac = mayBeTaken && !isOn(address) ? await answererOf(address, card) : null
     if (mac !== null) {
       keepFree(address, mac)
       return
@@ -167,12 +174,12 @@ export function startSharedAddress({ stateDirectory, expected, log, onFacts }: P
     log('info', 'address.set', { address, card })
     // The daemon was frozen, and the neighbours know a newer holder.
     if (performance.now() >= until) return
-    await announce(address, card)
+    announceIfHeld()
     watchForRival()
     for (const ms of AGAIN_MS) {
       const timer = setTimeout(() => {
         timers.delete(timer)
-        if (set?.address === address) void announce(address, card).catch(() => undefined)
+        announceIfHeld()
       }, ms).unref()
       timers.add(timer)
     }

@@ -2,7 +2,7 @@
 import { millis } from '../../../src/core/ground/ids.ts'
 import { startSharedAddress } from '../../../src/host/shared-address/shared-address.ts'
 
-const [, , stateDirectory = '', address = ''] = process.argv
+const [, , stateDirectory = '', address = '', isNew = ''] = process.argv
 const LEASE_MS = 4_000
 const RENEW_MS = 1_000
 
@@ -15,7 +15,7 @@ const shared = startSharedAddress({
 let number = 0
 const renew = (): void => {
   number += 1
-  shared.apply({ number, address, hold: { until: millis(performance.now() + LEASE_MS) }, isNew: true })
+  shared.apply({ number, address, hold: { until: millis(performance.now() + LEASE_MS) }, isNew: isNew === 'new' })
 }
 renew()
 setInterval(renew, RENEW_MS)
