@@ -19,11 +19,13 @@ const NARROW = ['mtu', String(MTU_MIN)]
 const TRIES = 3
 /** A firewall may keep the mesh out until a person opens it. */
 const SILENT_MS = 5 * 60_000
+/** A line may begin to lose long packets at any time. */
+const AGAIN_MS = 30_000
 /**
- * What lies behind a relay may change unseen. The previous release (b34da5e0) also lets the other end's
- * kernel take over, which loses fragments.
+ * A direct path is only tried again after it was given this much, so that an idle mesh stays quiet. The first
+ * packets of a transfer that stalls are more, and so are the repetitions of a single full one.
  */
-const RELAYED_MS = 30_000
+const IN_USE_BYTES = 6 * 1024
 
 export interface PathMtuOptions {
   readonly interfaceName: string
@@ -39,6 +41,9 @@ export class PathMtu {
   #tried: string | null = null
   /** Ranges behind the peer with smaller packets; null without. */
   #narrow: string | null = null
+  #sentBytes = 0
+  /** Full packets passed a direct path then, after WireGuard had sent this much on it. */
+  #passed: { readonly at: number; readonly sentBytes: number } | null = null
 
   constructor(address: string, ports: PathMtuOptions) {
     this.#address = address
@@ -46,12 +51,13 @@ export class PathMtu {
   }
 
   /** @param route over TCP, packets may have any size */
-  saw({ by, endpoint, via }: DatagramRoute): void {
+  saw({ by, endpoint, via }: DatagramRoute, sentBytes: number): void {
+    this.#sentBytes = sentBytes
     // A second uplink, such as a mobile one, may carry less.
     const next = by === 'relay' ? via : by === 'direct' && endpoint !== null ? hostOfEndpoint(endpoint) : null
     if (next === null) return
     const way = `${next},${this.#ports.uplinks()}`
-    const before = this.#tried
+    const before = this.#isDue() ? '' : this.#tried
     this.#tried = way
     const done = way === before ? this.#tellPods() : this.#try(way, before === null, by === 'relay')
     done.catch((error: Error) => {
@@ -59,7 +65,14 @@ export class PathMtu {
     })
   }
 
+  #isDue(): boolean {
+    if (this.#passed === null) return false
+    const { at, sentBytes } = this.#passed
+    return performance.now() - at >= AGAIN_MS && Math.abs(this.#sentBytes - sentBytes) >= IN_USE_BYTES
+  }
+
   forget(): void {
+    this.#passed = null
     this.#tried = null
     this.#narrow = null
   }
@@ -72,6 +85,7 @@ export class PathMtu {
   }
 
   async #try(way: string, isFirst: boolean, isRelayed: boolean): Promise<void> {
+    this.#passed = null
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (hasRoute(readKernelRoutes(), name, address)) {
       // From an earlier run of the daemon.
@@ -86,7 +100,11 @@ export class PathMtu {
     const isThere = (bytes?: number): Promise<boolean> => isUdpRefused(address, DISCARD_PORT, bytes)
     for (let tries = 1; tries <= TRIES && this.#tried === way; tries++) {
       if (!(await isThere())) continue
-      if (await isThere(FULL_BYTES)) return isRelayed ? this.#retry(way, RELAYED_MS) : undefined
+      if (await isThere(FULL_BYTES)) {
+        if (isRelayed) this.#retry(way, AGAIN_MS)
+        else this.#passed = { at: performance.now(), sentBytes: this.#sentBytes }
+        return
+      }
       // The whole path may have died meanwhile.
       if (await isThere()) return await this.#narrowTo(way)
     }

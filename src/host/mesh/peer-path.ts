@@ -163,7 +163,7 @@ export class PeerPath {
     if (kind !== 'relayed') this.#obstacle = null
     const route = this.#routeOf(kind, seen?.endpoint ?? null, step.why)
     this.recordRoute(route)
-    this.#mtu.saw(route)
+    this.#mtu.saw(route, seen?.sentBytes ?? 0)
     if (fellSilent(before, health)) this.#shared.network?.suspect(this.peer.id)
     if (this.#shared.network !== null) this.#follow(health, isTunnelEndpoint(seen?.endpoint ?? ''), now)
   }

@@ -143,6 +143,21 @@ describe.for(['lan', 'lan6'] as const)(
   },
 )
 
+it('a direct path in use gets smaller packets when its line begins to lose long ones', async ({ lab }) => {
+  const [a, b] = await pair(lab)
+  start(a, b)
+  await path(a, b, 'direct')
+  const sendFull = (): Promise<string> => a.exec(`ping -c 1 -W 1 -s 1392 ${b.mesh}`)
+  await vi.waitFor(sendFull, WAIT)
+  // muster's own probe goes to this port, and comes back refused.
+  await vi.waitFor(async () => expect(await b.exec('nstat -az UdpNoPorts')).toMatch(/Ports +([2-9]|\d\d)/), WAIT)
+  await b.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
+    nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
+  await expect(sendFull()).rejects.toThrow()
+  await vi.waitFor(sendFull, WAIT)
+  expect(await a.exec(`ip route get ${b.mesh}`)).toContain('mtu 1280')
+}, 300_000)
+
 /**
  * Ten numbers a second through the mesh, over one TCP connection; `to` sends each back. Counts those that
  * came back in order.
