@@ -138,6 +138,8 @@ find_stick() {
 own_disks() {
 	for path in $(set +f; echo /sys/block/*); do
 		[ -e "$path/device" ] || continue
+		# Of an NVMe drive that may have several controllers Linux also lists each path, as nvme0c0n1, without a node in /dev.
+		[ "$(cat "$path/hidden" 2>/dev/null)" != 1 ] || continue
 		case $(readlink -f "$path") in */usb*) continue ;; esac
 		case $path in */sr* | */fd* | *boot[0-9] | *rpmb) continue ;; esac
 		# Linux before 6.10 calls a disk removable whose SATA port is marked as external, as those of some bays are.
@@ -359,6 +361,12 @@ if ! choose; then
 	wait_for_person
 fi
 
+# Without the node dd would make a plain file, and the check would read that.
+if [ ! -b "/dev/$disk" ]; then
+	tell failed "Nothing was written: this system has no device for $(about "$disk"). Trying again in a minute."
+	sleep 60
+	start_again
+fi
 tell writing "Installing on $(about "$disk")…"
 is_blank "$disk" || make_blank "$disk"
 write_all /pieces

@@ -141,7 +141,23 @@ it.each(['a b', '52:54:00', ''])('--wipe %j names no machine', async (name) => {
   expect(ran.stderr).toMatch(/is neither the address of a network card nor .* disk\n.*52:54:00:12:34:56/)
 })
 
-it.each(['52:54:00:AB:34:56', '52-54-00-AB-34-56', '525400ab3456'])('--wipe %s names a card', (name) => {
+it.each([
+  ['nvme0n1', 'a disk’s name'],
+  ['node-3f2a', 'a machine’s name'],
+  ['52-54-00-ab-34', 'six bytes'],
+])('--wipe %s is not taken for a serial number', (name, why) => {
+  expect(() => addWipeTarget(name, [])).toThrow(why)
+})
+
+it.each([
+  '52:54:00:AB:34:56',
+  '52-54-00-AB-34-56',
+  '525400ab3456',
+  '5254.00ab.3456',
+  '52:54:0:ab:34:56',
+  'enx525400ab3456',
+  '01-52-54-00-ab-34-56',
+])('--wipe %s names a card', (name) => {
   expect(addWipeTarget(name, [])).toContain('52:54:00:ab:34:56')
 })
 

@@ -22,8 +22,8 @@ Only machines with blank disks are installed without asking. Otherwise the machi
 on its disks, and the --wipe option that allows overwriting them: run the command again with it. After five minutes the
 machine boots what it has.
 
-Some firmware ignores this computer if there is a DHCP server, which is reported after a while. Then use --dhcp, a stick
-(\`muster image stick\`), or set options 66 and 67 of your DHCP server: this computer's address, and bios.0 or uefi.efi.
+A firewall here, or another PXE server, keeps machines from loading anything, which is reported. Then use --dhcp, a stick
+(\`muster image stick\`), or set next-server and the file name in your DHCP server: this computer, and bios.0 or uefi.efi.
 
 While it runs, everybody on that network can read the image, which contains the token. A firewall on this computer must
 allow 67, 69 and 4011/udp, and 7949/tcp. It needs root, and Debian's packages dnsmasq-base and busybox-static.

@@ -42,6 +42,8 @@ interface Options {
 export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
   const last: string[] = []
   const child = execa('setpriv', ['--pdeathsig', 'KILL', '--', 'dnsmasq', ...dnsmasqArguments(options)], {
+    // Its log is read, and Debian's dnsmasq translates it.
+    env: { LC_ALL: 'C', LANGUAGE: '' },
     reject: false,
     stdout: 'pipe',
     all: true,

@@ -38,7 +38,7 @@ export async function addDrivers(system: string, root: string, kernel: string): 
     lists.map((name) => [`${from}/${name}`, join(to, name)]),
   )
   const read = (name: string): Promise<string> => readFile(join(to, name), 'utf8').catch(() => '')
-  const needs = needsIn(await read('modules.dep'), await read('modules.softdep'))
+  const needs = needsIn(await read('modules.dep'), await read('modules.softdep'), await read('modules.alias'))
   const chosen = new Set<string>()
   for (const [path, others] of needs)
     if (WANTED.test(path) && !UNWANTED.test(path)) for (const each of [path, ...others]) chosen.add(each)
@@ -76,9 +76,10 @@ const nameOf = (path: string): string =>
 
 /**
  * What has to be loaded before each module, the first last. busybox knows no soft dependencies, and without theirs some
- * network cards do not start: r8169 wants realtek.
+ * network cards do not start: r8169 wants realtek. A soft dependency may name an alias: libcrc32c wants crc32c, which
+ * is crc32c_generic.
  */
-export function needsIn(dep: string, softdep: string): ReadonlyMap<string, readonly string[]> {
+export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMap<string, readonly string[]> {
   const hard = new Map(
     dep.split('\n').flatMap((line) => {
       const [path = '', others = ''] = line.split(':')
@@ -86,17 +87,28 @@ export function needsIn(dep: string, softdep: string): ReadonlyMap<string, reado
     }),
   )
   const paths = new Map([...hard.keys()].map((path) => [nameOf(path), path]))
+  const aliases = Map.groupBy(alias.matchAll(/^alias ([\w-]+) (\S+)$/gm), ([, name = '']) => nameOf(name))
+  // Of several for one algorithm only the generic one loads on every processor.
+  const modulesOf = (name: string): string[] => {
+    const named = paths.has(name)
+      ? [name]
+      : (aliases.get(name) ?? []).map(([, , module = '']) => nameOf(module))
+    const generic = named.filter((each) => each.endsWith('_generic'))
+    return (generic.length > 0 ? generic : named).flatMap((each) => paths.get(each) ?? [])
+  }
   const soft = new Map(
     [...softdep.matchAll(/^softdep (\S+) pre: ([^:\n]+?)(?: post:.*)?$/gm)].map(
       ([, name = '', others = '']) => [
         name.replaceAll('-', '_'),
-        others.split(' ').flatMap((each) => paths.get(each.replaceAll('-', '_')) ?? []),
+        others.split(' ').flatMap((each) => modulesOf(nameOf(each))),
       ],
     ),
   )
   const first = (path: string): string[] =>
     (soft.get(nameOf(path)) ?? []).flatMap((each) => [each, ...(hard.get(each) ?? [])])
-  return new Map([...hard].map(([path, others]) => [path, [...new Set([...others, ...first(path)])]]))
+  return new Map(
+    [...hard].map(([path, others]) => [path, [...new Set([...others, ...[path, ...others].flatMap(first)])]]),
+  )
 }
 
 /** Leaves the file without its compression, and under its name without that. */

@@ -32,7 +32,7 @@ export type MachineState =
 /** Some firmware tries all its cards, and waits for each. */
 const IGNORED_MS = 45_000
 const IGNORES =
-  'its firmware ignores this computer, because there is also a DHCP server. Use --dhcp on a separate switch, `muster image stick`, or options 66 and 67 of the DHCP server'
+  'asked, and loaded nothing. Let 69 and 4011/udp through this computer’s firewall, and switch off any other PXE server. Or use --dhcp on a separate switch, `muster image stick`, or next-server and the file name of the DHCP server'
 /** It speaks within a minute, or never; emulated machines are slower. */
 const SILENT_MS = 300_000
 const SILENT =

@@ -51,6 +51,14 @@ it('nothing is written unasked where a disk with something on it comes seconds a
   )
 })
 
+it('the hidden path to an NVMe drive with several controllers is no disk', () => {
+  addDisk('nvme0n1', '')
+  addDisk('nvme0c0n1', '')
+  rmSync(join(root, 'dev/nvme0c0n1'))
+  writeFileSync(join(root, 'sys/block/nvme0c0n1/hidden'), '1\n')
+  expect(run('choose && echo "takes $disk"')).toBe('takes nvme0n1\n')
+})
+
 it('a stick that comes late is found, and is no disk of the machine', () => {
   addDisk('sdb', '', { at: 'late' })
   mkdirSync(join(root, 'late/sdb2'))

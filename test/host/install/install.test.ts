@@ -53,12 +53,22 @@ it('a driver comes with what it wants to be loaded before it, softly too', () =>
     'kernel/drivers/net/libphy.ko.xz:',
     '',
   ].join('\n')
-  const needs = needsIn(dep, '# soft\nsoftdep r8169 pre: realtek_phy post: none\n')
+  const needs = needsIn(dep, '# soft\nsoftdep r8169 pre: realtek_phy post: none\n', '')
   expect(needs.get('kernel/drivers/net/ethernet/r8169.ko.xz')).toEqual([
     'kernel/drivers/net/libphy.ko.xz',
     'kernel/drivers/net/phy/realtek-phy.ko.xz',
   ])
   expect(needs.get('kernel/drivers/net/libphy.ko.xz')).toEqual([])
+})
+
+it('a driver comes with what its libraries want by an alias, in the form that every processor runs', () => {
+  const dep = 'net/bnx2x.ko: lib/libcrc32c.ko\nlib/libcrc32c.ko:\ncrc32c_generic.ko:\ncrc32c-intel.ko:\n'
+  const needs = needsIn(
+    dep,
+    'softdep libcrc32c pre: crc32c\n',
+    'alias crc32c crc32c_intel\nalias crc32c crc32c_generic\n',
+  )
+  expect(needs.get('net/bnx2x.ko')).toEqual(['lib/libcrc32c.ko', 'crc32c_generic.ko'])
 })
 
 it.each([

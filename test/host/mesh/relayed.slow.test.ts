@@ -150,7 +150,10 @@ it('a direct path in use gets smaller packets when its line begins to lose long 
   const sendFull = (): Promise<string> => a.exec(`ping -c 1 -W 1 -s 1392 ${b.mesh}`)
   await vi.waitFor(sendFull, WAIT)
   // muster's own probe goes to this port, and comes back refused.
-  await vi.waitFor(async () => expect(await b.exec('nstat -az UdpNoPorts')).toMatch(/Ports +([2-9]|\d\d)/), WAIT)
+  await vi.waitFor(
+    async () => expect(await b.exec('nstat -az UdpNoPorts')).toMatch(/Ports +([2-9]|\d\d)/),
+    WAIT,
+  )
   await b.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
     nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
   await expect(sendFull()).rejects.toThrow()

@@ -15,7 +15,12 @@ const shared = startSharedAddress({
 let number = 0
 const renew = (): void => {
   number += 1
-  shared.apply({ number, address, hold: { until: millis(performance.now() + LEASE_MS) }, isNew: isNew === 'new' })
+  shared.apply({
+    number,
+    address,
+    hold: { until: millis(performance.now() + LEASE_MS) },
+    isNew: isNew === 'new',
+  })
 }
 renew()
 setInterval(renew, RENEW_MS)

@@ -87,7 +87,9 @@ it('says who has an IPv6 address that another machine took before it moved here'
 it('announces the address by gratuitous ARP', async () => {
   const server = startServer()
   await server.until(({ isSet }) => isSet)
-  expect(await server.announcements(1)).toEqual([expect.stringMatching(/who-has 192\.0\.2\.9 .*tell 192\.0\.2\.9/)])
+  expect(await server.announcements(1)).toEqual([
+    expect.stringMatching(/who-has 192\.0\.2\.9 .*tell 192\.0\.2\.9/),
+  ])
 })
 
 it('announces it without arping by asking in its name, and does not run out of neighbours to ask for', async () => {
