@@ -28,7 +28,7 @@ const STRICT = `table inet strict {
     oifname muster0 accept; tcp dport 7946 accept; udp dport { 7946, 51871 } accept; }
 }`
 
-/** What a killed daemon of the release before (b34da5e0) leaves: a rule that takes datagrams from the next one. */
+/** What a killed daemon of b34da5e0 leaves: a rule that takes datagrams from the next one. */
 const LEFT = ['muster-relay-7946', 'muster-muster0'].map(
   (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
 )

@@ -12,7 +12,6 @@ import type { ContentNetwork, LogAndCount, Progress } from './download-options.t
 import { checksumMismatch, problemOf } from './errors.ts'
 import { FILE_PROTOCOL } from './file-protocol.ts'
 import type { OriginOptions } from './origin.ts'
-import { serveToPreviousRelease } from './previous-release.ts'
 import { type FileStatus, type ServedFile, serveFiles } from './serve-files.ts'
 import { ContentStore } from './store.ts'
 
@@ -180,7 +179,6 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       network = joined
       const giving = { pace: sending, look, mayHave: joined.isMember, onBreach }
       await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...giving })
-      await serveToPreviousRelease(joined.streams, giving)
     },
     ensure: async (given, ensuring = {}) => {
       const artefact = artefactSchema.parse(given)

@@ -3,7 +3,6 @@
  * the name is right after any crash.
  *
  *     <sha256>           whole, 0755: it may be a program
- *     <sha256>.list      from the previous release (b34da5e0), for members that run it (previous-release.ts)
  *     <sha256>.part      its beginning, while it is downloaded
  *     boot               the boot ID under which the parts were written
  */
@@ -26,8 +25,8 @@ const SPACE_RESERVE = 256 * 1024 ** 2
 /** Or a sync at the end could take a minute. */
 const UNSYNCED_MAX = 64 * 1024 ** 2
 const READ_BYTES = 1024 ** 2
-const NAME = /^([0-9a-f]{64}(\.part|\.list)?|boot)$/
-/** The previous release's parts (b34da5e0) have holes, which the journal beside one lists. */
+const NAME = /^([0-9a-f]{64}(\.part)?|boot)$/
+/** Parts that b34da5e0 stored have holes, which the journal beside one lists. */
 const JOURNAL = /^([0-9a-f]{64})\.journal$/
 
 export class ContentStore {
@@ -172,7 +171,7 @@ export class ContentStore {
   async #remove(sha256: string): Promise<void> {
     this.#whole.delete(sha256)
     const path = this.path(sha256)
-    for (const name of [path, `${path}.list`, `${path}.part`]) await rm(name, { force: true })
+    for (const name of [path, `${path}.part`]) await rm(name, { force: true })
     await syncDirectory(this.directory)
   }
 

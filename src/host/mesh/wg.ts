@@ -49,7 +49,7 @@ export function parseDump(text: string): WireguardDump | null {
     const [publicKey, , endpoint, allowedIps, handshake, received, sent, keepalive] = fields
     if (fields.length !== 8 || publicKey === undefined) return null
     peers.set(publicKey, {
-      // The previous release (b34da5e0) may have left WireGuard at a tunnel's IPv6 socket.
+      // A daemon of b34da5e0 may have left WireGuard at a tunnel's IPv6 socket.
       endpoint: textOrNull(endpoint)?.replace(/^\[::1\]:/, '127.0.0.1:') ?? null,
       allowedIps: textOrNull(allowedIps)?.split(',') ?? [],
       handshakeS: count(handshake) || null,

@@ -70,14 +70,14 @@ describe('a partial file', () => {
 })
 
 describe('the store', () => {
-  it('uses whole files of the previous release, and restarts its partial ones', async () => {
+  it('uses whole files that b34da5e0 stored, and restarts its partial ones', async () => {
     const other = sha256(noise(1))
     await writeFile(join(root, SUM), BYTES)
     await writeFile(join(root, `${SUM}.list`), 'its chunks')
     await writeFile(join(root, `${other}.part`), noise(MEBIBYTE))
     await writeFile(join(root, `${other}.journal`), 'where they are')
     const store = await ContentStore.open(root)
-    expect((await readdir(root)).sort()).toEqual([SUM, `${SUM}.list`, 'boot'].sort())
+    expect((await readdir(root)).sort()).toEqual([SUM, 'boot'].sort())
     expect(await store.whole(SUM)).toMatchObject({ bytes: BYTES.length, isWhole: true })
   })
 

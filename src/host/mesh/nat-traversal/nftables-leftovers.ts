@@ -1,6 +1,6 @@
 /**
- * Removes the previous release's nftables rules (b34da5e0): after a kill they still steal packets. Delete
- * this file once no cluster comes from that release.
+ * Removes the nftables rules that a killed daemon of b34da5e0 left on this machine. They would steal packets
+ * until the next reboot.
  */
 import { execa } from 'execa'
 import { toolEnvironment } from '../run-tool.ts'

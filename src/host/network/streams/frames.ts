@@ -15,23 +15,11 @@ const LENGTH_BYTES_MAX = 8
 /** May still arrive after a pause (yamux.ts). */
 const WINDOW_BYTES_MAX = 1024 * 1024
 
-export interface LengthPrefix {
-  encode(length: number): Uint8Array
-  decode(bytes: Uint8Array): number
-}
-
-const VARINT: LengthPrefix = {
-  encode: (length) => varint.encodeTo(length, new Uint8Array(varint.encodingLength(length))),
-  decode: (bytes) => varint.decode(bytes)[0],
-}
-
 export interface FrameLimits {
   readonly frameBytesMax: number
   /** Then the peer has to wait. By default, a few frames. */
   readonly waitingBytesMax?: number
   readonly stallMs?: number
-  /** A varint, except in former releases' protocols. */
-  readonly prefix?: LengthPrefix
 }
 
 export class FrameError extends Error {
@@ -48,13 +36,11 @@ export class Frames {
   readonly stream: Stream
   readonly #bytes: LengthPrefixedStream<Stream>
   readonly #limits: FrameLimits
-  readonly #prefix: LengthPrefix
   #waiting = 0
 
   constructor(stream: Stream, limits: FrameLimits) {
     this.stream = stream
     this.#limits = limits
-    this.#prefix = limits.prefix ?? VARINT
     this.#bytes = lpStream(stream, {
       maxDataLength: limits.frameBytesMax,
       maxLengthLength: LENGTH_BYTES_MAX,
@@ -62,7 +48,7 @@ export class Frames {
       lengthDecoder: (bytes) => {
         // A RangeError asks for one more byte, so an endless length would be read for ever.
         if (bytes.byteLength > LENGTH_BYTES_MAX) throw new FrameError('malformed')
-        return this.#prefix.decode(bytes.subarray())
+        return varint.decode(bytes.subarray())[0]
       },
     })
     stream.addEventListener('message', this.#came)
@@ -72,7 +58,7 @@ export class Frames {
     const frame = await this.#bytes.read(signal && { signal }).catch((error: Error) => {
       throw asFrameError(error, this.#waiting > 0)
     })
-    this.#waiting -= this.#prefix.encode(frame.byteLength).length + frame.byteLength
+    this.#waiting -= varint.encodingLength(frame.byteLength) + frame.byteLength
     this.#resume()
     return frame.subarray()
   }
@@ -96,7 +82,7 @@ export class Frames {
   }
 
   async write(bytes: Uint8Array): Promise<void> {
-    await writeFrame(this.stream, bytes, this.#limits.stallMs, this.#prefix)
+    await writeFrame(this.stream, bytes, this.#limits.stallMs)
   }
 
   /** What was not read yet is in it again. */
@@ -129,13 +115,9 @@ export class Frames {
   }
 }
 
-export async function writeFrame(
-  stream: Stream,
-  bytes: Uint8Array,
-  stallMs = STALL_MS,
-  prefix: LengthPrefix = VARINT,
-): Promise<void> {
-  if (!stream.send(Buffer.concat([prefix.encode(bytes.length), bytes]))) await drained(stream, stallMs)
+export async function writeFrame(stream: Stream, bytes: Uint8Array, stallMs = STALL_MS): Promise<void> {
+  const prefix = varint.encodeTo(bytes.length, new Uint8Array(varint.encodingLength(bytes.length)))
+  if (!stream.send(Buffer.concat([prefix, bytes]))) await drained(stream, stallMs)
 }
 
 function asFrameError(error: Error, isBegun: boolean): Error {

@@ -1,0 +1,33 @@
+import { createHash } from 'node:crypto'
+import { cp, readdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { artefactOf, type ContentNode, makeNodes, type Nodes, sha256 } from './nodes.ts'
+
+const LEFT = join(import.meta.dirname, '../../fixtures/b34da5e0/content')
+const bytesOf = (seed: string): Buffer =>
+  createHash('shake256', { outputLength: 3_000_000 }).update(seed).digest()
+const WHOLE = bytesOf('whole')
+const PART = bytesOf('part')
+
+/** Just updated. */
+async function updated(): Promise<{ readonly nodes: Nodes; readonly node: ContentNode }> {
+  const nodes = makeNodes()
+  onTestFinished(() => nodes.end())
+  const directory = await nodes.directory()
+  await cp(LEFT, directory, { recursive: true })
+  await writeFile(join(directory, sha256(WHOLE)), WHOLE)
+  // As long as the whole, with holes.
+  await writeFile(join(directory, `${sha256(PART)}.part`), Buffer.from(PART).fill(0, 500_000, 900_000))
+  return { nodes, node: await nodes.start({ directory }) }
+}
+
+it('whole files that b34da5e0 stored are used as they are, and partial ones are downloaded again', async () => {
+  const { nodes, node } = await updated()
+  const origin = await nodes.origin(PART)
+  expect(await node.content.find(sha256(WHOLE))).toBe(join(node.directory, sha256(WHOLE)))
+  const path = await node.content.ensure(artefactOf(PART, origin.url))
+  expect(sha256(await readFile(path))).toBe(sha256(PART))
+  expect(origin.sent).toBe(PART.length)
+  expect((await readdir(node.directory)).filter((name) => name.includes('.'))).toEqual([])
+})
