@@ -13,6 +13,7 @@
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
+import { commitOf } from './commit.ts'
 import { licencesOf } from './licences.ts'
 import { NODE_OPTIONS } from './node-options.ts'
 
@@ -109,7 +110,10 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
         'const require = musterCreateRequire(import.meta.url)',
       ].join('\n'),
     },
-    define: { 'process.env.NODE_ENV': '"production"' },
+    define: {
+      'process.env.NODE_ENV': '"production"',
+      'process.env.MUSTER_COMMIT': JSON.stringify(file === BUNDLE ? (commitOf(ROOT)?.name ?? '') : ''),
+    },
     plugins: [apart(file), inlined],
   })
   const output = outputFiles?.[0]

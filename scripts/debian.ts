@@ -3,19 +3,37 @@
  * folder debian say what happens when the package is installed, updated, removed and purged
  * (docs/installing.md).
  */
-import { chmodSync, copyFileSync, existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { createHash } from 'node:crypto'
+import {
+  chmodSync,
+  copyFileSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import { execaSync } from 'execa'
 import packageJson from '../package.json' with { type: 'json' }
 import { ROOT, replaceFile } from './bundle.ts'
+import { type Commit, commitOf, debianVersion } from './commit.ts'
 
 /** Debian's names of the processors for which there is the pinned Node. */
 const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' }
 
 /** What Node needs, then the programs that make the mesh, and the group of those who may use the daemon. */
-const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, util-linux, wireguard-tools'
+const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, wireguard-tools'
+/** Announces the shared address by gratuitous ARP. */
+const RECOMMENDS = 'iputils-arping'
 /** For kernels without WireGuard, relayed paths, and the kind etcd. Only suggested: etcd's service starts at once. */
 const SUGGESTS = 'wireguard-go, etcd-server, etcd-client'
+
+/** Whoever publishes the package answers for it, and says so as Debian's own tools want it. */
+const MAINTAINER = `${process.env.DEBFULLNAME ?? 'muster'} <${process.env.DEBEMAIL ?? 'root@localhost'}>`
 
 /** Files that people change: dpkg asks before it replaces them, and keeps them until the package is purged. */
 const CONFFILES = [
@@ -62,6 +80,12 @@ export function debianPackage(
   // People put the cluster's settings here.
   mkdirSync(join(directory, 'etc/muster'))
   writeFileSync(join(directory, 'usr/share/doc/muster/copyright'), COPYRIGHT)
+  const commit = commitOf(ROOT)
+  const version = debianVersion(packageJson.version, commit)
+  writeFileSync(
+    join(directory, 'usr/share/doc/muster/changelog.gz'),
+    gzipSync(changelog(version, commit), { level: 9 }),
+  )
 
   const kibibytes = Number(
     execaSync('du', ['--summarize', '--block-size=1K', directory]).stdout.split('\t')[0],
@@ -69,7 +93,8 @@ export function debianPackage(
 
   const control = join(directory, 'DEBIAN')
   mkdirSync(control)
-  writeFileSync(join(control, 'control'), controlText(architecture, kibibytes))
+  writeFileSync(join(control, 'control'), controlText(version, architecture, kibibytes))
+  writeFileSync(join(control, 'md5sums'), checksums(directory))
   writeFileSync(join(control, 'conffiles'), CONFFILES.map(({ to }) => `/${to}\n`).join(''))
   for (const script of ['postinst', 'prerm', 'postrm']) {
     copyFileSync(join(ROOT, 'scripts/debian', script), join(control, script))
@@ -79,17 +104,40 @@ export function debianPackage(
   // xz takes a minute for Node. gzip's usual level takes twice as long as this one, and saves a megabyte.
   const options = ['--root-owner-group', '-Zgzip', '-z3', '--build']
   replaceFile(made, (file) => execaSync('dpkg-deb', [...options, directory, file]))
+  // The README installs `./dist/muster_*.deb`.
+  for (const other of globSync(join(ROOT, `dist/muster_*_${architecture}.deb`)))
+    if (other !== made) rmSync(other)
   return made
 }
 
-const controlText = (architecture: string, kibibytes: number): string => `Package: muster
-Version: ${packageJson.version}
+/** What `dpkg --verify` goes by. */
+const checksums = (directory: string): string =>
+  globSync('usr/**', { cwd: directory, withFileTypes: true })
+    .filter((entry) => entry.isFile())
+    .map((entry) => join(entry.parentPath, entry.name))
+    .sort()
+    .map(
+      (file) =>
+        `${createHash('md5').update(readFileSync(file)).digest('hex')}  ${relative(directory, file)}\n`,
+    )
+    .join('')
+
+function changelog(version: string, commit: Commit | null): string {
+  const time = commit?.time.replace(/(....)(..)(..)(..)(..)/, '$1-$2-$3T$4:$5:').concat('Z')
+  const date = new Date(time ?? Date.now()).toUTCString().replace('GMT', '+0000')
+  const source = commit === null ? 'the sources' : `commit ${commit.name}`
+  return `muster (${version}) unstable; urgency=medium\n\n  * Built from ${source}.\n\n -- ${MAINTAINER}  ${date}\n`
+}
+
+const controlText = (version: string, architecture: string, kibibytes: number): string => `Package: muster
+Version: ${version}
 Architecture: ${architecture}
-Maintainer: muster <root@localhost>
+Maintainer: ${MAINTAINER}
 Section: admin
 Priority: optional
 Installed-Size: ${kibibytes}
 Depends: ${DEPENDS}
+Recommends: ${RECOMMENDS}
 Suggests: ${SUGGESTS}
 Description: one Kubernetes cluster from identical machines
  ${packageJson.description}

@@ -29,7 +29,10 @@ export function manualFiles(prefix: string): Made[] {
   return [
     ...verbs.map(({ path, about }) => {
       const name = path.replaceAll(' ', '-')
-      return { path: `share/man/man1/${name}.1.gz`, bytes: gzipSync(pageOf(name, about, helpOf(path))) }
+      return {
+        path: `share/man/man1/${name}.1.gz`,
+        bytes: gzipSync(pageOf(name, about, helpOf(path)), { level: 9 }),
+      }
     }),
     { path: 'share/bash-completion/completions/muster', bytes: bashScript(verbs) },
     { path: `share/zsh/${zsh}/_muster`, bytes: zshScript(verbs) },

@@ -10,8 +10,12 @@ import { fromVerbOn } from './cli/framework/argv.ts'
 // has answered by then, and the name was never reached.
 setDefaultAutoSelectFamilyAttemptTimeout(2_000)
 
+// scripts/bundle.ts writes the commit in here; in a checkout scripts/muster sets it.
+const commit = process.env.MUSTER_COMMIT
+const build = commit ? `${manifest.version}+${commit}` : manifest.version
+
 const argv = process.argv.slice(2)
 const { runCommand } = await (fromVerbOn(argv)[0] === 'up'
   ? import('./cli/daemon.ts')
   : import('./cli/command.ts'))
-process.exitCode = await runCommand(argv, manifest.version)
+process.exitCode = await runCommand(argv, build)

@@ -69,7 +69,7 @@ async function support(
   if (status === null) {
     remark('no daemon answers here: the archive only has this machine')
     const inputs: ConfigInputs = { files: options.config ?? [], env: io.env, flags: {}, mayBeMember: true }
-    all.set('this-machine', await collected(alone(inputs, context.version, leaving)))
+    all.set('this-machine', await collected(alone(inputs, context.build, leaving)))
   } else {
     const client = context.connect(options)
     // From elsewhere each request has its own connection, and one may break.

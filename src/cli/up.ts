@@ -44,7 +44,7 @@ export function addUp(program: Command, context: Context): void {
     .action((options: Options) => up(options, context))
 }
 
-async function up(options: Options, { io, version, end }: Context): Promise<void> {
+async function up(options: Options, { io, build, end }: Context): Promise<void> {
   const { config, state, socket, interface: interfaceName, listen } = options
   const flags = {
     ...(state === undefined ? {} : { state }),
@@ -52,5 +52,5 @@ async function up(options: Options, { io, version, end }: Context): Promise<void
     ...(interfaceName === undefined ? {} : { interfaceName }),
     ...(listen === undefined ? {} : { listen }),
   }
-  end(await io.runDaemon({ files: config ?? [], env: io.env, flags }, version))
+  end(await io.runDaemon({ files: config ?? [], env: io.env, flags }, build))
 }

@@ -4,11 +4,19 @@ import { type Context, type JsonOption, withJson } from './framework/context.ts'
 export function addVersion(program: Command, context: Context): void {
   withJson(program.command('version'))
     .summary('show the version')
-    .description('Shows the version of the command. With --json {"name", "version", "node"}.')
+    .description(
+      'Shows the version of the command, and the commit that it was built from. With --json {"name", "version", "commit", "node"}.',
+    )
     .action(({ json }: JsonOption) => {
-      if (json) context.printJson({ name: 'muster', version: context.version, node: process.versions.node })
-      else context.print(versionText(context.version))
+      if (!json) return context.print(versionText(context))
+      const { version } = context
+      context.printJson({ name: 'muster', version, commit: commitOf(context), node: process.versions.node })
     })
 }
 
-export const versionText = (version: string): string => `muster ${version} (Node ${process.versions.node})`
+const commitOf = ({ build }: Context): string | null => build.split('+')[1] ?? null
+
+export function versionText(context: Context): string {
+  const commit = commitOf(context)
+  return `muster ${context.version} (${commit === null ? '' : `commit ${commit}, `}Node ${process.versions.node})`
+}

@@ -28,6 +28,20 @@ describe('muster status', () => {
     expect(stdout).toMatch(/^shop-12: formed, 4 of 4 machines, leader rack-2; this machine rack-1 /)
   })
 
+  it('shows each machine’s version of muster only where they differ', async () => {
+    await lab().start()
+    const shown = async (first: string): Promise<string> => {
+      const nodes = readyStatus().nodes.map((each, i) => ({
+        ...each,
+        version: i === 0 ? first : '0.2.0+1a2b3c4d',
+      }))
+      lab().daemon.current = { ...readyStatus(), nodes }
+      return (await run(status())).stdout
+    }
+    expect(await shown('0.2.0+1a2b3c4d')).not.toContain('0.2.0')
+    expect(await shown('0.1.0')).toMatch(/^rack-1 .* 0\.1\.0 .*\nrack-2 .* 0\.2\.0\+1a2b3c4d /m)
+  })
+
   it('is fine, however the cluster is', async () => {
     await lab().start()
     lab().daemon.current = { ...formingStatus(), self: { ...formingStatus().self, stage: 'blocked' } }

@@ -9,7 +9,10 @@ import { type Terminal, terminalOf } from '../terminal/terminal.ts'
 
 export interface Context {
   readonly io: Io
+  /** Of the release, as in the names of its packages: 0.2.0. */
   readonly version: string
+  /** With the commit, where that is known: 0.2.0+1a2b3c4d. */
+  readonly build: string
   readonly terminal: Terminal
   print(text: string): void
   /** The one document of `--json`. */
@@ -42,11 +45,12 @@ const DEFAULT_SOCKET = '/run/muster.sock'
 
 export type Connect = (socket: string) => DaemonClient
 
-export function contextOf(io: Io, version: string, connectTo: Connect, end: Context['end']): Context {
+export function contextOf(io: Io, build: string, connectTo: Connect, end: Context['end']): Context {
   let chosen: RemoteCluster | null = null
   return {
     io,
-    version,
+    version: build.replace(/\+.*/, ''),
+    build,
     end,
     terminal: terminalOf(io.stdout, io.env),
     print: (text) => void io.stdout.write(`${text}\n`),

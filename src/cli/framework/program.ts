@@ -84,7 +84,7 @@ export async function programOf(context: Context, verbs: Verbs): Promise<Command
   const program = new Command('muster')
     .usage('<verb> [options]')
     .description('Turns identical machines into one cluster, from one network token.')
-    .version(versionText(context.version), '-V, --version', 'show the version')
+    .version(versionText(context), '-V, --version', 'show the version')
     .option(
       '--cluster <cluster>',
       'run the verb for this cluster of `muster context list` (default: $MUSTER_CLUSTER)',

@@ -128,7 +128,8 @@ function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string 
 function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string[] {
   const names = status.nodes.map((node) => node.name)
   const isAmbiguous = new Set(names).size < names.length
-  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', '']
+  const isMixed = new Set(status.nodes.flatMap((node) => node.version ?? [])).size > 1
+  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', '']
   const rows = status.nodes.map((node) => [
     node.name,
     isAmbiguous ? shortId(node.id) : '',
@@ -137,6 +138,7 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boo
     stageText(node),
     seenWords(node, terminal),
     pathText(node),
+    isMixed ? (node.version ?? '') : '',
     nodeMarks(status, node, isElsewhere),
   ])
   const [first = '', ...rest] = table(header, rows)

@@ -124,6 +124,7 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
       path: pathTo(state, plan, member.id, now),
       rttMs: rttTo(state.mesh, member.id) ?? undefined,
       ...relayTo(state, plan, member.id),
+      ...versionOf(state, member.id),
       os: osSeen(state, member.id),
     }),
   )
@@ -161,8 +162,14 @@ function stranger(state: NodeState, id: NodeId, now: Millis): StatusNode {
     alive: id === state.id || state.links.has(id),
     lastSeenMs: lastSeen(state, id, now),
     path: id === state.id ? 'self' : 'none',
+    ...versionOf(state, id),
     os: NO_OS,
   }
+}
+
+function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version'> {
+  const version = id === state.id ? state.version : recordOf(state, id)?.version
+  return version === undefined ? {} : { version }
 }
 
 function lastSeen(state: NodeState, id: NodeId, now: Millis): number | null {

@@ -37,6 +37,8 @@ export interface StatusNode {
   /** At least 1; absent until measured. */
   readonly rttMs?: number | undefined
   readonly relay?: StatusRelay | undefined
+  /** Of muster there, as 0.2.0+1a2b3c4d. Absent until this daemon has heard of the machine. */
+  readonly version?: string | undefined
   readonly os: {
     readonly slot: string | null
     readonly version: string | null

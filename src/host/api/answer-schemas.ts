@@ -96,6 +96,7 @@ export const statusSchema = z.object({
             .catch(null),
         })
         .optional(),
+      version: z.string().optional(),
       os: z.object({
         slot: z.string().nullable(),
         version: z.string().nullable(),

@@ -1,0 +1,42 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execaSync } from 'execa'
+import { expect, it, onTestFinished } from 'vitest'
+import { commitOf, debianVersion } from '../../scripts/commit.ts'
+
+function repository() {
+  const root = mkdtempSync(join(tmpdir(), 'muster-commit-'))
+  onTestFinished(() => rmSync(root, { recursive: true }))
+  const git = (args: readonly string[], env = {}) => execaSync('git', args, { cwd: root, env }).stdout
+  git(['init', '--quiet'])
+  let edits = 0
+  const edit = () => writeFileSync(join(root, 'file'), `${++edits}`)
+  const commit = (date: string) => {
+    edit()
+    git(['add', 'file'])
+    const who = ['-c', 'user.name=test', '-c', 'user.email=test@example.org', '-c', 'commit.gpgsign=false']
+    git([...who, 'commit', '--quiet', '--message=edit'], { GIT_COMMITTER_DATE: date })
+    return debianVersion('0.2.0', commitOf(root))
+  }
+  return { root, git, edit, commit }
+}
+
+it('Debian packages of later commits sort higher, also within one second and across time zones', () => {
+  const { commit } = repository()
+  const dates = ['2026-12-26T09:00:00+09:00', '2026-12-26T09:00:00+09:00', '2026-12-26T01:00:00Z']
+  const versions = ['0.1.0', '0.2.0', ...dates.map(commit), '0.2.1']
+  for (const [i, version] of versions.slice(1).entries())
+    expect(execaSync('dpkg', ['--compare-versions', versions[i] ?? '', 'lt', version]).exitCode).toBe(0)
+})
+
+it('a build names its commit, says if files have changed since, and takes none from a folder above it', () => {
+  const { root, git, edit, commit } = repository()
+  commit('2026-12-26T01:00:00Z')
+  const hash = git(['rev-parse', 'HEAD']).slice(0, 8)
+  expect(commitOf(root)).toEqual({ name: hash, time: '20261226010000', count: 1 })
+  edit()
+  expect(commitOf(root)?.name).toBe(`${hash}.dirty`)
+  mkdirSync(join(root, 'unpacked'))
+  expect(commitOf(join(root, 'unpacked'))).toBeNull()
+})
