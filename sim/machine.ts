@@ -329,6 +329,9 @@ export function createMachine(
         for (const other of world.machines)
           if (effect.peers.includes(other.keys.id)) world.network.breakLink(index, other.index)
         return
+      case 'bug':
+        // A daemon would show it and go on. Here it must not pass unseen.
+        throw effect.error
       case 'log':
         counters.logged(effect.event)
         oracles.logged(machine, effect.event, effect.fields)

@@ -156,6 +156,8 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return `answers ${effect.request}: ${surveyText(effect.survey)}`
     case 'shun':
       return `has nothing to do with ${effect.peers.map(nameOf).join(', ') || 'nobody'} any more`
+    case 'bug':
+      return `has a bug in ${effect.part}`
     case 'log':
       if (effect.level === 'debug' && !everything) return null
       return `${effect.event} ${fieldsText(effect.fields, nameOf)}`

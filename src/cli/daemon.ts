@@ -2,8 +2,17 @@
 import { runVerb } from './framework/program.ts'
 import { processIo } from './terminal/io.ts'
 
-export const runCommand = (argv: readonly string[], version: string): Promise<number> =>
-  runVerb({ up: async () => (await import('./up.ts')).addUp }, argv, version, processIo(), asksNobody)
+/** The last lines of output have left by then. */
+const EXIT_MS = 200
+
+export async function runCommand(argv: readonly string[], version: string): Promise<number> {
+  const verbs = { up: async () => (await import('./up.ts')).addUp }
+  const code = await runVerb(verbs, argv, version, processIo(), asksNobody)
+  // A child or a socket that is left would keep the process, and systemd would call it running. What is
+  // meant to outlive the daemon, such as k3s or a command of `act run --all`, is detached and goes on.
+  setTimeout(() => process.exit(code), EXIT_MS).unref()
+  return code
+}
 
 function asksNobody(): never {
   throw new Error('`muster up` asks no daemon')

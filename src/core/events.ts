@@ -165,6 +165,8 @@ export type Effect =
       readonly genesis: Digest
       readonly secret: Secret<Uint8Array> | null
     }
+  /** An exception in what only describes (status/guard.ts). It is repeated as long as it happens. */
+  | { readonly kind: 'bug'; readonly part: string; readonly error: unknown }
   | {
       readonly kind: 'log'
       readonly level: 'debug' | 'info' | 'warn'

@@ -12,10 +12,11 @@ import { startDatastore, startFileParts, startMeshParts, startSystemParts } from
 import { startServices } from './daemon/services.ts'
 import { createLog, logOptions } from './journal/log.ts'
 import { createMetrics } from './metrics/metrics.ts'
+import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './process/ending.ts'
 import { nameProcess, takeNotifySocket } from './process/service-manager.ts'
-import { type DaemonExit, handleSignals } from './process/signals.ts'
+import { handleSignals } from './process/signals.ts'
 
-/** @returns the exit code: 0 after a requested stop */
+/** @returns the exit code: 0 after a requested stop. The caller ends the process, whatever still runs. */
 export async function runDaemon(inputs: ConfigInputs, version: string): Promise<number> {
   nameProcess()
   const config = readConfig({ ...inputs, mayBeMember: true })
@@ -24,16 +25,8 @@ export async function runDaemon(inputs: ConfigInputs, version: string): Promise<
   const metrics = createMetrics()
   handleSignals(log, metrics, ended.resolve)
   const tellReady = takeNotifySocket(process.env, log)
-  const daemon = await startDaemon({ config, version, log, metrics, end: ended.resolve })
-  void tellReady()
-  const ending = await ended.promise
-  log.write('info', 'daemon.ending', { how: ending })
-  await daemon.stop(ending)
-  return ending === 'failed' ? 1 : 0
-}
-
-interface Daemon {
-  stop(ending: DaemonExit): Promise<void>
+  const starting = startDaemon({ config, version, log, metrics, end: ended.resolve })
+  return await runUntilEnded(starting, ended.promise, log, tellReady)
 }
 
 async function startDaemon(given: DaemonOptions): Promise<Daemon> {
@@ -67,12 +60,11 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     return {
       async stop(ending) {
         keep.isOn = keep.isOn && ending !== 'interrupted'
-        await opened.disposeAsync()
-        await api.close()
+        await opened.disposeAsync().finally(api.close)
       },
     }
   } catch (error) {
-    await opened.disposeAsync()
+    await closeWithin(STOP_MS, log, () => opened.disposeAsync())
     throw error
   }
 }

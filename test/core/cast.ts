@@ -136,6 +136,8 @@ export async function cast(casting: Casting): Promise<Cast> {
           stage.tell(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
           break
         }
+        case 'bug':
+          throw effect.error
         case 'distribution':
           actor.order = effect.order
           break

@@ -193,6 +193,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'token.former-there',
     'token.refused',
   ],
+  'it takes a bug: test/host/process/core-driver.test.ts plants one': ['bug.*'],
   'a person has to find out first which machine is right: its hint says how, and no command is right for all':
     [
       'datastore.backup-missing',

@@ -1,8 +1,9 @@
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
+import { until } from '../../lab/machines/until.ts'
 import {
   type Cluster,
   createCluster,
@@ -138,6 +139,32 @@ describe('a command under an act on three servers', () => {
       readFileSync(join(host.place.stateDirectory, '../plain'), 'utf8').match(/\n/g),
     )
     expect(lines.map((found) => found?.length)).toEqual([1, 1, 1])
+  })
+
+  it('runs on while its daemon is restarted, which ends without waiting for it', {
+    timeout: 2 * PATIENCE_MS,
+  }, async () => {
+    await untilFree()
+    const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
+    const script = `cd ${DISK_PATH}; echo >>begun; until [ -e go ]; do sleep 0.1; done`
+    const ordered = await act(cluster.host(1), ['/bin/sh', '-c', script], '--all')
+    expect(ordered.exitCode, ordered.stderr).toBe(0)
+    const first = await until(
+      'the command runs',
+      () => hosts.find((host) => existsSync(onDisk(host, 'begun'))),
+      {
+        timeoutMs: PATIENCE_MS,
+      },
+    )
+    await first.stop()
+    await first.startDaemon()
+    for (const host of hosts) writeFileSync(onDisk(host, 'go'), '')
+    await untilView(hosts, 'all have run it', (seen) =>
+      [...seen.values()].every(
+        ({ rollout }) => rollout?.state === 'done' && rollout.command?.includes('begun'),
+      ),
+    )
+    expect(hosts.map((host) => readFileSync(onDisk(host, 'begun'), 'utf8'))).toEqual(['\n', '\n', '\n'])
   })
 
   it('that fails on one machine begins on no other before a person decides', {

@@ -127,7 +127,9 @@ export function noticesOf(
   )
   const past = before.filter(
     ({ key, isDoubtful }) =>
-      !lasting.some((now) => now.key === key) && (!isDoubtful || isLed(status, history)),
+      !lasting.some((now) => now.key === key) &&
+      (!isDoubtful || isLed(status, history)) &&
+      !mayBeHidden(key, status),
   )
   return {
     told: {
@@ -161,6 +163,11 @@ export function noticesOf(
       .map(({ id }) => id),
   }
 }
+
+/** A problem that a bug keeps out of the status is not over. */
+const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
+  (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
+  problems.some(({ code }) => code.startsWith('bug.status.problems.'))
 
 const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('agent ')
 

@@ -33,27 +33,50 @@ import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
+import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { tickTroubles, troublesOfOthers } from './troubles.ts'
 
-export function problemsOf(state: NodeState, now: Millis): HostProblem[] {
-  const plan = planOf(state)
-  return [
-    ...ownProblems(state, now),
-    ...releaseProblems(state, now),
-    ...foundingProblems(state, now),
-    ...planProblems(state, now),
-    ...cloneProblems(state, now),
-    ...troublesOfOthers(state, now),
-    ...distributionProblems(state, now),
-    ...(plan === null ? [] : rolloutProblems({ state, now }, plan)),
-    ...osProblems(state, now),
-    ...state.mesh.problems,
-    ...state.distribution.problems,
-    ...addressProblems(state, now),
-  ]
+type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
+
+/** In the order in which they are shown. A bug in one source hides only its own problems. */
+const SOURCES: Readonly<Record<string, ProblemSource>> = {
+  own: ownProblems,
+  release: releaseProblems,
+  founding: foundingProblems,
+  silence: silenceProblems,
+  paths: ofMember(pathProblems),
+  membership: ofMember(membershipProblems),
+  latency: ofMember(latencyProblems),
+  'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
+  config: ofMember(configProblems),
+  clones: cloneProblems,
+  others: troublesOfOthers,
+  datastore: distributionProblems,
+  rollouts: (state, now) => {
+    const plan = planOf(state)
+    return plan === null ? [] : rolloutProblems({ state, now }, plan)
+  },
+  os: osProblems,
+  host: ({ mesh, distribution }) => [...mesh.problems, ...distribution.problems],
+  address: addressProblems,
+}
+
+export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostProblem[] =>
+  Object.entries(SOURCES).flatMap(([name, source]) =>
+    guarded(onBug, `status.problems.${name}`, () => source(state, now), []),
+  )
+
+/** Other nodes have no path in the mesh, and no say in settings. */
+function ofMember(
+  source: (state: NodeState, plan: Plan, now: Millis) => readonly HostProblem[],
+): ProblemSource {
+  return (state, now) => {
+    const plan = planOf(state)
+    return plan === null || memberOf(plan, state.id) === undefined ? [] : source(state, plan, now)
+  }
 }
 
 function ownProblems(state: NodeState, now: Millis): HostProblem[] {
@@ -236,7 +259,7 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
 const ALONE =
   ', or this machine if the servers are fine: machines at several sites need `muster.discovery`, set on all of them'
 
-function planProblems(state: NodeState, now: Millis): HostProblem[] {
+function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   if (plan === null) return []
   const problems: HostProblem[] = []
@@ -276,8 +299,11 @@ function planProblems(state: NodeState, now: Millis): HostProblem[] {
       })
     }
   }
-  // The rest is for members: others have no path in the mesh, and no say in settings.
-  if (!isIn) return problems
+  return problems
+}
+
+function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+  const problems: HostProblem[] = []
   // A relayed path takes some seconds, and a machine that has just lost power looks the same at first.
   const unreachable = unreachablePeers(state, now).filter(
     (id) => now - (state.since.get(pathless(id)) ?? now) >= MESH_PATIENCE_MS,
@@ -286,17 +312,17 @@ function planProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'mesh.unreachable',
       severity: 'warning',
-      message: `no mesh path to ${unreachable.map((id) => nameOf(id)).join(', ')}`,
+      message: `no mesh path to ${unreachable.map((id) => memberOf(plan, id)?.name ?? id).join(', ')}`,
       hint: `check that UDP passes between the machines (${unreachable
         .flatMap((id) => recordOf(state, id)?.endpoints[0] ?? [])
         .join(', ')})`,
     })
   }
-  problems.push(
-    ...membershipProblems(state, plan, now),
-    ...latencyProblems(state, plan),
-    ...podRangeProblems(plan),
-  )
+  return problems
+}
+
+function configProblems(state: NodeState, plan: Plan): HostProblem[] {
+  const problems: HostProblem[] = []
   const { cluster } = state.settings
   const inPlan = withoutHeartbeat(plan.settings)
   const namesKeys = cluster.operators.length > 0
@@ -412,11 +438,20 @@ export function tickProblems(step: Step): void {
   const { state, now } = step
   if (now < state.problemsAt) return
   state.problemsAt = after(step, PROBLEMS_MS)
-  tickTroubles(step)
-  const problems = problemsOf(state, now)
+  const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
+  guarded(onBug, 'status.troubles', () => tickTroubles(step), undefined)
+  guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
+}
+
+/** Keeps since when each problem and each wait has lasted. Nothing is decided by these times. */
+function noteProblems(step: Step, onBug: OnBug): void {
+  const { state, now } = step
+  const problems = problemsOf(state, now, onBug)
   const current = new Set([
     ...problems.map((problem) => problem.code),
-    ...waitingFor(state, now).map((item) => `waiting.${item.key}`),
+    ...guarded(onBug, 'status.waiting', () => waitingFor(state, now), []).map(
+      (item) => `waiting.${item.key}`,
+    ),
     ...unreachablePeers(state, now).map(pathless),
   ])
   for (const problem of problems) {

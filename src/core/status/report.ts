@@ -10,6 +10,7 @@ import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.
 import { stageOf } from '../rollouts/node-stage.ts'
 import { addressHolder } from '../shared-address/lease.ts'
 import type { NodeState } from '../state.ts'
+import { guarded, type OnBug, rethrow } from './guard.ts'
 import { problemsOf, waitingFor } from './problems.ts'
 import { rolloutsOf } from './rollout-status.ts'
 import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './status.ts'
@@ -22,53 +23,84 @@ function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
 
 const NO_OS = { slot: null, version: null, digest: null } as const
 
-/** @param hostProblems of store and network, not of mesh and distribution */
-export function statusOf(
-  state: NodeState,
-  now: Millis,
-  hostProblems: readonly HostProblem[] = [],
-  hostSince: ReadonlyMap<string, Millis> = new Map(),
-): StatusDocument {
+/** What the host adds to the status. */
+export interface HostReport {
+  /** Of store and network, not of mesh and distribution. */
+  readonly problems: readonly HostProblem[]
+  readonly since: ReadonlyMap<string, Millis>
+  readonly onBug: OnBug
+}
+
+const NO_HOST: HostReport = { problems: [], since: new Map(), onBug: rethrow }
+
+/** Where a part fails, its stand-in claims nothing good: not ready, not healthy, degraded. */
+export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
+  const part = <T>(name: string, make: () => T, instead: T): T =>
+    guarded(host.onBug, `status.${name}`, make, instead)
   const plan = planOf(state)
   const certified = certifiedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
-  const since = (code: string): string => wallTime(state, state.since.get(code) ?? hostSince.get(code) ?? now)
-  const problems: StatusProblem[] = [...problemsOf(state, now), ...hostProblems].map((problem) => ({
-    code: problem.code,
-    severity: problem.severity,
-    since: since(problem.code),
-    message: problem.message,
-    hint: problem.hint,
-  }))
+  const since = (code: string): string =>
+    part('since', () => wallTime(state, state.since.get(code) ?? host.since.get(code) ?? now), NO_TIME)
+  const problems: StatusProblem[] = [...problemsOf(state, now, host.onBug), ...host.problems].map(
+    (problem) => ({
+      code: problem.code,
+      severity: problem.severity,
+      since: since(problem.code),
+      message: problem.message,
+      hint: problem.hint,
+    }),
+  )
+  const kind = plan?.settings.distribution ?? state.settings.cluster.distribution
   return {
     apiVersion: 'muster/v1',
     self: {
       id: state.id,
       name: member?.name ?? state.claim.name,
-      stage: stageOf(state, now),
+      stage: part('stage', () => stageOf(state, now), 'blocked'),
       address: member?.address ?? null,
       role: member?.role ?? 'pending',
     },
     cluster: {
       id: state.genesisId,
       network: state.settings.network,
-      state: clusterState(state, now, problems),
+      state: part('cluster', () => clusterState(state, now, problems), 'degraded'),
       expect: state.settings.expect,
       era: plan?.era ?? null,
       term: state.replication.leaderTerm,
       leader: state.replication.leader,
       planIndex: certified?.index ?? null,
-      ...sharedAddress(state, plan, now),
+      ...part('address', () => sharedAddress(state, plan, now), {}),
     },
-    nodes: plan === null ? strangers(state, now) : members(state, plan, now),
-    distribution: datastore(state, plan),
-    act: actOf(state, plan, now),
-    turns: plan === null ? [] : turnsOf(state, plan, now),
-    ...(plan === null ? { rollout: null, beside: null } : rolloutsOf({ state, now }, plan)),
-    waitingFor: waitingFor(state, now).map((item) => `${item.text} (since ${since(`waiting.${item.key}`)})`),
+    nodes:
+      part('nodes', () => (plan === null ? strangers(state, now) : members(state, plan, now)), null) ??
+      bareMembers(state, plan),
+    distribution: part('datastore', () => datastore(state, plan, kind), { kind, ...NO_DATASTORE }),
+    act: part('act', () => actOf(state, plan, now), null),
+    turns: part('turns', () => (plan === null ? [] : turnsOf(state, plan, now)), []),
+    ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
+    waitingFor: part('waiting', () => waitingFor(state, now), []).map(
+      (item) => `${item.text} (since ${since(`waiting.${item.key}`)})`,
+    ),
     problems,
   }
 }
+
+const NO_TIME = '1970-01-01T00:00:00.000Z'
+const NO_DATASTORE = { version: null, healthy: false, members: [] } as const
+const NO_ROLLOUT = { rollout: null, beside: null } as const
+
+/** Backups and the names for pods go by the list of members, so it must not be empty because of a bug. */
+const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
+  (plan?.members ?? [])
+    .map(
+      ({ id, name, address, role }): StatusNode => ({
+        ...{ id, name, address, role, stage: null, lastSeenMs: null, os: NO_OS },
+        alive: id === state.id || state.links.has(id),
+        path: id === state.id ? 'self' : 'none',
+      }),
+    )
+    .sort(byName)
 
 function sharedAddress(
   state: NodeState,
@@ -195,8 +227,7 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
 }
 
 /** An agent has the leader's facts. */
-function datastore(state: NodeState, plan: Plan | null): StatusDocument['distribution'] {
-  const kind = plan?.settings.distribution ?? state.settings.cluster.distribution
+function datastore(state: NodeState, plan: Plan | null, kind: string): StatusDocument['distribution'] {
   const facts = state.distribution
   const isOwn = facts.running && (plan === null || isServer(plan, state.id))
   const own = isOwn ? facts : state.heartbeats.view.datastore
@@ -301,7 +332,7 @@ function tellingName(plan: Plan, id: NodeId): string {
 }
 
 /** Oldest first, as far back as the plan goes. */
-export function historyOf(state: NodeState): HistoryEntry[] {
+export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []
   const nameOfNode = (id: NodeId | null): string => (id === null ? 'the cluster' : tellingName(plan, id))
@@ -314,7 +345,7 @@ export function historyOf(state: NodeState): HistoryEntry[] {
     text: `founded as ${state.genesisId?.slice(0, 12)}`,
     by: null,
   }
-  const rest = plan.history.map(({ index, term, at, cause, node, by: given }) => {
+  const entryOf = ({ index, term, at, cause, node, by: given }: Plan['history'][number]): HistoryEntry => {
     const by = given === null ? null : redactedAuthor(given)
     return {
       index,
@@ -325,6 +356,11 @@ export function historyOf(state: NodeState): HistoryEntry[] {
       text: `${nameOfNode(node)} ${TEXTS[cause] ?? cause}${by === null ? '' : byText(by)}`,
       by: by === null ? null : { ...by, where: nameOf(plan, by.where) },
     }
+  }
+  const rest = plan.history.map((line) => {
+    const { index, term, cause, node } = line
+    const bare = { index, term, cause, node, at: null, text: cause, by: null }
+    return guarded(onBug, 'history', () => entryOf(line), bare)
   })
   return [founded, ...rest]
 }

@@ -30,7 +30,7 @@ export async function openApi(base: DaemonContext, parts: ApiParts): Promise<Loc
     onFailure: (error: unknown) => log.write('error', 'api.failed', { message: stackOf(error) }),
   }
   const api = await startLocalApi({ ...answering, socketPath: config.socketPath })
-  const page = startPageServer({ ...answering, ...config.page, log: log.write })
+  const page = startPageServer({ ...answering, ...config.page, log: log.write, onBug: base.bugs.note })
   opened.defer(page.close)
   base.problems.push(page.problems)
   parts.mesh.watchAddress(page.follow)
@@ -44,7 +44,7 @@ export async function openApi(base: DaemonContext, parts: ApiParts): Promise<Loc
 }
 
 function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
-  const { config, log, metrics, token, opened, keep, end } = base
+  const { bugs, config, log, metrics, token, opened, keep, end } = base
   const { mesh, content, bundles, distribution, backups, errands, driver, order, image, inquiry } = parts
   const remembered = trackPreviousSettings(config.stateDirectory, driver.settings, (error) =>
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
@@ -55,7 +55,10 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     history: driver.history,
     subscribe: log.subscribe,
     metrics: async () =>
-      await metrics.text({ version: base.version, status: driver.status(), traffic: await mesh.traffic() }),
+      await metrics.text(
+        { version: base.version, status: driver.status(), traffic: await mesh.traffic() },
+        bugs.note,
+      ),
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask: inquiry.ask }).look,
     settings: remembered.known,

@@ -15,8 +15,9 @@ import { ownSecrets } from '../journal/own-secrets.ts'
 import type { Metrics } from '../metrics/metrics.ts'
 import { clusterInternalNow, type IsClusterInternal } from '../network/addresses/cluster-internal.ts'
 import { NetworkHandle } from '../network/network-handle.ts'
+import { type Bugs, createBugs } from '../process/bugs.ts'
 import { CoreHandle } from '../process/core-handle.ts'
-import type { DaemonExit } from '../process/signals.ts'
+import { closeWithin, type DaemonExit, STOP_MS } from '../process/ending.ts'
 import { STATE_FORMAT } from '../state/state-format.ts'
 import { openStateStore, type StateStore } from '../state/store.ts'
 
@@ -38,6 +39,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly crypto: Crypto
   readonly token: TokenHistory
   readonly redactor: FactRedactor
+  readonly bugs: Bugs
   readonly core: CoreHandle
   readonly network: NetworkHandle
   readonly isInside: IsClusterInternal
@@ -69,6 +71,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
     const token = new TokenHistory(config.token, config.settings.networkId, stateDirectory)
     const network = new NetworkHandle()
     network.onOpen((joined) => token.join(joined))
+    const redactor = new FactRedactor(ownSecrets(identity, [config.token], config))
     return {
       ...given,
       config,
@@ -79,7 +82,8 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       identity,
       crypto: createCrypto(identity),
       token,
-      redactor: new FactRedactor(ownSecrets(identity, [config.token], config)),
+      redactor,
+      bugs: createBugs(log.write, (text) => redactor.text(text)),
       core,
       network,
       isInside: clusterInternalNow(() => core.planned() ?? { index: -1, settings: cluster }),
@@ -90,7 +94,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       keep: { isOn: true },
     }
   } catch (error) {
-    await opened.disposeAsync()
+    await closeWithin(STOP_MS, log, () => opened.disposeAsync())
     throw error
   }
 }

@@ -2,6 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import type { NodeStart } from '../../core/events.ts'
 import { meshNames } from '../../core/mesh-order.ts'
+import { guarded } from '../../core/status/guard.ts'
 import type { Backups } from '../backups/backups.ts'
 import { startNodeBackups } from '../backups/node-backups.ts'
 import type { Distribution } from '../distribution/distribution.ts'
@@ -61,7 +62,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
   const driver =
     start.damaged === null
       ? startCoreDriver(crypto, machineOf(base, parts), start)
-      : startReadOnlyDriver(crypto, start)
+      : startReadOnlyDriver(crypto, base.bugs, start)
   opened.defer(() => driver.stop())
   core.start(driver)
   const preflight = startPreflight({
@@ -80,10 +81,12 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
 }
 
 function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
-  const { config, identity, log, network, report, redactor, token } = base
+  const { bugs, config, identity, log, network, report, redactor, token } = base
   const { stateDirectory } = config
   const { mesh, names, sharedAddress, distribution, slots, errands, errandOrders } = parts
   const { send, dial, publish, lookup, shun } = network
+  const problemsOfPart = (problems: CoreHost['problems']) =>
+    guarded(bugs.note, 'status.problems.machine', problems, [])
   return {
     ...report,
     ...{ send, dial, publish, lookup, shun },
@@ -106,9 +109,10 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     keepSilence: (silence) => void keepSilence(stateDirectory, silence).catch(() => undefined),
     problems: () => [
       ...config.warnings,
-      ...redactor.problems(base.problems.flatMap((problems) => problems())),
-      ...token.problems(),
+      ...redactor.problems(base.problems.flatMap(problemsOfPart)),
+      ...problemsOfPart(() => token.problems()),
     ],
+    bugs,
     failed: (error) => {
       log.write('error', 'core.failed', { message: stackOf(error) })
       base.end('failed')

@@ -107,6 +107,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
     ...places,
     expected: base.cluster.distribution,
     etcd: config.etcd,
+    onBug: base.bugs.note,
     kubernetes: {
       ...kubernetes,
       content,

@@ -57,6 +57,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     config,
     version: base.version,
     log,
+    onBug: base.bugs.note,
     driver,
     identity,
     settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),

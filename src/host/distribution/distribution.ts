@@ -6,6 +6,7 @@ import { resolve } from 'node:path'
 import type { LogFields } from '../../core/events.ts'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/ground/settings.ts'
 import type { DistributionFacts, DistributionOrder } from '../../core/plan/orders.ts'
+import type { OnBug } from '../../core/status/guard.ts'
 import { meshOnlyCluster } from './datastore-problems.ts'
 import { EtcdBackend } from './etcd/etcd.ts'
 import { type EtcdArchives, EtcdRelease } from './etcd/release.ts'
@@ -69,6 +70,7 @@ export interface DistributionOptions {
   onFacts(facts: DistributionFacts): void
   log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
   count(counter: string): void
+  readonly onBug?: OnBug
 }
 
 export function startDistribution(options: DistributionOptions): Distribution {
@@ -177,7 +179,7 @@ class SwitchingDistribution implements Distribution {
   }
 
   #start(kind: Kind): Distribution {
-    const { kubernetes, onFacts, log, count } = this.#options
+    const { kubernetes, onFacts, log, count, onBug } = this.#options
     const runDirectory = resolve(this.#options.runDirectory)
     const report = {
       onFacts: (facts: DistributionFacts) => {
@@ -185,6 +187,7 @@ class SwitchingDistribution implements Distribution {
       },
       log,
       count,
+      onBug,
     }
     if (kind !== 'etcd' && kubernetes !== undefined) {
       const { directories, dataDirectory, binDirectory, externalDatastore, socketPath, ...options } =

@@ -3,6 +3,7 @@ import type { ClusterSettings } from '../../core/ground/settings.ts'
 import type { Token } from '../../core/ground/token.ts'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
+import type { OnBug } from '../../core/status/guard.ts'
 import type { Notice } from '../../core/status/notices.ts'
 import type { ProgramOffer, ProgramRequest } from '../distribution/kubernetes/program/from-servers.ts'
 import type { LocalHealth } from '../health/local-health.ts'
@@ -35,6 +36,7 @@ export interface InquiryOptions {
     }
   readonly version: string
   readonly log: Log
+  readonly onBug: OnBug
   readonly driver: Pick<CoreDriver, 'status' | 'history' | 'settings' | 'isMember'>
   readonly identity: Identity
   readonly tokens: () => readonly Token[]
@@ -77,6 +79,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     },
     deliveredByOthers: (ids, signal) => deliveredByOthers(inquiries, status(), ids, signal),
     log: log.write,
+    onBug: parts.onBug,
   })
   const checks = async (): Promise<DoctorFinding[]> => {
     const { cluster } = config.settings

@@ -1,16 +1,20 @@
 /** Renders the metrics in Prometheus' text format. */
 import { Counter, Registry } from 'prom-client'
+import { guarded, type OnBug } from '../../core/status/guard.ts'
 import type { CounterSeries } from './metrics.ts'
-import { exposeState, gauge, type StateMetrics } from './state-metrics.ts'
+import { gauge, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
 
 export function expose(
   counters: ReadonlyMap<string, ReadonlyMap<string, CounterSeries>>,
   state: StateMetrics | null,
+  onBug: OnBug,
 ): Promise<string> {
   const registry = new Registry()
-  for (const [name, all] of counters) exposeCounter(registry, name, [...all.values()])
-  exposeProcess(registry)
-  if (state !== null) exposeState(registry, state)
+  const part = (name: string, add: () => void): void => guarded(onBug, `metrics.${name}`, add, undefined)
+  for (const [name, all] of counters) part('counters', () => exposeCounter(registry, name, [...all.values()]))
+  part('process', () => exposeProcess(registry))
+  if (state !== null)
+    for (const [name, add] of Object.entries(STATE_METRICS)) part(name, () => add(registry, state))
   return registry.metrics()
 }
 

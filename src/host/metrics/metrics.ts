@@ -1,6 +1,7 @@
 /**
  * Counters for Prometheus, named after log events: `message.refused` becomes muster_message_refused_total.
  */
+import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { StateMetrics } from './state-metrics.ts'
 
 export type MetricLabels = Readonly<Record<string, string>>
@@ -10,7 +11,7 @@ export interface Metrics {
   count(name: string, labels?: MetricLabels): void
   value(name: string, labels?: MetricLabels): number
   /** @param state null for counters only */
-  text(state: StateMetrics | null): Promise<string>
+  text(state: StateMetrics | null, onBug?: OnBug): Promise<string>
 }
 
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
@@ -42,10 +43,10 @@ export function createMetrics(): Metrics {
       seriesOf(name, labels).count += 1
     },
     value: (name, labels = {}) => counters.get(name)?.get(keyOf(labels))?.count ?? 0,
-    async text(state) {
+    async text(state, onBug = rethrow) {
       // Only when scraped, to save memory.
       const { expose } = await import('./exposition.ts')
-      return await expose(counters, state)
+      return await expose(counters, state, onBug)
     },
   }
 }

@@ -21,7 +21,14 @@ const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
 ]
 const SEVERITIES = ['info', 'warning', 'error'] as const
 
-export function exposeState(registry: Registry, { version, status, traffic }: StateMetrics): void {
+export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: StateMetrics) => void>> = {
+  cluster: exposeCluster,
+  problems: (registry, { status }) => exposeProblems(registry, status),
+  rollouts: (registry, { status }) => exposeRollouts(registry, status),
+  nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
+}
+
+function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {
   const { cluster, self, distribution } = status
   const several = <Name extends string>(name: string, help: string, labelNames: readonly Name[]) =>
     new Gauge({ name, help, labelNames, registers: [registry] })
@@ -60,10 +67,6 @@ export function exposeState(registry: Registry, { version, status, traffic }: St
     (status.act?.ageMs ?? 0) / 1_000,
   )
   gauge(registry, 'muster_waiting_for', 'How many things this node is waiting for', status.waitingFor.length)
-
-  exposeProblems(registry, status)
-  exposeRollouts(registry, status)
-  exposeNodes(registry, status, traffic)
 }
 
 function exposeProblems(registry: Registry, { problems }: StatusDocument): void {

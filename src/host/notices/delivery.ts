@@ -7,6 +7,7 @@
 import { errorText } from '../../core/ground/error-text.ts'
 import { type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
+import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import { endOf, idsOfSame, type Notice, noticesOf } from '../../core/status/notices.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import { coalescedSleep } from '../process/shared-timer.ts'
@@ -49,6 +50,7 @@ export interface NoticesOptions {
     event: string,
     fields: Readonly<Record<string, string | number>>,
   ) => void
+  readonly onBug?: OnBug
   readonly patience?: Partial<DeliveryTimings>
 }
 
@@ -62,7 +64,7 @@ export interface Notices {
 }
 
 export function startNotices(options: NoticesOptions): Notices {
-  const { directory, status, history, webhook, deliveredByOthers, log } = options
+  const { directory, status, history, webhook, deliveredByOthers, log, onBug = rethrow } = options
   const patience = { ...PATIENCE, ...options.patience }
   const book = openNoticeOutbox(directory)
   const listeners = new Set<(notice: Notice) => void>()
@@ -154,8 +156,8 @@ export function startNotices(options: NoticesOptions): Notices {
   const run = async (): Promise<void> => {
     await coalescedSleep(patience.beginMs, ending.signal)
     while (!ending.signal.aborted) {
-      await checkStatus()
-      if (webhook !== null) await deliver(webhook)
+      await checkStatus().catch((error: unknown) => onBug('events.making', error))
+      if (webhook !== null) await deliver(webhook).catch((error: unknown) => onBug('events.sending', error))
       await coalescedSleep(patience.lookMs, ending.signal)
     }
   }

@@ -7,6 +7,7 @@ import { isIP } from 'node:net'
 import { getConnInfo } from '@hono/node-server/conninfo'
 import type { LogFields } from '../../core/events.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
+import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { ErrorDocument } from '../api/answer-schemas.ts'
 import { closeGently, httpServer } from '../api/http.ts'
 import { openRoutes, type RouteOptions } from '../api/routes.ts'
@@ -24,6 +25,7 @@ export interface PageSettings {
 
 export interface PageOptions extends RouteOptions, PageSettings {
   log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly onBug?: OnBug
 }
 
 export interface PageServer {
@@ -42,7 +44,7 @@ const WILDCARDS = ['0.0.0.0', '::']
 export function startPageServer(options: PageOptions): PageServer {
   const { port, listen } = options
   const routes = openRoutes(options, byAddress, atMost(REQUESTS_PER_SECOND, REQUESTS_BURST))
-  addPage(routes, options.view)
+  addPage(routes, options)
   const servers = new Map<string, Server>()
   const faults = new Map<string, string>()
   let meshAddress: string | null = null
@@ -107,14 +109,17 @@ export function startPageServer(options: PageOptions): PageServer {
   }
 }
 
-function addPage(routes: Routes, view: RouteOptions['view']): void {
+function addPage(routes: Routes, { view, onBug = rethrow }: PageOptions): void {
   for (const { name, type, text } of [STYLE, SCRIPT]) {
     routes.get(`/${name}`, (asked) => asked.body(text, 200, { 'content-type': type }))
   }
   routes.get('/', async (asked) => {
-    const health = await view.health()
+    const health = await view.health().catch((error: unknown) => {
+      onBug('page.health', error)
+      return null
+    })
     return asked.html(
-      renderPage({ status: view.status(), health, history: view.history() }, new Date()),
+      renderPage({ status: view.status(), health, history: view.history(), onBug }, new Date()),
       200,
       {
         'cache-control': 'no-store',

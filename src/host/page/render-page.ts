@@ -3,6 +3,7 @@ import { html } from 'hono/html'
 import { compareText } from '../../core/ground/ids.ts'
 import { mapTexts, printableText } from '../../core/ground/redact.ts'
 import { actWord } from '../../core/plan/plan.ts'
+import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
   appsBy,
@@ -63,14 +64,20 @@ export interface PageContent {
   readonly status: StatusDocument
   readonly health: ClusterHealth | null
   readonly history: readonly HistoryEntry[]
+  readonly onBug?: OnBug
 }
 
 /** @param own null on the public page, which names no apps */
-export function renderPage(shown: PageContent, now: Date, own: PageActions | null = null): Html {
+export function renderPage(
+  { onBug = rethrow, ...shown }: PageContent,
+  now: Date,
+  own: PageActions | null = null,
+): Html {
   const { status, health, history } = mapTexts(shown, printableText)
   const { cluster, self } = status
   const actions = own ?? NO_ACTIONS
   const mayName = own !== null
+  const section = (id: string, render: () => Html): Html => guarded(onBug, `page.${id}`, render, missing(id))
   return html`<!doctype html>
 <html lang="en">
 <head>
@@ -85,17 +92,20 @@ export function renderPage(shown: PageContent, now: Date, own: PageActions | nul
 <body>
 <p id="silence" role="status" hidden>${self.name} no longer answers. This is its last answer.</p>
 <main>
-${headOf(status, health, now, actions, mayName)}
-${problemsOf(status, now, actions)}
-${workOf(status, now, actions)}
-${appsOf(health, mayName)}
-${machinesOf(status, health, actions)}
-${datastoreOf(status)}
-${historyOf(history)}
+${section('head', () => headOf(status, health, now, actions, mayName))}
+${section('problems', () => problemsOf(status, now, actions))}
+${section('work', () => workOf(status, now, actions))}
+${section('apps', () => appsOf(health, mayName))}
+${section('machines', () => machinesOf(status, health, actions))}
+${section('datastore', () => datastoreOf(status))}
+${section('history', () => historyOf(history))}
 </main>
 </body>
 </html>`
 }
+
+const missing = (id: string): Html =>
+  html`<section id="${id}"><p class="warn">A bug in muster keeps it from showing this part (${id}).</p></section>`
 
 function headOf(
   status: StatusDocument,

@@ -39,9 +39,11 @@ import { type EraRoot, memberOf } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
-import { historyOf, otherMembers, statusOf } from '../../core/status/report.ts'
+import { guarded } from '../../core/status/guard.ts'
+import { type HostReport, historyOf, otherMembers, statusOf } from '../../core/status/report.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import { dropSuperseded, refusalWhileDiskFull, saveUntilDone } from '../state/disk-full.ts'
+import type { Bugs } from './bugs.ts'
 import { runDuePolls } from './shared-timer.ts'
 
 type NetworkSecret = Extract<Effect, { kind: 'network-secret' }>
@@ -72,6 +74,7 @@ export interface CoreHost {
   problems(): readonly HostProblem[]
   log(level: 'debug' | 'info' | 'warn' | 'error', event: string, fields: LogFields): void
   count(name: string, labels?: Readonly<Record<string, string>>): void
+  readonly bugs: Bugs
   /** A bug: the core's state cannot be trusted, so the process must exit. */
   failed(error: unknown): void
 }
@@ -157,6 +160,11 @@ function noteWallClock(state: NodeState): void {
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
+function statusWithBugs(state: NodeState, bugs: Bugs, host: Omit<HostReport, 'onBug'>): StatusDocument {
+  const status = statusOf(state, clock(), { ...host, onBug: bugs.note })
+  return { ...status, problems: [...status.problems, ...bugs.problems()] }
+}
+
 export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
   const first = start(crypto, clock(), given)
   const { state } = first
@@ -171,8 +179,11 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   let storeProblem: HostProblem | null = null
   let wake: (() => void) | null = null
 
-  const hostProblems = (): readonly HostProblem[] =>
-    storeProblem === null ? machine.problems() : [storeProblem, ...machine.problems()]
+  const { bugs } = machine
+  const hostProblems = (): readonly HostProblem[] => [
+    ...(storeProblem === null ? [] : [storeProblem]),
+    ...guarded(bugs.note, 'status.problems.machine', () => machine.problems(), []),
+  ]
   /** The loop updates this even if nobody asks. */
   const hostSince = new Map<string, Millis>()
   let shown: { readonly at: Millis; readonly status: StatusDocument } | null = null
@@ -325,6 +336,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       case 'lookup':
         void lookUp(effect.era)
         return
+      case 'bug':
+        bugs.note(effect.part, effect.error)
+        return
       case 'log':
         machine.count(effect.event)
         machine.log(effect.level, effect.event, effect.fields)
@@ -370,10 +384,10 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const now = clock()
       if (shown !== null && now - shown.at < MOMENT_MS) return shown.status
       noteWallClock(state)
-      shown = { at: now, status: statusOf(state, now, hostProblems(), hostSince) }
+      shown = { at: now, status: statusWithBugs(state, bugs, { problems: hostProblems(), since: hostSince }) }
       return shown.status
     },
-    history: () => historyOf(state),
+    history: () => historyOf(state, bugs.note),
     settings: () => {
       const certified = certifiedOf(state)
       if (certified === null) return null
@@ -421,14 +435,14 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
 }
 
 /** For a node that lost its state (rule 2): answers people, and writes nothing. */
-export function startReadOnlyDriver(crypto: Crypto, given: NodeStart): CoreDriver {
+export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
   const { state } = start(crypto, clock(), given)
   const refused = given.damaged ?? { message: STOPPED.message, hint: '' }
   const answer = no(refused.message, refused.hint)
   return {
     handle: () => undefined,
     receive: () => undefined,
-    status: () => statusOf(state, clock()),
+    status: () => statusWithBugs(state, bugs, { problems: [], since: new Map() }),
     history: () => [],
     settings: () => null,
     members: () => [],

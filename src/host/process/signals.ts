@@ -1,15 +1,27 @@
 import type { Log } from '../journal/log.ts'
 import type { Metrics } from '../metrics/metrics.ts'
+import type { DaemonExit } from './ending.ts'
 
-export type DaemonExit = 'terminated' | 'interrupted' | 'reset' | 'failed'
+/** A second Ctrl-C ends the daemon at once, but npx and shells repeat the first within this time. */
+const ECHO_MS = 1_000
 
 /**
  * Ctrl-C stops mesh and datastore too. After SIGTERM they run on, so that updating muster takes no server
  * down. But nothing outlives process 1 of a container.
  */
 export function handleSignals(log: Log, metrics: Metrics, end: (ending: DaemonExit) => void): void {
-  process.once('SIGINT', () => end('interrupted'))
-  process.once('SIGTERM', () => end(process.pid === 1 ? 'interrupted' : 'terminated'))
+  let isTerminated = false
+  let interruptedAt: number | null = null
+  // Not `once`: without another listener execa ends the process by the signal, if it has a child just then.
+  process.on('SIGINT', () => {
+    interruptedAt ??= performance.now()
+    if (performance.now() - interruptedAt > ECHO_MS) process.exit(1)
+    end('interrupted')
+  })
+  process.on('SIGTERM', () => {
+    isTerminated = process.pid !== 1
+    end(isTerminated ? 'terminated' : 'interrupted')
+  })
   process.on('SIGHUP', () => undefined)
   // These come from libraries, and are no reason to leave the cluster.
   process.on('unhandledRejection', (reason) => {
@@ -18,7 +30,7 @@ export function handleSignals(log: Log, metrics: Metrics, end: (ending: DaemonEx
   })
   process.on('uncaughtException', (error) => {
     log.write('error', 'daemon.failed', { message: stackOf(error) })
-    process.exit(1)
+    process.exit(isTerminated ? 0 : 1)
   })
 }
 

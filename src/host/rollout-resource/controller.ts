@@ -138,7 +138,9 @@ class Term {
   #look(): RolloutClusterState | null {
     const index = this.#options.distribution()?.index
     if (index === undefined) return null
-    const { rollout: shown, beside } = this.#options.status()
+    const { rollout: shown, beside, problems } = this.#options.status()
+    // A rollout that a bug hides has not ended.
+    if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
     // A rollout of a command hides that of the images.
     const rollout = shown?.command === undefined ? shown : beside
     return { index, rollout, history: this.#options.history(), at: new Date().toISOString() }

@@ -6,6 +6,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { kubernetesSettingsSchema, sameKubernetes } from '../../core/kubernetes/settings.ts'
+import { guarded } from '../../core/status/guard.ts'
 import type { PlanSettings } from '../api/view.ts'
 import { writeDurably } from '../files/durable-file.ts'
 import { pollEvery } from '../process/shared-timer.ts'
@@ -46,7 +47,7 @@ export function trackPreviousSettings(
     const text = `${JSON.stringify(remembered)}\n`
     writing = writing.then(() => writeDurably(file, text, 0o600)).catch(onFault)
   }
-  const end = pollEvery(LOOK_MS, look)
+  const end = pollEvery(LOOK_MS, () => guarded((_part, error) => onFault(error), 'settings', look, undefined))
   return {
     known: () => {
       look()

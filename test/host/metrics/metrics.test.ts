@@ -11,6 +11,15 @@ const figures = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) =
   traffic,
 })
 
+it('a metric that cannot be made costs no others', async () => {
+  const parts: string[] = []
+  const broken = figures({ ...readyStatus(), problems: null as never })
+  const text = await createMetrics().text(broken, (part) => parts.push(part))
+  expect(parts).toEqual(['metrics.problems'])
+  expect(text).toContain('muster_ready 1')
+  expect(text).toContain('muster_peer_alive{')
+})
+
 describe('counters', () => {
   it('come to be when something is first counted, with labels or without', async () => {
     const metrics = createMetrics()

@@ -57,6 +57,7 @@ const url = (): string => {
 class Cluster {
   readonly history = historyOfThree()
   looks = 0
+  readonly bugs: string[] = []
   /** How often other members were asked. */
   asked = 0
   status: StatusDocument = {
@@ -95,6 +96,7 @@ function start(
       return others
     },
     log: () => undefined,
+    onBug: (part) => cluster.bugs.push(part),
     patience: { beginMs: 0, lookMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
   })
   running.push(notices)
@@ -109,6 +111,17 @@ const hasLooked = (notices: Notices, cluster: Cluster, name: string): Promise<vo
   })
 
 describe('the receiver', () => {
+  it('is told later events after a bug in the making of one', async () => {
+    const cluster = new Cluster()
+    const { status } = cluster
+    cluster.status = { ...status, nodes: null as never }
+    const notices = start(cluster)
+    await eventually(() => expect(cluster.bugs).toContain('events.making'))
+    cluster.status = status
+    await hasLooked(notices, cluster, 'rack-1')
+    await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
+  })
+
   it('is told each event in order, signed, through its failures', async () => {
     const cluster = new Cluster()
     answers.push(500, 503, 302)

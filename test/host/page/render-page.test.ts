@@ -21,6 +21,21 @@ const words = (text: string, id: string) =>
     .trim()
 
 describe('the page', () => {
+  it('shows all its other parts when one cannot be made', async () => {
+    const parts: string[] = []
+    const status = { ...readyStatus(), waitingFor: null as never }
+    const shown = {
+      status,
+      health: null,
+      history: historyOfThree(),
+      onBug: (part: string) => parts.push(part),
+    }
+    const text = String(await renderPage(shown, NOW))
+    expect(parts).toEqual(['page.work'])
+    expect(words(text, 'work')).toContain('bug in muster')
+    expect(words(text, 'machines')).toBe(words(await page(), 'machines'))
+  })
+
   it('says first how the cluster is', async () => {
     expect(words(await page(), 'head')).toBe(
       'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Seen from rack-1, which is ready.',

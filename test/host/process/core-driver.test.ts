@@ -13,6 +13,7 @@ import { decodeMessage } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
 import { createCrypto } from '../../../src/host/identity/crypto.ts'
 import { type Identity, loadOrCreateIdentity } from '../../../src/host/identity/identity.ts'
+import { createBugs } from '../../../src/host/process/bugs.ts'
 import {
   type CoreDriver,
   type CoreHost,
@@ -105,8 +106,10 @@ class Notes implements CoreHost {
   keepSigns = (): void => undefined
   keepSilence = (): void => undefined
   shun = (): void => undefined
-  problems = () => []
-  log = (): void => undefined
+  problems: CoreHost['problems'] = () => []
+  readonly logged: string[] = []
+  log = (_level: string, event: string): void => void this.logged.push(event)
+  readonly bugs = createBugs(this.log, (text) => text)
   count(name: string): void {
     this.counts.push(name)
   }
@@ -285,6 +288,43 @@ describe('the driver', () => {
     expect(sent()).toEqual([])
   })
 
+  it('shows a bug in the making of a problem as a problem, logs it once, and goes on', async () => {
+    const { settings } = given()
+    let looks = 0
+    // Only the comparison of this machine's file with the plan asks whether the file names keys.
+    const cluster = { ...CLUSTER }
+    const node = run({ settings: { ...settings, expect: 1, settleMs: 0, cluster } })
+    await eventually(() => expect(node.status().cluster.leader).toBe(own.id))
+    Object.defineProperty(cluster, 'operators', {
+      get: () => {
+        looks += 1
+        throw new Error('planted')
+      },
+    })
+    // Nobody asks for the status meanwhile: the core's own look at its problems meets the bug.
+    await eventually(() => expect(looks).toBeGreaterThan(1))
+    const { problems, nodes, cluster: seen } = node.status()
+    expect(problems.map(({ code }) => code)).toContain('state.no-fingerprint')
+    expect(problems.at(-1)).toMatchObject({
+      code: 'bug.status.problems.config',
+      message: expect.stringMatching(/bug in muster.*planted/),
+    })
+    expect(nodes).toHaveLength(1)
+    expect(seen.state).toBe('formed')
+    expect(machine.logged.filter((event) => event === 'bug.found')).toHaveLength(1)
+    expect(machine.failures).toEqual([])
+  })
+
+  it('shows the core’s problems when those of the host cannot be made', () => {
+    machine.problems = () => {
+      throw new Error('planted')
+    }
+    const codes = run()
+      .status()
+      .problems.map(({ code }) => code)
+    expect(codes).toEqual(['state.no-fingerprint', 'bug.status.problems.machine'])
+  })
+
   it('sends nothing after it was stopped', async () => {
     const node = run()
     await eventually(() => expect(machine.saved).not.toEqual([]))
@@ -311,7 +351,7 @@ describe('the driver', () => {
 describe('a node that lost its state', () => {
   it('is blocked, says what became of it, and writes nothing', async () => {
     const damaged = { message: 'the state cannot be read', hint: 'reset' }
-    const node = startReadOnlyDriver(createCrypto(own), given({ damaged }))
+    const node = startReadOnlyDriver(createCrypto(own), new Notes().bugs, given({ damaged }))
     node.handle({ kind: 'connected', peer })
     const status = node.status()
     expect(status.self.stage).toBe('blocked')

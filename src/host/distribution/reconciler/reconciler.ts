@@ -13,6 +13,7 @@ import type { LogFields } from '../../../core/events.ts'
 import { isKubernetes } from '../../../core/ground/settings.ts'
 import { DATA_DAMAGED } from '../../../core/plan/damaged-data.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
+import type { OnBug } from '../../../core/status/guard.ts'
 import { nothingToSave } from '../datastore-problems.ts'
 import type { Distribution } from '../distribution.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
@@ -33,6 +34,7 @@ export interface ReconcilerOptions {
   onFacts(facts: DistributionFacts): void
   log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
   count(counter: string): void
+  readonly onBug?: OnBug | undefined
 }
 
 export class DatastoreReconciler<Order extends MemberOrder, Desired> implements Distribution {
@@ -222,7 +224,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   #report(order: DistributionOrder | null): void {
     const before = this.facts()
     const own = order !== null && this.#isOwn(order) ? order : null
-    const facts = this.#reported.update(...factsOf(this.#backend, own, this.#observed, this.#loop.problems))
+    const facts = this.#reported.update(
+      ...factsOf(this.#backend, own, this.#observed, this.#loop.problems, this.#options.onBug),
+    )
     if (facts === null) return
     const { healthy, ready, members } = facts
     if (ready && !before.ready) this.#backend.service.forgetFailures()

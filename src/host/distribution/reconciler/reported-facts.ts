@@ -1,6 +1,7 @@
 /** Turns the observation of one pass into facts, and tells whether they changed. */
 import { isDeepStrictEqual } from 'node:util'
 import type { DistributionFacts, HostProblem } from '../../../core/plan/orders.ts'
+import { guarded, rethrow } from '../../../core/status/guard.ts'
 import { movedAside } from '../datastore-problems.ts'
 import type { DatastoreBackend, MemberOrder } from './backend.ts'
 import type { ClusterObservation } from './observation.ts'
@@ -42,6 +43,7 @@ export function factsOf<Order extends MemberOrder>(
   order: Order | null,
   observed: ClusterObservation,
   found: readonly HostProblem[],
+  onBug = rethrow,
 ): [facts: Facts, problems: readonly HostProblem[]] {
   const { memberState, isLeaderless, logIndex, version, clusterId, members, nodes } = observed
   const { isRunning } = backend.service
@@ -62,7 +64,8 @@ export function factsOf<Order extends MemberOrder>(
     })),
     nodes: nodes.map((node) => ({ name: node.name, ready: node.ready, version: node.version })),
   }
-  return [facts, [...found, ...(order === null ? [] : backend.readinessProblems(order, observed, found))]]
+  const lacking = () => (order === null ? [] : backend.readinessProblems(order, observed, found))
+  return [facts, [...found, ...guarded(onBug, 'status.problems.readiness', lacking, [])]]
 }
 
 export class ReportedFacts {

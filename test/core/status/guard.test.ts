@@ -1,0 +1,47 @@
+import { expect, test } from 'vitest'
+import { historyOf, statusOf } from '../../../src/core/status/report.ts'
+import { amend, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+
+const planted = (): never => {
+  throw new Error('planted')
+}
+
+test('a part of the status that cannot be made costs only that part, and the members are still listed', async () => {
+  const stage = await formed({ count: 3 })
+  const leader = leaderOf(stage)
+  const whole = statusIn(stage, leader)
+  leader.state.heard.get = planted
+  const parts: string[] = []
+  const status = statusOf(leader.state, stage.now, {
+    problems: [],
+    since: new Map(),
+    onBug: (part) => parts.push(part),
+  })
+  expect(parts).toContain('status.nodes')
+  expect(status.nodes.map(({ name, address }) => [name, address])).toEqual(
+    whole.nodes.map(({ name, address }) => [name, address]),
+  )
+  expect(status).toMatchObject({ self: whole.self, cluster: { leader: leader.id } })
+})
+
+test('an entry of the history that cannot be told costs only its words', async () => {
+  const leader = leaderOf(await formed({ count: 3 }))
+  const before = historyOf(leader.state)
+  const { history } = planIn(leader).plan
+  // No date is that late.
+  amend(leader, {
+    history: [...history, { index: 99, term: 1, at: 9e15, cause: 'lead', node: null, by: null }],
+  })
+  const parts: string[] = []
+  const entries = historyOf(leader.state, (part) => parts.push(part))
+  expect(parts).toEqual(['history'])
+  expect(entries).toEqual([...before, expect.objectContaining({ index: 99, text: 'lead' })])
+})
+
+test('outside a daemon a bug in a problem fails whoever reads the status, or lets time pass', async () => {
+  const stage = await formed({ count: 3 })
+  const leader = leaderOf(stage)
+  Object.defineProperty(leader.state.settings.cluster, 'operators', { get: planted })
+  expect(() => statusIn(stage, leader)).toThrow('planted')
+  expect(() => stage.pass(5_000)).toThrow('planted')
+})
