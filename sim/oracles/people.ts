@@ -47,6 +47,7 @@ const VERBS: Readonly<Record<string, readonly Command['verb'][]>> = {
   run: ['act-run'],
   'run-all': ['run-all'],
   configured: ['config'],
+  manifest: ['manifest'],
   paused: ['rollout'],
   resumed: ['rollout'],
 }

@@ -61,6 +61,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   demote: { must: TURN },
   'act-broken': { may: ['act', 'rollout', 'os', 'errand', 'datastore'] },
   configured: { may: ['settings', 'rollout', ...TURN] },
+  manifest: { may: ['settings'] },
   rotated: { must: ['agentGeneration'], may: ['secrets', 'rollout'] },
   /** This changes whichever rollout is under way. */
   paused: { may: ['rollout', 'os', 'errand'] },

@@ -31,7 +31,7 @@ import {
 } from './plan/commands.ts'
 import { commandText, ERRANDS_SINCE } from './plan/errand-rollout.ts'
 import { COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
-import { releaseFor } from './plan/settings-release.ts'
+import { MANIFESTS_AT_ONCE_SINCE, releaseFor } from './plan/settings-release.ts'
 import type { MessageOf } from './protocol.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
 import { restoreFaultNow, rollbackFault, servingVersions } from './rollouts/rollback.ts'
@@ -123,7 +123,8 @@ function whyOf(command: Command, why: string | null): string | null {
   const isSaid = why?.startsWith('changed: ') === true
   const unsaid = isSaid ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(commandText(command.words)) : []
-  const said = [unsaid.length === 0 ? [] : `changed: ${unsaid.join(', ')}`, run, why ?? []].flat()
+  const manifest = command.verb === 'manifest' ? `${command.file ? 'set' : 'removed'} ${command.name}` : []
+  const said = [unsaid.length === 0 ? [] : `changed: ${unsaid.join(', ')}`, run, manifest, why ?? []].flat()
   return said.length === 0 ? null : said.join('; ').slice(0, 256)
 }
 
@@ -265,7 +266,10 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     ordered.command.verb === 'promote' && member !== undefined ? sealServerSecret(step, plan, member) : null
   const [before = null] = ordered.command.verb === 'upgrade' ? servingVersions(step, plan) : []
   const rotated = ordered.command.verb === 'rotate' ? (rotatedSecrets(step, plan) ?? []) : []
-  const what: CommandCause = { kind: 'command', ordered, ...meant, sealed, rotated, before }
+  const isAtOnce =
+    ordered.command.verb === 'config' && releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE) === null
+  const atOnce = isAtOnce ? ({ manifestsAtOnce: true } as const) : {}
+  const what: CommandCause = { kind: 'command', ordered, ...meant, sealed, rotated, before, ...atOnce }
   const refused = refusalNow(step, plan, what, index + 1)
   if (refused !== null) {
     answer(step, to, ordered.id, refused)
@@ -360,6 +364,7 @@ function timingFault(
   }
   if (command.verb === 'rotate') return rotationFault(step, plan)
   if (command.verb === 'run-all') return releaseFault(step, plan, ERRANDS_SINCE)
+  if (command.verb === 'manifest') return releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
   if (id === undefined) return null
   const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
   if (isOfServers && isEraFull(state)) return no(ERA_FULL.message, ERA_FULL.hint)

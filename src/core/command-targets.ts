@@ -31,6 +31,7 @@ const wordsOf = (command: Command): string[] => {
       return [command.old, command.new]
     case 'act-break':
     case 'config':
+    case 'manifest':
     case 'run-all':
     case 'rollout':
     case 'upgrade':

@@ -4,6 +4,7 @@ import { withoutSecrets } from '../../config/secrecy.ts'
 import { readConfig } from '../../config.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/ground/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
+import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
@@ -89,7 +90,7 @@ async function apply(files: readonly string[], options: ChangeOptions, context: 
       ...(fromFile.length === 0 ? [] : ['For all machines:', ...diffLines(fromFile)]),
       'The file does not set these keys. They would go back to their defaults:',
       ...diffLines(resets),
-      ...(isDeepStrictEqual(current.k3s, wanted.k3s) ? [] : [restartText(wanted)]),
+      ...(needsRollout(current.k3s, wanted.k3s) ? [restartText(wanted)] : []),
       `${fromFile.length === 0 ? 'Reset them?' : 'Continue? y: apply all of it, k: keep the keys that the file does not set'} [${fromFile.length === 0 ? 'y' : 'y/k'}/N]`,
     ].join('\n'),
     context.io,

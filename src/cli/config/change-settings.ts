@@ -4,6 +4,7 @@ import type { Command as Verb } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster-edits.ts'
 import type { LocalManifest } from '../../config/manifests.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/ground/settings.ts'
+import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import {
   type CommandOptions,
@@ -95,7 +96,7 @@ export const diffLines = (
   changes.flatMap((change) => settingChangeLines(change).map((line) => `  ${plain(line)}${about(change)}`))
 
 const isRollout = (current: ClusterSettings, wanted: ClusterSettings): boolean =>
-  !isDeepStrictEqual(current.k3s, wanted.k3s)
+  needsRollout(current.k3s, wanted.k3s)
 
 /** Servers refuse to go back a minor version, which may not read what the newer one wrote. */
 async function isIrreversible(

@@ -1,5 +1,6 @@
 /** Rolls back settings, after a finished or halted rollout. */
 import type { ClusterSettings } from '../../core/ground/settings.ts'
+import { manifestsOf, withManifests } from '../../core/kubernetes/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'
 import type { Context } from '../framework/context.ts'
@@ -21,7 +22,9 @@ export async function settingsToRollBack(
   if (flags.has('os')) return null
   if (!flags.has('settings') && (await client.status()).rollout?.kind !== 'distribution') return null
   const { settings: current, before } = await client.settings()
-  if (before != null) return { current, wanted: { ...current, k3s: before } }
+  // A former manifest would delete what the present one has added.
+  if (before != null)
+    return { current, wanted: { ...current, k3s: withManifests(before, manifestsOf(current.k3s)) } }
   throw new VerbError(
     'MUSTER_E_REFUSED',
     'this machine does not know the former settings',

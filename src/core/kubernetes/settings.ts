@@ -22,6 +22,13 @@ const fileSchema = z.strictObject({
   sha256: sha256Schema,
 })
 
+export type Manifest = z.infer<typeof fileSchema>
+export const MANIFESTS_MAX = 32
+
+/** k3s names a Kubernetes object after the file, up to its first dot. */
+export const manifestNameSchema = z.string().regex(/^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$/)
+export const manifestFileSchema = fileSchema.omit({ name: true })
+
 const argumentsSchema = z.strictObject({
   args: z.array(wordSchema).max(64),
   env: z.record(z.string().regex(/^[A-Za-z_][A-Za-z0-9_]{0,127}$/), z.string().max(2_048)),
@@ -71,7 +78,7 @@ export const kubernetesSettingsSchema = z
     /** Container images, for sites without a registry. */
     images: z.array(fileSchema).max(16),
     /** Absent if there are none: releases before 14 do not know the key. */
-    manifests: z.array(fileSchema).min(1).max(32).optional(),
+    manifests: z.array(fileSchema).min(1).max(MANIFESTS_MAX).optional(),
     server: argumentsSchema,
     agent: argumentsSchema,
     flannel: z.enum(['vxlan', 'host-gw', 'none']),
@@ -138,6 +145,23 @@ function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): 
 
 export const sameKubernetes = (a: KubernetesSettings, b: KubernetesSettings): boolean =>
   sameBytes(encode(a), encode(b))
+
+export const manifestsOf = (settings: KubernetesSettings | null): readonly Manifest[] =>
+  settings?.manifests ?? []
+
+export const sameManifests = (a: readonly Manifest[], b: readonly Manifest[]): boolean =>
+  sameBytes(encode(a), encode(b))
+
+export function withManifests(
+  { manifests: _, ...settings }: KubernetesSettings,
+  manifests: readonly Manifest[],
+): KubernetesSettings {
+  return manifests.length === 0 ? settings : { ...settings, manifests: [...manifests] }
+}
+
+/** Whether machines get the change one after another. Manifests are the cluster's, and need no turns. */
+export const needsRollout = (a: KubernetesSettings | null, b: KubernetesSettings | null): boolean =>
+  a !== null && b !== null && !sameKubernetes(withManifests(a, []), withManifests(b, []))
 
 export interface K3sVersion {
   readonly kind: KubernetesKind

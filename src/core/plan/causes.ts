@@ -75,6 +75,8 @@ const causeKinds = [
     before: z.string().max(64).nullable(),
     /** For a rotation. */
     rotated: z.array(sealedSecretSchema).max(16),
+    /** For settings. Absent while a member is of a release that rolls manifests out in turns. @until 14 */
+    manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
   // changes/etcd-heartbeat.ts

@@ -7,6 +7,7 @@ import { type Statement, statement } from '../ground/codec.ts'
 import type { Crypto } from '../ground/crypto.ts'
 import type { Digest, NodeId } from '../ground/ids.ts'
 import { countSchema, digestSchema, nodeIdSchema, signatureSchema } from '../ground/record.ts'
+import { manifestFileSchema, manifestNameSchema } from '../kubernetes/settings.ts'
 import { errandSchema } from './errand-rollout.ts'
 import { clusterSettingsSchema, sharedAddressSchema } from './genesis.ts'
 import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
@@ -39,6 +40,12 @@ export const commandSchema = z.discriminatedUnion('verb', [
     settings: clusterSettingsSchema.partial().extend({ address: sharedAddressSchema.nullable().optional() }),
     /** Rule 6. */
     acceptDowntime: z.boolean(),
+  }),
+  /** Sets one manifest, or removes it if `file` is null. Without a URL a member must have the file. */
+  z.strictObject({
+    verb: z.literal('manifest'),
+    name: manifestNameSchema,
+    file: manifestFileSchema.nullable(),
   }),
   /** The network's token and those of k3s: what revoked nodes know is then worthless. */
   z.strictObject({ verb: z.literal('rotate'), acceptDowntime: z.boolean() }),

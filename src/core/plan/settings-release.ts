@@ -4,6 +4,8 @@ import type { KubernetesSettings } from '../kubernetes/settings.ts'
 
 const MANIFESTS_SINCE = 14
 const ADDRESS_SINCE = 14
+/** From this release on manifests change without a rollout, and only servers need them. */
+export const MANIFESTS_AT_ONCE_SINCE = 15
 
 interface Wanted {
   readonly k3s?: KubernetesSettings | null | undefined

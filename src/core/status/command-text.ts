@@ -49,6 +49,8 @@ export function doneText(
       return `every machine runs it, one after another: ${commandText(command.words)}`
     case 'config':
       return 'the cluster’s settings have been changed'
+    case 'manifest':
+      return `the manifest ${command.name} ${command.file === null ? 'is removed' : 'goes to the servers'}`
     case 'rotate':
       return rotationText(plan)
     case 'rollout':

@@ -317,6 +317,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   rename: 'has its old name back',
   'act-broken': 'lost its act: a person ended it',
   configured: 'has new settings',
+  manifest: 'changed a manifest',
   paused: 'paused the rollout',
   resumed: 'resumed the rollout',
 }

@@ -39,7 +39,7 @@ export const PERMISSIONS: readonly Permission[] = [
     what: 'command the cluster',
     routes: [
       ...ordered('approve', 'revoke', 'remove', 'replace', 'promote', 'demote', 'act-break', 'config'),
-      ...ordered('rotate', 'restore', 'upgrade', 'rollout', 'run-all'),
+      ...ordered('rotate', 'restore', 'upgrade', 'rollout', 'run-all', 'manifest'),
       'POST /v1/recover',
     ],
     ...{ server: 'yes', agent: 'signed', operator: 'signed', reader: 'no', page: 'no', token: 'no' },

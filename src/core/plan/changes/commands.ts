@@ -6,7 +6,7 @@ import type { SignedRecord } from '../../ground/record.ts'
 import { isKubernetes } from '../../ground/settings.ts'
 import { withoutUndefined } from '../../ground/without-undefined.ts'
 import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
-import { type KubernetesSettings, sameKubernetes } from '../../kubernetes/settings.ts'
+import { type KubernetesSettings, manifestsOf, sameKubernetes } from '../../kubernetes/settings.ts'
 import { backupFault, backupToTake, beginFromBackup, isReplaceable, withoutBackup } from '../backup.ts'
 import type { Cause, CommandCause } from '../causes.ts'
 import { authorityFault } from '../command-authority.ts'
@@ -31,6 +31,7 @@ import { abortedWith } from './datastore.ts'
 import { errandFault, giveErrandAct, leaderFault, withoutErrand } from './errand.ts'
 import { beginErrands, runAllFault } from './errand-rollout.ts'
 import { settingsWithHeartbeat } from './etcd-heartbeat.ts'
+import { changeManifest, changeManifests } from './manifests.ts'
 import { beginRemoval, isCounted, promote, removeMember, replaceMember, SERVERS_MAX } from './membership.ts'
 import { beginOs, upgradeFault } from './os.ts'
 import { type CommandRefusal, isRefusal, refusal } from './refusal.ts'
@@ -82,7 +83,7 @@ function timeFault(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
 function carryOut(
   crypto: Crypto,
   plan: Plan,
-  { ordered, targets, records, sealed, rotated, before }: CommandCause,
+  { ordered, targets, records, sealed, rotated, before, manifestsAtOnce }: CommandCause,
   command: Command,
   { by, index }: Pick<Cause, 'by' | 'index'>,
 ): Obeyed | CommandRefusal {
@@ -138,7 +139,11 @@ function carryOut(
       return { changes: { errand: beginErrands(plan, command, index) }, node: null, name: 'run-all' }
     }
     case 'config':
-      return configure(plan, command)
+      return manifestsAtOnce ? configureAtOnce(plan, command, ordered.index) : configure(plan, command)
+    case 'manifest': {
+      const settings = changeManifest(plan, command)
+      return isRefusal(settings) ? settings : { changes: { settings }, node: null, name: 'manifest' }
+    }
     case 'upgrade': {
       const fault = upgradeFault(plan, command)
       const isBusy = isOsUnderWay(plan) || settingsUnderWay(plan)?.state === 'running'
@@ -347,6 +352,13 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 /** Addresses were given, and the datastore was made for this distribution. */
 const FIXED = ['vpnMode', 'vpnCidr', 'distribution'] as const
+
+/** The manifests change first, so that only the other settings can call for a rollout. */
+function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Obeyed | CommandRefusal {
+  const { k3s } = command.settings
+  const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
+  return isRefusal(settings) ? settings : configure({ ...plan, settings }, command)
+}
 
 function configure(
   plan: Plan,

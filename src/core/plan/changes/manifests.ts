@@ -1,0 +1,70 @@
+/**
+ * Manifests belong to the cluster, not to a server's turn: a change is one entry of the plan, without a rollout.
+ * Only those of `plan.settings` count. What the earlier settings of a rollout name is never applied.
+ */
+import {
+  kubernetesSettingsSchema,
+  MANIFESTS_MAX,
+  type Manifest,
+  manifestsOf,
+  sameManifests,
+  withManifests,
+} from '../../kubernetes/settings.ts'
+import type { Command } from '../commands.ts'
+import type { Plan } from '../plan.ts'
+import { type CommandRefusal, refusal } from './refusal.ts'
+
+/** A manifest that is replaced keeps its place in the list. */
+export function changeManifest(
+  plan: Plan,
+  { name, file }: Extract<Command, { verb: 'manifest' }>,
+): Plan['settings'] | CommandRefusal {
+  const all = manifestsOf(plan.settings.k3s)
+  const at = all.findIndex((manifest) => manifest.name === name)
+  if (file !== null) return settingsWith(plan, all.toSpliced(at < 0 ? all.length : at, 1, { name, ...file }))
+  if (at >= 0) return settingsWith(plan, all.toSpliced(at, 1))
+  return refusal(
+    `the cluster has no manifest called ${name}`,
+    'see `muster config print --plan` for their names',
+  )
+}
+
+/**
+ * For a command that has all settings as its giver saw them at plan `seen`. If somebody has changed one manifest
+ * since, it would bring the former one back.
+ */
+export function changeManifests(
+  plan: Plan,
+  manifests: readonly Manifest[],
+  seen: number,
+): Plan['settings'] | CommandRefusal {
+  if (sameManifests(manifests, manifestsOf(plan.settings.k3s))) return plan.settings
+  if (plan.history.some(({ cause, index }) => cause === 'manifest' && index > seen))
+    return refusal('somebody else changed a manifest in the meantime', 'run the command again')
+  return settingsWith(plan, manifests)
+}
+
+function settingsWith(
+  { settings, datastore }: Plan,
+  manifests: readonly Manifest[],
+): Plan['settings'] | CommandRefusal {
+  if (settings.k3s === null)
+    return refusal(
+      `the distribution is ${settings.distribution}, which applies no manifests`,
+      'create a cluster with k3s or k0s for them',
+    )
+  if (datastore.remains !== null)
+    return refusal(
+      'the datastore is being rebuilt',
+      'wait until `muster status` shows that the cluster is ready, then repeat the command',
+      true,
+    )
+  const k3s = withManifests(settings.k3s, manifests)
+  if (kubernetesSettingsSchema.safeParse(k3s).success) return { ...settings, k3s }
+  return refusal(
+    manifests.length > MANIFESTS_MAX
+      ? `a cluster can have at most ${MANIFESTS_MAX} manifests`
+      : 'the cluster’s settings have no room for this manifest’s name and URL',
+    'put several apps into one manifest, or remove one',
+  )
+}
