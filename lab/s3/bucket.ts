@@ -49,6 +49,8 @@ export class S3Double {
   readonly asked: string[] = []
   /** Objects on each page of a list. */
   page = 1_000
+  /** Like Scality's CloudServer, it ends a list with an empty token instead of none. */
+  hasEmptyToken = false
   readonly server: Server
   readonly #uploads = new Map<string, Map<number, Buffer>>()
 
@@ -131,9 +133,8 @@ export class S3Double {
         `<Contents><Key>${escaped(key)}</Key><LastModified>${at.toISOString()}</LastModified><ETag>${md5(bytes, 'hex')}</ETag><Size>${bytes.length}</Size></Contents>`,
     )
     const more = all.length > shown.length
-    const next = more
-      ? `<NextContinuationToken>${escaped(shown.at(-1)?.[0] ?? '')}</NextContinuationToken>`
-      : ''
+    const token = more ? escaped(shown.at(-1)?.[0] ?? '') : ''
+    const next = more || this.hasEmptyToken ? `<NextContinuationToken>${token}</NextContinuationToken>` : ''
     const text = `<?xml version="1.0" encoding="UTF-8"?>\n<ListBucketResult><IsTruncated>${more}</IsTruncated>${contents.join('')}${next}</ListBucketResult>`
     response.writeHead(200, { 'content-type': 'application/xml' }).end(text)
   }

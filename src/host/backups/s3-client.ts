@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto'
 import type { Agent as HttpAgent } from 'node:http'
 import type { Agent as HttpsAgent } from 'node:https'
-import type { Readable } from 'node:stream'
+import { Readable } from 'node:stream'
 import { DeleteObjectCommand, GetObjectCommand, ListObjectsV2Command, S3Client } from '@aws-sdk/client-s3'
 import { Upload } from '@aws-sdk/lib-storage'
 import type { S3Keys } from './s3-keys.ts'
@@ -44,6 +44,11 @@ export interface BucketClient {
 
 const CONNECT_MS = 10_000
 const SILENCE_MS = 30_000
+/**
+ * Over TLS Node takes a write that is still going out for silence. A part of 5 MiB in one write would need a
+ * line of 1.4 Mbit/s to itself; a slice leaves in time even at 20 kbit/s.
+ */
+const SLICE_BYTES = 64 * 1024
 
 export function openBucket(options: BucketOptions): BucketClient {
   const { bucket: Bucket, keys, signal: abortSignal } = options
@@ -88,6 +93,15 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     { step: 'build', name: 'contentMd5' },
   )
+  // This step comes after signing and within each attempt, both of which need the body whole.
+  client.middlewareStack.add(
+    (next) => (args) => {
+      const { request } = args as { request: { body?: unknown } }
+      if (!(request.body instanceof Uint8Array)) return next(args)
+      return next({ ...args, request: { ...request, body: Readable.from(slicesOf(request.body)) } })
+    },
+    { step: 'deserialize', priority: 'low', name: 'slices' },
+  )
   return {
     async list(Prefix, after) {
       const asked = { Bucket, Prefix, ...(after === null ? {} : { ContinuationToken: after }) }
@@ -99,7 +113,8 @@ export function openBucket(options: BucketOptions): BucketClient {
         at: LastModified?.getTime() ?? 0,
         tag: ETag,
       }))
-      return { objects, next: page.NextContinuationToken ?? null }
+      // Some servers send an empty token with the last page.
+      return { objects, next: (page.IsTruncated !== false && page.NextContinuationToken) || null }
     },
     async read(Key, range) {
       const Range = range === undefined ? {} : { Range: `bytes=${range.from}-${range.to ?? ''}` }
@@ -111,7 +126,8 @@ export function openBucket(options: BucketOptions): BucketClient {
       const end = (): void => abortController.abort()
       abortSignal.addEventListener('abort', end)
       try {
-        await new Upload({ client, abortController, params: { Bucket, Key, Body } }).done()
+        // Parts that go at once would starve each other on a slow line.
+        await new Upload({ client, abortController, queueSize: 1, params: { Bucket, Key, Body } }).done()
       } finally {
         abortSignal.removeEventListener('abort', end)
       }
@@ -121,4 +137,8 @@ export function openBucket(options: BucketOptions): BucketClient {
     },
     close: () => client.destroy(),
   }
+}
+
+function* slicesOf(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += SLICE_BYTES) yield bytes.subarray(at, at + SLICE_BYTES)
 }

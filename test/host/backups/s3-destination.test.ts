@@ -1,5 +1,6 @@
 import dns from 'node:dns'
 import { readFileSync, writeFileSync } from 'node:fs'
+import { ClientRequest } from 'node:http'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { S3_CREDENTIALS } from '../../../lab/s3/bucket.ts'
@@ -56,6 +57,28 @@ describe('an S3 address', () => {
     const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
     await s3.put(backup, path)
     expect(bucket.objects.get('shop 12/large.backup')?.bytes.equals(readFileSync(path))).toBe(true)
+    expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
+  })
+
+  it('gets a large backup in small writes, so that a slow line does not look silent', async () => {
+    const { s3 } = await bucketAt()
+    const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
+    const spies = [vi.spyOn(ClientRequest.prototype, 'write'), vi.spyOn(ClientRequest.prototype, 'end')]
+    onTestFinished(() => void vi.restoreAllMocks())
+    await s3.put(backup, path)
+    const written = spies.flatMap(({ mock }) => mock.calls.map(([bytes]: unknown[]) => bytes))
+    const sizes = written.filter((bytes) => bytes instanceof Uint8Array).map(({ length }) => length)
+    expect(sizes.reduce((sum, size) => sum + size, 0)).toBeGreaterThanOrEqual(backup.bytes)
+    expect(Math.max(...sizes)).toBeLessThanOrEqual(64 * 1024)
+  })
+
+  it('is listed to its end where the last page has an empty token', async () => {
+    const { bucket, s3 } = await bucketAt()
+    bucket.hasEmptyToken = true
+    bucket.page = 1
+    expect(await s3.list()).toEqual([])
+    const { path, ...backup } = await backupIn(temporary())
+    await s3.put(backup, path)
     expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
   })
 
