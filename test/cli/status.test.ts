@@ -112,6 +112,15 @@ describe('muster status --wait', () => {
     expect((await run(status('--wait', stage))).code).toBe(0)
   })
 
+  it('does not take a ready node for ready while a restore is under way, and says for whom it waits', async () => {
+    await lab().start()
+    lab().daemon.current = { ...readyStatus(), restore: { waitsFor: ['rack-2', 'rack-3'] } }
+    const { code, stderr } = await waitInVain(['--wait', 'ready'])
+    expect(code).toBe(1)
+    expect(stderr).toContain('the restore is still under way after 60 s: rack-2, rack-3 must take')
+    expect((await run(status())).stdout).toMatch(/^shop-12: a restore is under way, /)
+  })
+
   it('waits for a daemon that is not there yet and for a stage that comes later', async () => {
     const waiting = run(status('--wait', 'ready'))
     const asked = vi.spyOn(lab().daemon, 'status')

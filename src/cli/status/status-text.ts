@@ -74,7 +74,11 @@ export const isFormed = ({ nodes }: StatusDocument): boolean => nodes.some((node
 
 const machines = (count: number): string => `${count} machine${count === 1 ? '' : 's'}`
 
-function stateWords({ cluster }: StatusDocument, terminal: Terminal): string {
+function stateWords({ cluster, restore }: StatusDocument, terminal: Terminal): string {
+  if (restore !== undefined && cluster.state !== 'conflict') {
+    const words = terminal.warn('a restore is under way')
+    return cluster.state === 'degraded' ? `${terminal.bad('degraded')}, ${words}` : words
+  }
   switch (cluster.state) {
     case 'discovering':
       return terminal.warn(cluster.id === null ? 'no cluster yet' : 'joining')

@@ -25,7 +25,8 @@ const DEFAULT_TIMEOUT_MS = 60_000
 
 const HELP = `
 Stages: ${STAGES.join(', ')}.
---wait ends when the node reaches the stage, or a later one on the way to ready.
+--wait ends when the node reaches the stage, or a later one on the way to ready. During a restore, --wait ready also
+waits until every server that is on has the restored datastore.
 
 Exit codes: 0 fine, 1 the stage was not reached in time, 2 wrong usage, 3 no daemon answers. With --json an error is
 {"error": {"code", "message", "hint"}} on stdout, with the last status as "status" if --wait failed.

@@ -38,7 +38,7 @@ export async function waitForStage(
     try {
       last = await client.status(over)
       failure = null
-      if (isReached(last.self.stage, stage)) return last
+      if (isReached(last.self.stage, stage) && !(stage === 'ready' && last.restore)) return last
     } catch (error) {
       if (isDaemonAway(error)) failure = error
       else if (!over.aborted) throw error
@@ -67,7 +67,11 @@ function notReached(
       failure?.hint ?? "check the daemon's log, and whether the machine is overloaded",
     )
   }
-  const { self, waitingFor, problems } = last
+  const { self, restore, waitingFor, problems } = last
+  const state =
+    stage === 'ready' && restore !== undefined
+      ? `the restore is still under way after ${time}: ${restore.waitsFor.join(', ')} must take the restored datastore`
+      : `${self.name} is ${self.stage}, not ${stage}, after ${time}`
   const reasons = [
     ...(failure === null ? [] : [`the daemon no longer answers: ${failure.message}`]),
     ...waitingFor.map((item) => `waiting for ${waitingText(item, now)}`),
@@ -77,7 +81,7 @@ function notReached(
   ]
   return new VerbError(
     'MUSTER_E_NOT_REACHED',
-    [`${self.name} is ${self.stage}, not ${stage}, after ${time}`, ...reasons].map(plain).join('\n'),
+    [state, ...reasons].map(plain).join('\n'),
     'see `muster status`; allow more time with --timeout',
     { status: last },
   )

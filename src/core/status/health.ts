@@ -88,6 +88,10 @@ export function verdictOf(
   }
   if (cluster.state === 'conflict')
     return { tone: 'bad', text: 'Two clusters are in conflict: a person has to decide.' }
+  if (status.restore !== undefined) {
+    const text = `A restore is under way: waiting for ${joinNames(status.restore.waitsFor)}.`
+    return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }
+  }
   const apps = health && appsBy(health)
   const silence = silenceOf(status)
   const down = apps?.people.filter((app) => !isUp(app)) ?? []

@@ -12,6 +12,7 @@ import { addressHolder } from '../shared-address/lease.ts'
 import type { NodeState } from '../state.ts'
 import { guarded, type OnBug, rethrow } from './guard.ts'
 import { problemsOf, waitingFor } from './problems.ts'
+import { restoreOf } from './restore-status.ts'
 import { rolloutsOf } from './rollout-status.ts'
 import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
@@ -79,6 +80,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     act: part('act', () => actOf(state, plan, now), null),
     turns: part('turns', () => (plan === null ? [] : turnsOf(state, plan, now)), []),
     ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
+    ...part('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
     waitingFor: part('waiting', () => waitingFor(state, now), []).map(
       (item) => `${item.text} (since ${since(`waiting.${item.key}`)})`,
     ),

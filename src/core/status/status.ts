@@ -119,6 +119,8 @@ export interface StatusDocument {
   readonly rollout: StatusRollout | null
   /** An image's, while `rollout` shows settings or a command. */
   readonly beside: StatusRollout | null
+  /** Only while the datastore is being restored: the servers that do not have the restored one yet. */
+  readonly restore?: { readonly waitsFor: readonly string[] } | undefined
   readonly waitingFor: readonly string[]
   readonly problems: readonly StatusProblem[]
 }

@@ -114,6 +114,7 @@ export const statusSchema = z.object({
   turns: listOf(actSchema),
   rollout: rolloutSchema.nullable(),
   beside: rolloutSchema.nullable(),
+  restore: z.object({ waitsFor: listOf(z.string()) }).optional(),
   waitingFor: listOf(z.string()),
   problems: listOf(
     z.object({

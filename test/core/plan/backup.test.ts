@@ -53,6 +53,34 @@ describe('a backup that becomes the datastore', () => {
     expect(statusIn(stage, holder).problems).toEqual([])
   })
 
+  test('is under way in every status until the last server has joined it', async () => {
+    const stage = await running({ count: 4 })
+    const holder = leaderOf(stage)
+    const { epoch } = datastoreIn(stage)
+    const seen = new Set<string>()
+    const watch = (actor: Actor): object => {
+      const { datastore } = planIn(actor).plan
+      const missing = statusIn(stage, actor).restore?.waitsFor.length ?? 0
+      seen.add(`${datastore.epoch > epoch ? datastore.members.length : 'before'}: ${missing}`)
+      return {}
+    }
+    expect(restore(stage, holder, watch)).toBe('ok')
+    const isOver = (): boolean => stage.actors.every((actor) => statusIn(stage, actor).restore === undefined)
+    workUntil(stage, () => isWhole(stage) && isOver(), watch)
+    expect([...seen].filter((line) => !/^(before|3): 0$/.test(line)).sort()).toEqual(['0: 3', '1: 2', '2: 1'])
+  })
+
+  test('is over without a server that is off', async () => {
+    const stage = await running({ count: 3 })
+    const holder = leaderOf(stage)
+    const off = stage.actors.find((actor) => actor !== holder) ?? holder
+    stage.switchOff(off)
+    expect(restore(stage, holder)).toBe('ok')
+    expect(statusIn(stage, holder).restore).toBeDefined()
+    workUntil(stage, () => statusIn(stage, holder).restore === undefined)
+    expect(datastoreIn(stage).members).toHaveLength(2)
+  })
+
   test('is given up by a person who ends the act: another server goes on with its own data', async () => {
     const stage = await running({ count: 3 })
     const before = datastoreIn(stage)

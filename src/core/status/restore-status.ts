@@ -1,0 +1,26 @@
+/** A restore lasts from its command until the servers have joined the restored datastore. */
+import { isAlive } from '../consensus/heartbeats.ts'
+import type { Millis } from '../ground/ids.ts'
+import type { Plan } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
+import type { StatusDocument } from './status.ts'
+
+/**
+ * Servers that are off do not count: the cluster is then degraded, and the restore as complete as it can be.
+ */
+export function restoreOf(state: NodeState, plan: Plan, now: Millis): Pick<StatusDocument, 'restore'> {
+  const { datastore, history, members } = plan
+  const begunAt = history.findLastIndex(({ cause }) => cause === 'restore')
+  if (begunAt < 0 && datastore.backup === undefined) return {}
+  const since = history.slice(begunAt + 1)
+  if (since.some(({ cause }) => cause === 'recovered')) return {}
+  // A server that has joined since, or has become a server since, is outside for another reason.
+  const settled = new Set(since.filter(({ cause }) => SETTLES.has(cause)).map(({ node }) => node))
+  const waitsFor = members
+    .filter(({ id, role }) => role === 'server' && !datastore.members.includes(id) && !settled.has(id))
+    .filter(({ id }) => datastore.remains !== null || isAlive(state, id, now))
+    .map(({ name }) => name)
+  return waitsFor.length === 0 ? {} : { restore: { waitsFor: waitsFor.sort() } }
+}
+
+const SETTLES: ReadonlySet<string> = new Set(['restored', 'joined', 'promote', 'promoted'])
