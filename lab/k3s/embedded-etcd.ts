@@ -19,8 +19,9 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
+import { API_SERVERS } from '../kubernetes/api-servers.ts'
 import { isBefore, scaled } from '../kubernetes/baked.ts'
-import { EtcdGatewayClient, EtcdRefusal } from '../kubernetes/etcd-gateway.ts'
+import { type EtcdEntry, EtcdGatewayClient, EtcdRefusal } from '../kubernetes/etcd-gateway.ts'
 import { EtcdProcess } from '../kubernetes/etcd-process.ts'
 import { call } from '../kubernetes/https-client.ts'
 import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
@@ -72,7 +73,8 @@ export class EmbeddedEtcd {
       this.#run({ as: isNew ? 'new' : 'existing' })
     } else if (introduction === null) {
       log('info', 'Starting etcd for new cluster, cluster-reset=false')
-      this.#run({ as: (await this.#hasMigrated()) ? 'existing' : 'new' })
+      if (existsSync(sqliteFile(this.#settings))) await this.#migrate()
+      else this.#run({ as: 'new' })
     } else {
       const cluster = await this.#join(introduction)
       await this.#stages.pass('member-added')
@@ -157,14 +159,17 @@ export class EmbeddedEtcd {
   }
 
   /** Converts this server's SQLite database. */
-  async #hasMigrated(): Promise<boolean> {
+  async #migrate(): Promise<void> {
     const sqlite = sqliteFile(this.#settings)
-    if (!existsSync(sqlite)) return false
     log('info', 'Migrating content from sqlite to etcd')
     await restoreSnapshot(this.#place(), join(contentOf(sqlite), 'member/snap/db'))
     writeFileSync(nameFile(this.#settings), this.name, { mode: 0o600 })
+    this.#run({ as: 'existing' })
+    // k3s copies keys and values, but no leases: what would have expired stays for ever.
+    let leased: EtcdEntry[] | null = null
+    while (leased === null) leased = await this.client.list(API_SERVERS).catch(() => sleep(100, null))
+    for (const { key, value } of leased) await this.client.put(key, value)
     renameSync(sqlite, `${sqlite}.migrated`)
-    return true
   }
 
   async #join(introduction: Introduction): Promise<string[]> {

@@ -2,7 +2,7 @@
 import { scaled } from './baked.ts'
 import type { EtcdGatewayClient } from './etcd-gateway.ts'
 
-const API_SERVERS = '/registry/masterleases/'
+export const API_SERVERS = '/registry/masterleases/'
 
 /** `address:port` of fresh announcements. */
 export async function apiServers(etcd: Pick<EtcdGatewayClient, 'list'>): Promise<string[]> {

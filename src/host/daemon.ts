@@ -37,7 +37,7 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const files = await startFileParts(base)
     const distribution = startDatastore(base, files)
     const system = startSystemParts(base, files, distribution)
-    const backups = startBackupPart(base, distribution)
+    const backups = startBackupPart(base, distribution, files.content)
     const ordered = { ...mesh, ...system, distribution, backups }
 
     const core = await startCore(base, ordered)

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import * as z from 'zod'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { type Cluster, historyOf, startAll, untilSeen } from '../lab/cluster.ts'
+import { type Cluster, historyOf, startAll, statusOf, untilSeen } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf, PROGRAM } from './clusters.ts'
 import { type K3sMachine, PATIENCE_MS } from './machines.ts'
 import { itNeeds, testedK3s } from './tested-program.ts'
@@ -31,6 +31,16 @@ const importing = ({ lab, token }: Cluster, file: string): string[] => [
 /** With size and time. */
 const filesOf = async ({ host }: K3sMachine): Promise<string> =>
   (await host.exec(['find', SERVER, '-type', 'f', '-printf', '%p %s %T@\n'])).stdout
+
+const Endpoints = z.object({
+  subsets: z.array(z.object({ addresses: z.array(z.object({ ip: z.string() })) })).default([]),
+})
+
+/** Where the Service `kubernetes` sends pods. */
+async function apiAddressesOf(machine: K3sMachine): Promise<string[]> {
+  const { subsets } = Endpoints.parse(JSON.parse((await machine.raw(`${DATA}/endpoints/kubernetes`)) ?? '{}'))
+  return subsets.flatMap(({ addresses }) => addresses.map(({ ip }) => ip))
+}
 
 describe('a k3s that muster did not start', () => {
   itNeeds(
@@ -61,6 +71,7 @@ describe('a k3s that muster did not start', () => {
 
       const early = await muster(...imported)
       expect(early.stderr).toContain('systemctl stop k3s')
+      await old.until('the Service lists its address', async () => (await apiAddressesOf(old)).length === 1)
       await old.stop()
       const before = await filesOf(old)
       const { stdout, stderr, exitCode } = await muster(...imported)
@@ -93,6 +104,13 @@ describe('a k3s that muster did not start', () => {
         expect(await machine.raw(`${DATA}/secrets/secret`)).not.toBeNull()
         expect(await machine.raw(`${DAEMON_SETS}/sleeper`)).toContain('sleeper')
       }
+      // The old server's address must not stay behind: pods would try it in turn with the others.
+      const meshed = await Promise.all(hosts.map(async (host) => (await statusOf(host)).self.address))
+      await server.until('the Service lists the new servers', async () => {
+        const listed = await apiAddressesOf(server)
+        return meshed.every((address) => address !== null && listed.includes(address))
+      })
+      expect(await apiAddressesOf(server)).not.toContain(old.host.address)
     },
   )
 

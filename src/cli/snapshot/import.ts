@@ -34,7 +34,8 @@ It contains all objects of Kubernetes, such as Deployments and Secrets, but not 
 (local-path).
 
 Exit codes: 0 the file is written, 1 it failed, 2 wrong usage or configuration. With --json {"file", "version", "keys",
-"distribution"}; the last is what the new cluster needs in its configuration, or null if that is unknown.
+"distribution", "files", "renamed"}: what the new cluster needs in its configuration (null if that is unknown), the files
+that these arguments name, and the nodes that will get another name.
 
 Examples:
   muster snapshot import
@@ -71,15 +72,47 @@ async function importK3s(named: string | undefined, options: Options, context: C
     program: options.k3s === undefined ? null : resolve(options.k3s),
     onCopy: () => remark('k3s converts a copy of its data to etcd, which may take some minutes'),
   })
-  const { version, keys, needed } = made
-  if (options.json) context.printJson({ file, version, keys, distribution: needed })
+  const { version, keys, needed, files, renamed } = made
+  if (options.json) context.printJson({ file, version, keys, distribution: needed, files, renamed })
   else context.print(nextSteps(file, join(data, 'server'), made))
 }
 
 /** Keeps the indentation, because people copy these lines. */
 const plainLine = (line: string): string => `${/^ */.exec(line)?.[0] ?? ''}${plain(line.trimStart())}`
 
-function nextSteps(file: string, server: string, { bytes, version, keys, needed }: ExistingBackup): string {
+/** With more, the rest is counted. */
+const RENAMED_MAX = 5
+
+function renamedLines({ renamed }: ExistingBackup): string[] {
+  if (renamed.length === 0) return []
+  const shown = renamed.slice(0, RENAMED_MAX).map(({ from, to }) => `${from} becomes ${to}`)
+  const more = renamed.length > RENAMED_MAX ? `, and ${renamed.length - RENAMED_MAX} more` : ''
+  return [
+    `5. muster names a node by the first part of its host name: ${shown.join(', ')}${more}.`,
+    '   Volumes on their disks (local-path) stay bound to the old name, and their pods are Pending until you bind them to',
+    '   the new one: see docs/kubernetes.md, "You have k3s already".',
+  ]
+}
+
+function fileLines({ files }: ExistingBackup, server: string): string[] {
+  if (files.length === 0) return []
+  const isMoved = (path: string): boolean => path.startsWith(`${server}/`)
+  return [
+    '   They name these paths, which every server needs before it starts:',
+    '',
+    ...files.map((path) => `     ${path}`),
+    '',
+    ...(files.some(isMoved)
+      ? [
+          `   Step 2 moves ${server} away: copy those in it to /etc/rancher/k3s, and change their arguments.`,
+          '',
+        ]
+      : []),
+  ]
+}
+
+function nextSteps(file: string, server: string, made: ExistingBackup): string {
+  const { bytes, version, keys, needed, isComplete } = made
   const minor = k3sVersion(version)?.minor ?? null
   const releases = minor === null ? version : `v1.${minor} or v1.${minor + 1}`
   const settings = needed === null || Object.keys(needed).length === 0 ? null : { distribution: needed }
@@ -100,9 +133,12 @@ function nextSteps(file: string, server: string, { bytes, version, keys, needed 
             .map((line) => `     ${line}`),
           '',
         ]),
-    ...(needed === null
-      ? ['   If the old one had --cluster-cidr and --service-cidr, set them there too.']
-      : []),
+    ...fileLines(made, server),
+    ...(isComplete
+      ? []
+      : [
+          '   No Node tells the old servers’ arguments: if they had --cluster-cidr and --service-cidr, set them there too.',
+        ]),
     '2. On each machine of the old cluster that moves to the new one, stop k3s (on agents k3s-agent):',
     '',
     '     systemctl disable --now k3s; k3s-killall.sh',
@@ -110,6 +146,7 @@ function nextSteps(file: string, server: string, { bytes, version, keys, needed 
     '',
     '3. Start muster on all machines: `systemctl enable --now muster`.',
     `4. Once \`muster status\` shows them ready, copy this file to a server and run \`muster snapshot restore ${file}\` there.`,
+    ...renamedLines(made),
   ]
   return lines.map(plainLine).join('\n')
 }

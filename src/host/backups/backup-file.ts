@@ -7,6 +7,9 @@
  *     …                           secrets and snapshot, gzip, then AES-256-GCM
  *     16 bytes                    GCM tag
  *     32 bytes                    SHA-256 of all before; needs no key
+ *
+ * The cluster's settings and manifests (saved-settings.ts) are JSON in the comment of the gzip stream. There they
+ * are encrypted like the rest, and releases that know nothing of them still open the backup. Those wrote none.
  */
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
 import { createReadStream, createWriteStream } from 'node:fs'
@@ -27,6 +30,8 @@ import {
 } from '../distribution/opened-backup.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../files/durable-file.ts'
 import { damaged, otherToken, unopened, unreadable } from './backup-errors.ts'
+import { notingComment, withComment } from './gzip-comment.ts'
+import { type SavedSettings, savedSettingsSchema } from './saved-settings.ts'
 
 const MAGIC = 'muster backup 1\n'
 export const HEADER_MAX = 4_096
@@ -36,6 +41,8 @@ const SALT_BYTES = 32
 /** Safe: each file has its own key. */
 const NONCE = Buffer.alloc(12)
 const SECRETS_MAX = 64 * 1024
+/** 32 manifests of 8 MiB in base64, even if gzip saves nothing. */
+const SETTINGS_MAX = 384 * 1024 ** 2
 
 export const BACKUP_NAME = /^[a-z0-9][a-z0-9._-]{0,95}$/
 
@@ -69,6 +76,11 @@ export interface CheckedBackup {
   readonly bytes: number
 }
 
+interface WithSettings {
+  /** Null in backups of plain etcd, and in those of releases before 15. */
+  readonly settings: SavedSettings | null
+}
+
 const sum = (...parts: readonly (string | Uint8Array)[]): Buffer => {
   const hash = createHash('sha256')
   for (const part of parts) hash.update(part)
@@ -100,7 +112,7 @@ export function parseHeader(
 }
 
 export async function sealBackup(
-  { path: snapshot, secrets }: Pick<DatastoreSnapshot, 'path' | 'secrets'>,
+  { path: snapshot, secrets, settings }: Pick<DatastoreSnapshot, 'path' | 'secrets'> & WithSettings,
   fields: Omit<BackupHeader, 'salt' | 'lock'>,
   token: Token,
   path: string,
@@ -125,7 +137,10 @@ export async function sealBackup(
   }
   try {
     const plain = plaintext(snapshot, secrets)
-    await pipeline(plain, createGzip({ level: 1 }), cipher, framed, createWriteStream(part, { mode: 0o600 }))
+    const commented = (gzip: AsyncIterable<Buffer>): AsyncIterable<Buffer> =>
+      settings === null ? gzip : withComment(gzip, JSON.stringify(settings))
+    const file = createWriteStream(part, { mode: 0o600 })
+    await pipeline(plain, createGzip({ level: 1 }), commented, cipher, framed, file)
     await moveDurably(part, path)
   } catch (error) {
     await rm(part, { force: true })
@@ -195,7 +210,7 @@ export async function openBackup(
   tokens: readonly Token[],
   directory: string,
   what: string,
-): Promise<OpenedBackup> {
+): Promise<OpenedBackup & WithSettings> {
   const { about, bytes } = await checkBackup(path, what)
   const token = tokens.find((one) => isLockedBy(one, about))
   if (token === undefined) throw otherToken(what)
@@ -214,12 +229,25 @@ export async function openBackup(
     }
     const sealed = createReadStream(path, { start: length, end: end - 1 })
     const part = join(directory, 'snapshot.part')
-    await pipeline(sealed, decipher, createGunzip(), snapshot, createWriteStream(part, { mode: 0o600 }))
+    let comment = 'null'
+    const noted = (gzip: AsyncIterable<Buffer>): AsyncIterable<Buffer> =>
+      notingComment(gzip, SETTINGS_MAX, (found) => {
+        comment = found
+      })
+    await pipeline(
+      sealed,
+      decipher,
+      noted,
+      createGunzip(),
+      snapshot,
+      createWriteStream(part, { mode: 0o600 }),
+    )
+    const settings = savedSettingsSchema.nullable().parse(JSON.parse(comment))
     const needed = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secrets).toString('utf8')))
     await writeDurably(join(directory, 'secrets.json'), JSON.stringify(needed))
     // Last: its presence means that all is there.
     await moveDurably(part, join(directory, 'snapshot'))
-    return { path: join(directory, 'snapshot'), secrets: needed }
+    return { path: join(directory, 'snapshot'), secrets: needed, settings }
   } catch (error) {
     await rm(directory, { recursive: true, force: true })
     throw unopened(what, error)

@@ -21,8 +21,10 @@ import {
 import { errorText } from '../../core/ground/error-text.ts'
 import type { Digest, NodeId } from '../../core/ground/ids.ts'
 import { type Token, TokenError } from '../../core/ground/token.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import { ByteRateLimit } from '../content/byte-rate-limit.ts'
+import type { Content } from '../content/content.ts'
 import type { LogAndCount } from '../content/download-options.ts'
 import { ContentError } from '../content/errors.ts'
 import type { OriginOptions } from '../content/origin.ts'
@@ -51,6 +53,7 @@ import {
 } from './list-backups.ts'
 import { BackupPeer, serveBackups } from './peers.ts'
 import { S3Destination, type S3Options } from './s3-destination.ts'
+import { settingsToSave } from './saved-settings.ts'
 
 export interface BackupSettings {
   /** Null: only on demand. */
@@ -69,6 +72,8 @@ export interface BackupCluster {
   readonly network: string
   readonly kind: 'etcd' | 'k3s' | 'k0s'
   readonly self: { readonly id: NodeId; readonly name: string }
+  /** The plan's newest; null for plain etcd. */
+  readonly kubernetes: KubernetesSettings | null
   readonly isReady: boolean
   readonly isRestoring: boolean
   readonly isOwnDatastore: boolean
@@ -82,6 +87,8 @@ export interface BackupOptions extends LogAndCount {
   readonly settings: BackupSettings
   readonly origin: OriginOptions
   readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
+  /** Has the manifests. */
+  readonly content: Pick<Content, 'find' | 'adoptLocal'>
   /** Towards other servers. */
   readonly bytesPerSecond: number | null
   /** No cluster was on this disk when the daemon started. */
@@ -286,12 +293,19 @@ export function startBackups(options: BackupOptions): Backups {
       // The snapshot, and its backup.
       await needSpace(work, 2 * Math.max(0, ...before), name)
       const taken = await distribution.save(work)
-      const { id: genesis, network, self, kind } = cluster
+      // Read after the snapshot: a restore must not apply older manifests than its data has seen.
+      const { id: genesis, network, self, kind, kubernetes } = clusterNow()
+      const saved = kubernetes && (await settingsToSave(kind, kubernetes, options.content.find))
       const about = { name, at, cluster: genesis, network, node: self.name, kind, isScheduled }
       const { version, status } = taken
       const { size: bytes } = await stat(taken.path)
       await needSpace(work, bytes, name)
-      await sealBackup(taken, { ...about, version, status, bytes }, token, shelf.path(name))
+      await sealBackup(
+        { ...taken, settings: saved },
+        { ...about, version, status, bytes },
+        token,
+        shelf.path(name),
+      )
       const checked = await shelf.verify(name)
       log('info', 'backup.saved', { name, bytes: checked.bytes })
       return checked

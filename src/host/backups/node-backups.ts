@@ -24,7 +24,8 @@ interface Configured {
   }
 }
 
-interface Node extends Pick<BackupOptions, 'log' | 'count' | 'distribution' | 'tokens' | 'isNew'> {
+interface Node
+  extends Pick<BackupOptions, 'log' | 'count' | 'distribution' | 'content' | 'tokens' | 'isNew'> {
   status(): StatusDocument
   settings(): { readonly settings: ClusterSettings } | null
   era(): EraRoot | null
@@ -36,6 +37,7 @@ export function startNodeBackups(config: Configured, { status, settings, era, ..
     return (
       cluster && {
         ...cluster,
+        kubernetes: settings()?.settings.k3s ?? null,
         isOwnDatastore: settings()?.settings.k3s?.external !== true,
         isFounder: era()?.first.plan.members.some(({ id }) => id === cluster.self.id) === true,
       }
@@ -78,7 +80,7 @@ function clusterSeen({
   nodes,
   distribution,
   act,
-}: StatusDocument): Omit<BackupCluster, 'isOwnDatastore' | 'isFounder'> | null {
+}: StatusDocument): Omit<BackupCluster, 'kubernetes' | 'isOwnDatastore' | 'isFounder'> | null {
   const { kind } = distribution
   if (cluster.id === null || self.role === 'pending' || !isKept(kind)) return null
   return {

@@ -5,6 +5,7 @@ import { meshNames } from '../../core/mesh-order.ts'
 import { guarded } from '../../core/status/guard.ts'
 import type { Backups } from '../backups/backups.ts'
 import { startNodeBackups } from '../backups/node-backups.ts'
+import type { Content } from '../content/content.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { machineClaim } from '../identity/claim.ts'
 import { bootId, machineFingerprint, machineSigns } from '../identity/fingerprint.ts'
@@ -120,11 +121,12 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
   }
 }
 
-export function startBackupPart(base: DaemonContext, distribution: Distribution): Backups {
+export function startBackupPart(base: DaemonContext, distribution: Distribution, content: Content): Backups {
   const { config, core, durable, network, report, token } = base
   const backups = startNodeBackups(config, {
     ...report,
     distribution,
+    content,
     isNew: base.damaged === null && (durable?.genesis ?? null) === null,
     status: () => core.driver.status(),
     settings: () => core.planned(),

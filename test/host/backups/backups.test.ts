@@ -37,6 +37,7 @@ function ground(
       },
       checkBackup: async ({ path }) => void checked.push(path),
     },
+    content: { find: async () => null, adoptLocal: () => Promise.reject(new Error('there is no manifest')) },
     bytesPerSecond: null,
     isNew,
     cluster: () => ({
@@ -44,6 +45,7 @@ function ground(
       network: 'shop-12',
       kind,
       self: SELF,
+      kubernetes: null,
       isReady: true,
       isRestoring: false,
       isOwnDatastore,

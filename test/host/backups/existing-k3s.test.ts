@@ -1,6 +1,10 @@
 import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { describe, expect, it } from 'vitest'
-import { neededSettings, serverArgumentsIn } from '../../../src/host/backups/existing/node-args.ts'
+import {
+  filesNamed,
+  neededSettings,
+  serverArgumentsIn,
+} from '../../../src/host/backups/existing/node-args.ts'
 
 const KEY = 'k3s.io/node-args'
 
@@ -70,6 +74,20 @@ describe('what a new cluster needs', () => {
       args: ['--disable-network-policy'],
     })
     expect(neededSettings(['--flannel-backend', 'wireguard-native'], false)).toEqual({})
+  })
+
+  it('includes the files that arguments name, but not logs and sockets', () => {
+    const server = '/var/lib/rancher/k3s/server'
+    expect(
+      filesNamed([
+        `--kube-apiserver-arg=audit-policy-file=${server}/audit.yaml`,
+        `--kube-apiserver-arg=audit-log-path=${server}/logs/audit.log`,
+        '--container-runtime-endpoint=/run/crio/crio.sock',
+        '--resolv-conf=/etc/k3s-resolv.conf',
+        '--cluster-cidr=10.52.0.0/16',
+        '--kube-apiserver-arg=oidc-issuer-url=https://id.example.org/shop',
+      ]),
+    ).toEqual([`${server}/audit.yaml`, '/etc/k3s-resolv.conf'])
   })
 
   it('is encryption wherever k3s has a key for Secrets', () => {

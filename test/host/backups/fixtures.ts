@@ -7,6 +7,7 @@ import { onTestFinished } from 'vitest'
 import { digest } from '../../../src/core/ground/ids.ts'
 import { makeToken, type Token } from '../../../src/core/ground/token.ts'
 import { type CheckedBackup, checkBackup, sealBackup } from '../../../src/host/backups/backup-file.ts'
+import type { SavedSettings } from '../../../src/host/backups/saved-settings.ts'
 
 export const token = (seed = 1): Token => makeToken(new Uint8Array(32).fill(seed), 3, 'shop-12', null)
 
@@ -32,6 +33,7 @@ export async function backupIn(
   name = 'first',
   at = 1_000,
   bytes = 300_000,
+  settings: SavedSettings | null = null,
 ): Promise<CheckedBackup & { path: string }> {
   const path = join(directory, `${name}.sealed`)
   const said = {
@@ -46,6 +48,6 @@ export async function backupIn(
     status: null,
     isScheduled: false,
   } as const
-  await sealBackup({ path: snapshotIn(directory, bytes), secrets: SECRETS }, said, token(), path)
+  await sealBackup({ path: snapshotIn(directory, bytes), secrets: SECRETS, settings }, said, token(), path)
   return { ...(await checkBackup(path)), path }
 }

@@ -5,16 +5,14 @@
  * (`--cluster-init`), or resets the etcd member to a cluster of its own.
  */
 import { existsSync } from 'node:fs'
-import { cp, mkdir, readdir, readFile, stat } from 'node:fs/promises'
+import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { execa } from 'execa'
 import { errorCode } from '../../../core/ground/error-text.ts'
 import { type Digest, digest } from '../../../core/ground/ids.ts'
-import { needSpace } from '../../content/store.ts'
-import { bytesIn } from '../../distribution/data-directory.ts'
 import { urlOf } from '../../distribution/etcd/arguments.ts'
-import { connectEtcd } from '../../distribution/etcd/client.ts'
+import { connectEtcd, type EtcdClient } from '../../distribution/etcd/client.ts'
 import { saveSnapshot } from '../../distribution/etcd/snapshot.ts'
 import { checkPortFree } from '../../distribution/free-port.ts'
 import { SERVER_PASSWORD, wasReset } from '../../distribution/k3s/cluster-reset.ts'
@@ -28,7 +26,8 @@ import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
 import { findProgram, type InstalledProgram } from '../../distribution/kubernetes/program/program.ts'
 import type { DatastoreSnapshot } from '../../distribution/opened-backup.ts'
 import { BackupError } from '../backup-errors.ts'
-import { type NeededSettings, neededSettings, serverArgumentsIn } from './node-args.ts'
+import { copyServer } from './copy-server.ts'
+import { serverArgumentsIn } from './node-args.ts'
 
 export interface ExistingK3s {
   readonly data: string
@@ -45,7 +44,12 @@ export interface K3sSnapshot extends DatastoreSnapshot {
   readonly status: { readonly revision: number; readonly keys: number }
   /** Hash of the cluster's CA. */
   readonly cluster: Digest
-  readonly needed: NeededSettings | null
+  /** Their names. */
+  readonly nodes: readonly string[]
+  /** Null if no Node is a server's, as with `--disable-agent`. */
+  readonly serverArguments: readonly string[] | null
+  /** Whether k3s has a key for Secrets. */
+  readonly isEncrypted: boolean
 }
 
 const URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
@@ -71,8 +75,8 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   const isSqlite = !hasLog && existsSync(sqlite)
   if (!hasLog && !isSqlite) throw noDatastore(server)
   const program = await programOf(existing)
-  const save = async (from: string): Promise<K3sSnapshot> => ({
-    ...(await taken(from, join(work, 'snapshot'))),
+  const save = async (from: string, dropped: readonly string[]): Promise<K3sSnapshot> => ({
+    ...(await taken(from, join(work, 'snapshot'), dropped)),
     version: program.version,
   })
   if (await isOpen(isSqlite ? sqlite : join(server, 'db/etcd/member/snap/db'))) {
@@ -81,7 +85,7 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
         'k3s is running, and muster can copy its SQLite database only while k3s is stopped',
         'stop it with `systemctl stop k3s`, then run this command again; pods keep running meanwhile',
       )
-    return save(server)
+    return save(server, [])
   }
   for (const port of [API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree('127.0.0.1', port)
   existing.onCopy()
@@ -89,7 +93,7 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   await copyServer(server, join(copy, 'server'), isSqlite)
   const start = starterOf(program.path, existing.path)
   if (!isSqlite) await forgetOthers(start, copy)
-  return whileServed(start, copy, () => save(join(copy, 'server')))
+  return whileServed(start, copy, () => save(join(copy, 'server'), isSqlite ? EXPIRING : []))
 }
 
 async function checkReadable(server: string): Promise<void> {
@@ -119,7 +123,12 @@ function programOf({ data, work, program, path }: ExistingK3s): Promise<Installe
   return findProgram({ artefacts: [], version: null }, sources, fetching)
 }
 
-async function taken(server: string, path: string): Promise<Omit<K3sSnapshot, 'version'>> {
+/** @param dropped prefixes of keys to delete first: only ever in a copy */
+async function taken(
+  server: string,
+  path: string,
+  dropped: readonly string[],
+): Promise<Omit<K3sSnapshot, 'version'>> {
   const keys = await etcdCredentials({ server })
   const authority = caHash(await readFile(join(server, 'tls/server-ca.crt'), 'utf8').catch(() => ''))
   const token = await readFile(join(server, 'token'), 'utf8').catch(() => '')
@@ -132,17 +141,17 @@ async function taken(server: string, path: string): Promise<Omit<K3sSnapshot, 'v
     )
   const etcd = connectEtcd(keys)
   try {
+    for (const prefix of dropped) await etcd.deleteAll(URL, prefix)
     const { revision, count } = await etcd.list(URL, '', 0)
-    const serverArguments = serverArgumentsIn((await etcd.list(URL, '/registry/minions/', NODES_MAX)).values)
+    const nodes = await nodesIn(etcd)
     await saveSnapshot(URL, keys, path)
     return {
       path,
       cluster: digest(authority),
       secrets: { [SERVER_PASSWORD]: password },
       status: { revision, keys: count },
-      needed:
-        serverArguments &&
-        neededSettings(serverArguments, existsSync(join(server, 'cred/encryption-config.json'))),
+      ...nodes,
+      isEncrypted: existsSync(join(server, 'cred/encryption-config.json')),
     }
   } catch (error) {
     throw new BackupError(
@@ -154,20 +163,27 @@ async function taken(server: string, path: string): Promise<Omit<K3sSnapshot, 'v
   }
 }
 
-/** Nodes have some kilobytes each, and must fit into one message. */
-const NODES_MAX = 20
+const NODES = '/registry/minions/'
+/** Nodes have some kilobytes each, and a page must fit into one message. */
+const PAGE = 20
 
-/** The datastore, and the keys to open it. SQLite has files beside its own, such as `state.db-wal`. */
-async function copyServer(server: string, copy: string, isSqlite: boolean): Promise<void> {
-  const db = join(server, 'db')
-  const names = isSqlite ? (await readdir(db)).filter((name) => /^state\.db(-|$)/.test(name)) : ['etcd']
-  const bytes = await Promise.all(names.map((name) => bytesIn(join(db, name))))
-  await mkdir(join(copy, 'db'), { recursive: true, mode: 0o700 })
-  // The copy, the etcd made of it, and the snapshot.
-  await needSpace(copy, 3 * bytes.reduce((sum, each) => sum + each, 0), `a copy of ${db}`)
-  for (const path of [...names.map((name) => `db/${name}`), 'tls', 'cred', 'token'])
-    await cp(join(server, path), join(copy, path), { recursive: true, preserveTimestamps: true })
+async function nodesIn(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 'serverArguments'>> {
+  const nodes: string[] = []
+  let serverArguments: readonly string[] | null = null
+  for (let after: string | undefined; ; ) {
+    const { keys, values } = await etcd.list(URL, NODES, PAGE, after)
+    nodes.push(...keys.map((key) => key.slice(NODES.length)))
+    serverArguments ??= serverArgumentsIn(values)
+    after = keys.at(-1)
+    if (keys.length < PAGE) return { nodes, serverArguments }
+  }
 }
+
+/**
+ * Kubernetes lets these keys expire, but k3s' conversion from SQLite drops their leases. The Service `kubernetes`
+ * would then list the old server's address for ever.
+ */
+const EXPIRING = ['/registry/masterleases/', '/registry/peerserverleases/', '/registry/events/']
 
 const flagsIn = (copy: string): string[] => [
   'server',

@@ -72,6 +72,13 @@ export function neededSettings(given: readonly string[], isEncrypted: boolean): 
   }
 }
 
+/** Such as `--kube-apiserver-arg=audit-policy-file=/…/audit.yaml`. Not logs and sockets, which programs create. */
+export const filesNamed = (args: readonly string[]): string[] => [
+  ...new Set(
+    args.flatMap((arg) => (/log-path=|\.sock$/.test(arg) ? [] : (/=(\/[^=,]+)$/.exec(arg)?.[1] ?? []))),
+  ),
+]
+
 interface Flag {
   readonly name: string
   readonly value: string | null

@@ -55,6 +55,7 @@ export interface MemberStatus {
 export interface KeyRange {
   readonly revision: number
   readonly count: number
+  readonly keys: readonly string[]
   readonly values: readonly Uint8Array[]
 }
 
@@ -64,8 +65,13 @@ export interface EtcdClient {
   members(url: string): Promise<MemberList>
   status(url: string): Promise<MemberStatus>
   linearizableRead(url: string): Promise<void>
-  /** @param prefix empty: all keys @param most values to return; 0 only counts the keys */
-  list(url: string, prefix: string, most: number): Promise<KeyRange>
+  /**
+   * @param prefix empty: all keys
+   * @param most values to return; 0 only counts the keys
+   * @param after the last key of the page before
+   */
+  list(url: string, prefix: string, most: number, after?: string): Promise<KeyRange>
+  deleteAll(url: string, prefix: string): Promise<void>
   addLearner(url: string, peerUrl: string): Promise<MemberList>
   /** For voters only: etcd 3.4 would list a learner as a voter. */
   updatePeerUrl(url: string, id: string, peerUrl: string): Promise<void>
@@ -118,17 +124,19 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
     async linearizableRead(url) {
       await call(url, ({ kv }, options) => kv.range({ key: new TextEncoder().encode('health') }, options))
     },
-    async list(url, prefix, most) {
-      const key = new TextEncoder().encode(prefix || '\0')
-      // One past the prefix. For all keys etcd wants a zero byte.
-      const rangeEnd = prefix === '' ? key : key.with(-1, (key.at(-1) ?? 0) + 1)
-      const request = { key, rangeEnd, limit: BigInt(most), countOnly: most === 0 }
+    async list(url, prefix, most, after) {
+      const from = after === undefined ? {} : { key: new TextEncoder().encode(`${after}\0`) }
+      const request = { ...rangeOf(prefix), ...from, limit: BigInt(most), countOnly: most === 0 }
       const { header, count, kvs } = await call(url, ({ kv }, options) => kv.range(request, options))
       return {
         revision: Number(header?.revision ?? 0n),
         count: Number(count),
+        keys: kvs.map(({ key }) => new TextDecoder().decode(key)),
         values: kvs.map(({ value }) => value),
       }
+    },
+    async deleteAll(url, prefix) {
+      await call(url, ({ kv }, options) => kv.deleteRange(rangeOf(prefix), options), CHANGE_MS)
     },
     async addLearner(url, peerUrl) {
       const request = { peerURLs: [peerUrl], isLearner: true }
@@ -172,6 +180,12 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
       connections.clear()
     },
   }
+}
+
+function rangeOf(prefix: string): { readonly key: Uint8Array; readonly rangeEnd: Uint8Array } {
+  const key = new TextEncoder().encode(prefix || '\0')
+  // One past the prefix. For all keys etcd wants a zero byte.
+  return { key, rangeEnd: prefix === '' ? key : key.with(-1, (key.at(-1) ?? 0) + 1) }
 }
 
 /** By etcd's messages (api/v3rpc/rpctypes/error.go): its codes do not tell refusals apart. */
