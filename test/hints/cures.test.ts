@@ -209,8 +209,9 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
 }
 
 const isMentioned = (file: string, code: string): boolean => {
-  const [word = ''] = code.split(/\.?\*/)
-  return readFileSync(join(ROOT, file), 'utf8').includes(word)
+  const words = code.split(/\.?\*/).filter((word) => word !== '')
+  const text = readFileSync(join(ROOT, file), 'utf8')
+  return words.length > 0 && words.every((word) => text.includes(word))
 }
 
 describe('a problem', () => {

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { compatibilityFaults } from './compatibility.ts'
 import { floorFaults, importFaults } from './imports.ts'
 import { mentionFaults, pageFaults } from './mentions.ts'
 import { purityFaults } from './purity.ts'
@@ -130,11 +131,25 @@ describe('what the house does not want is found', () => {
     ['test/planted.test.ts', "describe.only('a', () => undefined)", 'describe.only: every test runs'],
     ['test/planted.test.ts', "it.skipIf(true)('a', () => undefined)", 'it.skipIf: every test runs'],
     ['test/planted.test.ts', "test.todo('a')", 'test.todo: every test runs'],
+    ['test/planted.test.ts', 'expect(a).toMatchObject({ b: [{ c: /d/ }] })', 'a bare regular expression'],
+    ['test/planted.test.ts', 'expect.objectContaining({ b: new RegExp(c) })', 'a bare regular expression'],
     ['src/host/planted.ts', "class A extends Error { name = 'B' }", 'A calls itself B'],
   ] as const)('%s: %s', ([path, text, message]) => {
     expect(faultsOf(styleFaults, path, text).map((fault) => fault.message)).toEqual([
       expect.stringContaining(message),
     ])
+  })
+
+  it('as is code for a release that is no neighbour any more', () => {
+    const found = (text: string): string[] =>
+      faultsOf((source) => compatibilityFaults(14, source), 'src/core/planted.ts', text).map(
+        ({ message }) => message,
+      )
+    expect(found('// It knows no such key. @until 13')).toEqual([
+      expect.stringContaining('serves release 13'),
+    ])
+    expect(found('/** @until later */')).toEqual([expect.stringContaining('names no release')])
+    expect(found('// It knows no such key. @until 14')).toEqual([])
   })
 
   it('as is an address or a missing checksum in the lock file', () => {
@@ -151,6 +166,7 @@ describe('a reference to what is not there is found', () => {
     files: ['src/core/plan/os.ts', 'docs/protocol.md'],
     headings: new Set(['docs/protocol.md#words']),
     rules: new Set([1, 2]),
+    names: new Set(['countVotes']),
   }
 
   it.for([
@@ -169,6 +185,16 @@ describe('a reference to what is not there is found', () => {
     expect(pageFaults(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/lost.md#here, which is not there',
       'docs/planted.md: docs/protocol.md has no rule 7',
+    ])
+  })
+
+  it('in a page too, where it names a path or a function of the sources', () => {
+    const text =
+      '`src/core/plan/os.ts`, `plan/lost.ts`, `src/lost`, `/etc/muster`, `countVotes` and `whyDenied`'
+    expect(pageFaults(known, { path: 'docs/protocol.md', text })).toEqual([
+      'docs/protocol.md names plan/lost.ts, which is not there',
+      'docs/protocol.md names src/lost, which is not there',
+      'docs/protocol.md names whyDenied, which is not there',
     ])
   })
 

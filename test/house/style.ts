@@ -1,5 +1,5 @@
 /** House rules that neither the compiler nor the linter knows. */
-import { Visitor } from 'oxc-parser'
+import { type Expression, type SpreadElement, Visitor } from 'oxc-parser'
 import * as z from 'zod'
 import { faultAt, type RuleFault, type SourceFile } from './source.ts'
 
@@ -9,6 +9,19 @@ const SILENCED = /@ts-(ignore|expect-error|nocheck)|eslint-disable|biome-ignore-
 /** Such a test would not run, or others would not. */
 const LEFT_OUT = new Set(['skip', 'only', 'todo', 'skipIf', 'runIf', 'fails'])
 const SUITES = new Set(['it', 'test', 'describe', 'bench'])
+
+/** toMatchObject takes a regular expression for an object without keys, which matches every text. */
+const PARTIAL_MATCHERS = new Set(['toMatchObject', 'objectContaining'])
+
+function bareExpressionsIn(node: Expression | SpreadElement | null): number[] {
+  if (node?.type === 'ArrayExpression') return node.elements.flatMap(bareExpressionsIn)
+  if (node?.type === 'ObjectExpression')
+    return node.properties.flatMap((each) => (each.type === 'Property' ? bareExpressionsIn(each.value) : []))
+  if (node?.type === 'Literal') return 'regex' in node ? [node.start] : []
+  const isMade =
+    node?.type === 'NewExpression' && node.callee.type === 'Identifier' && node.callee.name === 'RegExp'
+  return isMade ? [node.start] : []
+}
 
 export function styleFaults(source: SourceFile): RuleFault[] {
   const { comments, program } = source
@@ -29,6 +42,15 @@ export function styleFaults(source: SourceFile): RuleFault[] {
         if (member.value.value !== id?.name)
           add(member.start, `${id?.name} calls itself ${member.value.value}`)
       }
+    },
+    CallExpression({ callee, arguments: given }) {
+      if (callee.type !== 'MemberExpression' || callee.property.type !== 'Identifier') return
+      if (!PARTIAL_MATCHERS.has(callee.property.name)) return
+      for (const at of given.flatMap(bareExpressionsIn))
+        add(
+          at,
+          `a bare regular expression in ${callee.property.name} checks nothing: use expect.stringMatching`,
+        )
     },
     MemberExpression(node) {
       if (node.computed || node.property.type !== 'Identifier' || !LEFT_OUT.has(node.property.name)) return

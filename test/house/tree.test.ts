@@ -1,7 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { RELEASE_BEFORE } from '../../lab/machines/released.ts'
+import { OLDEST } from '../../src/core/gossip/release-compatibility.ts'
+import { compatibilityFaults } from './compatibility.ts'
 import { floorFaults, importFaults, ROOMS } from './imports.ts'
 import { mentionFaults, pageFaults, readKnown, readPages } from './mentions.ts'
 import { purityFaults } from './purity.ts'
@@ -41,19 +42,12 @@ describe('the tree', () => {
     expect(sources.flatMap(styleFaults)).toEqual([])
   })
 
-  it('has nothing for a release that is no longer the one before this', () => {
-    const said = sources
-      .flatMap(({ path, comments }) =>
-        comments.map(({ value }) => `${path}: ${value.replaceAll(/\s+\*?\s*/g, ' ')}`),
-      )
-      .filter((text) => /\brelease before\b/i.test(text))
-    expect(said.filter((text) => !text.toLowerCase().includes(`release before (${RELEASE_BEFORE})`))).toEqual(
-      [],
-    )
+  it('has nothing for a release that can no longer be in a cluster with this one', () => {
+    expect(sources.flatMap((source) => compatibilityFaults(OLDEST, source))).toEqual([])
   })
 
   it('refers to nothing that is not there: no file, and no rule', () => {
-    const known = readKnown(ROOT)
+    const known = readKnown(ROOT, sources)
     const pages = readPages(ROOT)
     expect(known.rules.size).toBe(12)
     expect(pages.length).toBeGreaterThan(5)

@@ -21,7 +21,7 @@ const SHOW_A_CLUSTER: ReadonlySet<Message['kind']> = new Set([
 ])
 
 /** That of b34da5e0. Raise it when you drop support for that release. */
-const OLDEST = 11
+export const OLDEST = 11
 
 const isCompatible = ({ durable: { certified } }: NodeState, release: number): boolean =>
   release >= Math.max(OLDEST, certified === null ? 0 : releaseFor(certified.plan.settings)) &&

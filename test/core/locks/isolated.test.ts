@@ -61,7 +61,10 @@ describe('a server whose image on trial cuts it off', () => {
     stage.pass(ISOLATED_MS - 10_000)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     stage.pass(20_000)
-    expect(stepOf(server)).toMatchObject({ kind: 'rollback', reason: /reaches no other machine/ })
+    expect(stepOf(server)).toMatchObject({
+      kind: 'rollback',
+      reason: expect.stringMatching(/reaches no other machine/),
+    })
   })
 
   test.each<[string, Seen]>([
@@ -88,7 +91,10 @@ describe('a server whose image on trial cuts it off', () => {
     if (other === undefined) throw new Error('nobody else')
     stage.tell(server, { kind: 'connected', peer: other.id })
     stage.pass(2 * ISOLATED_MS)
-    expect(stepOf(server)).toMatchObject({ kind: 'rollback', reason: /sees no leader/ })
+    expect(stepOf(server)).toMatchObject({
+      kind: 'rollback',
+      reason: expect.stringMatching(/sees no leader/),
+    })
   })
 
   test('goes by its datastore’s own word where there is no mesh to ask', async () => {

@@ -30,7 +30,10 @@ describe('a server whose new image shows another machine than before', () => {
     stage.pass(DEFAULT_POLICY.healthDeadlineMs - 60_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
     stage.pass(70_000)
-    expect(stepOf(server)).toMatchObject({ kind: 'rollback', reason: /made on another machine/ })
+    expect(stepOf(server)).toMatchObject({
+      kind: 'rollback',
+      reason: expect.stringMatching(/made on another machine/),
+    })
   })
 
   test('stays while its datastore runs, and where it is blocked for what it met since', async () => {

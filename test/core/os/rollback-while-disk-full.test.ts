@@ -50,7 +50,7 @@ describe('a server that cannot write', () => {
     expect(orderedAfter(scene, ISOLATED_MS - 1_000)).toBeNull()
     expect(orderedAfter(scene, ISOLATED_MS + DEADLINE_MS)).toMatchObject({
       kind: 'rollback',
-      reason: /refuses writes/,
+      reason: expect.stringMatching(/refuses writes/),
     })
     expect(scene.server.state.os.selfRollbackAt).not.toBeNull()
   })

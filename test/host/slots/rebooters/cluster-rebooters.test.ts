@@ -84,8 +84,12 @@ it('the server that leads names them in the same problem as what reboots itself,
       expect(watching.problems()).toMatchObject([
         {
           code: 'os.others-reboot',
-          message: /locksmithd.service reboots .*system-upgrade-controller .*kube-system\/kured reboots/,
-          hint: /^run `systemctl mask .*; run `.*kubectl delete crd plans.* and `kubectl delete -n kube-system daemonset kured`$/,
+          message: expect.stringMatching(
+            /locksmithd.service reboots .*system-upgrade-controller .*kube-system\/kured reboots/,
+          ),
+          hint: expect.stringMatching(
+            /^run `systemctl mask .*; run `.*kubectl delete crd plans.* and `kubectl delete -n kube-system daemonset kured`$/,
+          ),
         },
       ]),
     )
