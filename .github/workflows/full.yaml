@@ -1,0 +1,78 @@
+# All that the gate leaves out, one job for each part of `.ci/run --full`, and the tests of k3s and k0s once more on
+# official releases of them (docs/developing.md).
+name: full
+on:
+  schedule:
+    - cron: '17 1 * * *'
+  workflow_dispatch:
+  workflow_call:
+permissions:
+  contents: read
+env:
+  K3S_VERSION: v1.36.3+k3s1
+  K0S_VERSION: v1.36.3+k0s.0
+
+jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "names=$(.ci/run --list | jq --raw-input . | jq --slurp --compact-output .)" >>"$GITHUB_OUTPUT"
+
+  part:
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: node:20-bookworm
+      options: --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: test/lab/go-dht/go.mod
+          cache: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run --full "$PART"
+        env:
+          PART: ${{ matrix.part }}
+
+  real:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [k3s-1, k3s-2, k3s-3, k0s]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: node:20-bookworm
+      options: --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+      - name: Download k3s and k0s
+        working-directory: /opt
+        shell: bash
+        run: |
+          get() { curl --fail --silent --show-error --location --retry 3 --output "$2" "https://github.com/${1//+/%2B}"; }
+          from=k3s-io/k3s/releases/download/$K3S_VERSION
+          get "$from/k3s" k3s
+          get "$from/sha256sum-amd64.txt" k3s.sums
+          from=k0sproject/k0s/releases/download/$K0S_VERSION k0s=k0s-$K0S_VERSION-amd64
+          get "$from/$k0s" "$k0s"
+          get "$from/sha256sums.txt" k0s.sums
+          sha256sum --check --ignore-missing k3s.sums k0s.sums
+          install -m 755 "$k0s" k0s && chmod 755 k3s
+      - run: .ci/run --full "$PART"
+        env:
+          PART: ${{ matrix.part }}
+          K3S_BIN: /opt/k3s
+          K0S_BIN: /opt/k0s

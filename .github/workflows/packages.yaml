@@ -1,0 +1,61 @@
+# The packages of a release, for both processors, with checksums and an SBOM (docs/developing.md).
+name: packages
+on:
+  push:
+    tags: ['v*']
+  workflow_dispatch:
+permissions:
+  contents: read
+
+jobs:
+  full:
+    if: github.ref_type == 'tag'
+    uses: ./.github/workflows/full.yaml
+
+  build:
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    # The tarball carries this system's C library and tools.
+    container: node:20-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: The tag names the version in package.json
+        if: github.ref_type == 'tag'
+        run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
+      - run: apt-get update && apt-get install -y --no-install-recommends e2fsprogs iproute2 wireguard-go wireguard-tools
+      - run: npm run build
+        env:
+          DEBFULLNAME: ${{ vars.DEBFULLNAME }}
+          DEBEMAIL: ${{ vars.DEBEMAIL }}
+      - name: SBOM and checksums
+        run: |
+          mkdir packages && cp dist/*.deb dist/*.tar.gz packages/
+          npm sbom --package-lock-only --sbom-format cyclonedx --sbom-type application >"packages/muster-$ARCH.cdx.json"
+          cd packages && sha256sum muster* >"SHA256SUMS-$ARCH"
+        env:
+          ARCH: ${{ matrix.arch }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+          path: packages
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: [full, build]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          merge-multiple: true
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --generate-notes ./*
+        env:
+          GH_TOKEN: ${{ github.token }}
