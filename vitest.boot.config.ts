@@ -8,12 +8,8 @@ export default defineConfig({
   test: {
     root: '.',
     include: ['test/boot/**/*.test.ts'],
-    exclude: [
-      // CI has the same system on machines in namespaces (test/lab/kairos.slow.test.ts), which takes a minute.
-      ...(scale === 'ci' ? ['test/boot/kairos.test.ts'] : []),
-      // They take an hour each.
-      ...(scale === 'all' || isNamed ? [] : ['test/boot/from-{zero,blank}.test.ts']),
-    ],
+    // They take an hour each.
+    exclude: scale === 'all' || isNamed ? [] : ['test/boot/from-{zero,blank}.test.ts'],
     globalSetup: 'test/boot/packages.ts',
     fileParallelism: false,
     testTimeout: 900_000,

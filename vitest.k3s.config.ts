@@ -16,8 +16,6 @@ export default defineConfig({
     include: ['test/{k3s,k0s}/**/*.test.ts'],
     exclude: [...configDefaults.exclude, ...(process.env.K3S_NIGHT === '1' ? [] : NIGHTLY)],
     globalSetup: 'test/k3s/setup.ts',
-    // A file may have no tests where their needs are not met. Each is listed as skipped.
-    passWithNoTests: true,
     // A real server needs half a GiB of memory.
     maxWorkers: IS_REAL ? 1 : 2,
     maxConcurrency: 3,

@@ -65,8 +65,10 @@ notes.push(
 const results = files.flatMap((file) => file.assertionResults)
 const passed = results.filter((result) => result.status === 'passed').length
 const failed = results.filter((result) => result.status === 'failed').length
-// A test that did not run counts as one that failed.
-const leftOut = results.length - passed - failed
-writeFileSync(counts, JSON.stringify({ passed, failed: failed + leftOut, notes }))
-console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut} did not run`)
+// A test that did not run counts as one that failed, unless it says what it needs (test/left-out.ts).
+const leftOut = results.filter((result) => result.status !== 'passed' && result.title.includes('[left out: needs '))
+const lost = results.length - passed - failed - leftOut.length
+notes.unshift(...leftOut.map((result) => result.fullName))
+writeFileSync(counts, JSON.stringify({ passed, failed: failed + lost, notes }))
+console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length} left out, ${lost} did not run`)
 process.exit(isGreen ? 0 : 1)

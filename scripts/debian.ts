@@ -33,7 +33,7 @@ const RECOMMENDS = 'iputils-arping'
 const SUGGESTS = 'wireguard-go, etcd-server, etcd-client'
 
 /** Whoever publishes the package answers for it, and says so as Debian's own tools want it. */
-const MAINTAINER = `${process.env.DEBFULLNAME ?? 'muster'} <${process.env.DEBEMAIL ?? 'root@localhost'}>`
+const MAINTAINER = `${process.env.DEBFULLNAME || 'muster'} <${process.env.DEBEMAIL || 'root@localhost'}>`
 
 /** Files that people change: dpkg asks before it replaces them, and keeps them until the package is purged. */
 const CONFFILES = [

@@ -42,7 +42,14 @@ function missingPackages(purpose: Purpose): DebianPackage[] {
   return list.packages.filter((item) => item.for.includes(purpose) && !hasTool(item.tool))
 }
 
-/** @throws with apt's last output. Disables the service of etcd-server. */
+/** Debian starts these with their packages. */
+const SERVICES: Readonly<Record<string, string>> = {
+  'etcd-server': 'etcd',
+  prometheus: 'prometheus',
+  'docker-registry': 'docker-registry',
+}
+
+/** @throws with apt's last output. Turns off only the services that came with what it installed. */
 export async function installMissing(purpose: Purpose, say: (line: string) => void): Promise<void> {
   const missing = missingPackages(purpose)
   if (missing.length === 0) return
@@ -65,8 +72,14 @@ export async function installMissing(purpose: Purpose, say: (line: string) => vo
     const words = (result.all ?? '').split('\n').slice(-5).join('\n')
     throw new Error(`apt-get could not install ${names.join(', ')}:\n${words}`)
   }
-  if (names.includes('etcd-server') && existsSync('/run/systemd/system')) {
-    say('turning off the service etcd that the package started')
-    await execa('systemctl', ['disable', '--now', 'etcd'], { reject: false })
+  if (!existsSync('/run/systemd/system')) return
+  for (const service of names.flatMap((name) => SERVICES[name] ?? [])) {
+    say(`turning off the service ${service} that its package started`)
+    await execa('systemctl', ['disable', '--now', service], { reject: false })
   }
 }
+
+// For .ci/run, with purposes as arguments.
+if (import.meta.main)
+  for (const purpose of z.array(z.enum(PURPOSES)).parse(process.argv.slice(2)))
+    await installMissing(purpose, console.log)

@@ -9,14 +9,16 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { gatherParts, makeDisk, makeRootImage } from '../../lab/boot/disk.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import type { PreparedImage, SlotStatus } from '../../src/host/slots/slot-engine.ts'
+import { leaveOut } from '../left-out.ts'
 
 /** Images and disks of some hundred MiB: not into a memory file system. */
 const PARENT = '/var/tmp'
 const scale = process.env.MUSTER_BOOT ?? 'usual'
 
-/** What CI leaves to the night. */
+/** What the gate leaves to the full run. */
 function itUsually(name: string, test: () => Promise<void>): void {
-  if (scale !== 'ci') it(name, test)
+  if (scale === 'ci') leaveOut(name, 'the full run')
+  else it(name, test)
 }
 
 let directory: string

@@ -166,21 +166,19 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
   expect(saidOf(3)).toContain('is not the kind of machine')
 })
 
-// CI has --dhcp without firmware (test/lab/install.slow.test.ts).
-if (process.env.MUSTER_BOOT !== 'ci')
-  it('on a switch of their own too, where a named machine is wiped, and another one boots what it has', async () => {
-    await using lan = await InstallLan.of(directory, 3)
-    lan.endDhcp()
-    await using laptop = await lan.serve(image, '--dhcp', '--wipe', InstallLan.cardOf(1).replaceAll(':', '-'))
-    const earlier = await makeImage('earlier')
-    await using named = await switchedOn(lan, earlier, lan.machine(1, 'BIOS'))
-    await using blank = await switchedOn(lan, await zeros('new', '2G'), lan.machine(2, 'UEFI'))
-    await using member = await switchedOn(lan, earlier, lan.machine(3, 'BIOS'))
-    await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
-    for (const machine of [named, blank]) expect(machine.console).toContain('Installed.')
-    expect(member.console).not.toContain('Installing')
-    expect(laptop.text).toContain(`--wipe ${InstallLan.cardOf(3)}`)
-  })
+it('on a switch of their own too, where a named machine is wiped, and another one boots what it has', async () => {
+  await using lan = await InstallLan.of(directory, 3)
+  lan.endDhcp()
+  await using laptop = await lan.serve(image, '--dhcp', '--wipe', InstallLan.cardOf(1).replaceAll(':', '-'))
+  const earlier = await makeImage('earlier')
+  await using named = await switchedOn(lan, earlier, lan.machine(1, 'BIOS'))
+  await using blank = await switchedOn(lan, await zeros('new', '2G'), lan.machine(2, 'UEFI'))
+  await using member = await switchedOn(lan, earlier, lan.machine(3, 'BIOS'))
+  await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
+  for (const machine of [named, blank]) expect(machine.console).toContain('Installed.')
+  expect(member.console).not.toContain('Installing')
+  expect(laptop.text).toContain(`--wipe ${InstallLan.cardOf(3)}`)
+})
 
 it('writes a stick itself, and asks first where there is something on it, or somebody uses it', async () => {
   const { stdout: device } = await execa('losetup', ['--find', '--show', await zeros('stick', '300M')])

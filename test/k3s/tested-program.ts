@@ -1,6 +1,6 @@
 /**
  * Which program the tests run on: the double, or the real one in K3S_BIN=/path/to/k3s or K0S_BIN. Tests whose
- * needs it does not meet are skipped, and listed on standard error.
+ * needs it does not meet are listed as skipped.
  */
 import { execFileSync } from 'node:child_process'
 import { constants } from 'node:fs'
@@ -8,6 +8,7 @@ import { describe, it, type TestContext } from 'vitest'
 import { WITHOUT_PARTS, withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { releasesWith } from '../../src/core/kubernetes/releases.ts'
+import { leaveOut } from '../left-out.ts'
 
 /**
  * `node`: a kubelet, and so a Node. `containerd`: real containers. `double`: failures can be injected.
@@ -85,7 +86,7 @@ export const itNeedsOn =
 
 function meets({ has }: TestedProgram, needs: readonly Capability[], name: string): boolean {
   const missing = needs.filter((need) => !has.includes(need))
-  if (missing.length > 0) process.stderr.write(`left out, for it needs ${missing.join(' and ')}: ${name}\n`)
+  if (missing.length > 0) leaveOut(name, missing.join(' and '))
   return missing.length === 0
 }
 

@@ -2,6 +2,7 @@
  * The address is that of muster's own meeting point, or of another implementation's DHT: MUSTER_GO_DHT names
  * what `go build` makes of go-dht beside this file.
  */
+
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -10,6 +11,7 @@ import type { Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 import { createSites } from '../../lab/machines/sites.ts'
 import { pathBetween } from '../../lab/machines/view.ts'
+import { leaveOut } from '../left-out.ts'
 import {
   type Cluster,
   createCluster,
@@ -68,6 +70,7 @@ const meetingPoint = async (): Promise<readonly string[]> => [
   `${DISK_PATH}/rendezvous`,
 ]
 const otherDht = process.env.MUSTER_GO_DHT
+if (otherDht === undefined) leaveOut('three machines meet at another program’s DHT', 'MUSTER_GO_DHT')
 const PLACES: Readonly<Record<string, () => Promise<readonly string[]>>> = {
   'muster’s own meeting point': meetingPoint,
   ...(otherDht === undefined

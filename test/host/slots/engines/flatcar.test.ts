@@ -1,5 +1,7 @@
 /** The real cgpt: CGPT_BIN=/path/to/cgpt. */
+
 import { afterEach, describe, expect, it } from 'vitest'
+import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
 import { type Disk, PlayedDisk, partitionOn, RealDisk } from './flatcar-disk.ts'
 import { FlatcarDouble } from './flatcar-double.ts'
@@ -11,6 +13,8 @@ const disks: readonly (readonly [string, () => Disk])[] = [
   ['NVMe', () => new PlayedDisk('/dev/nvme0n1')],
   ...(cgpt === null ? [] : [['the real cgpt', () => new RealDisk(cgpt)] as const]),
 ]
+
+if (cgpt === null) leaveOut('on the real cgpt', 'CGPT_BIN')
 
 describe.each(disks)('on %s', (name, make) => {
   const made: FlatcarDouble[] = []

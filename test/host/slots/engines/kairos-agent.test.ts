@@ -1,9 +1,11 @@
 /** The real one, as root: KAIROS_AGENT_BIN=/path/to/kairos-agent. */
+
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
+import { leaveOut } from '../../../left-out.ts'
 import type { ToolDouble } from './double.ts'
 import { KairosAgentDouble } from './doubles.ts'
 import { programAt } from './real.ts'
@@ -55,6 +57,8 @@ const agents: readonly (readonly [string, () => Agent])[] = [
   ['the double', playedAgent],
   ...(real === null ? [] : [['kairos-agent itself', () => realAgent(real)] as const]),
 ]
+
+if (real === null) leaveOut('kairos-agent itself', 'KAIROS_AGENT_BIN')
 
 describe.each(agents)('%s', (_, make) => {
   it('answers for its state and configuration with nothing else, and takes an entry that GRUB has', async () => {

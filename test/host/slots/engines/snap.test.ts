@@ -2,9 +2,11 @@
  * The real one, as root: SNAPD_ROOT=/path/of/the/unpacked/package. Debian's is in
  * test/lab/slots/snapd.slow.test.ts.
  */
+
 import { constants } from 'node:fs'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
 import type { Shell } from '../../../../src/host/slots/shell.ts'
+import { leaveOut } from '../../../left-out.ts'
 import { SnapDouble } from './doubles.ts'
 import { snapFacts } from './snap-facts.ts'
 import { realSnap } from './snap-real.ts'
@@ -24,3 +26,4 @@ async function played(): Promise<Shell> {
 snapFacts('the double', played)
 const unpacked = fileIn(process.env, 'SNAPD_ROOT', constants.R_OK)
 if (unpacked !== null) snapFacts('the snapd of SNAPD_ROOT', async () => realSnap(unpacked))
+else leaveOut('the real snapd', 'SNAPD_ROOT')

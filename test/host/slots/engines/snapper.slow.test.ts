@@ -2,8 +2,10 @@
  * With fake snapshots, and with real ones if the kernel has btrfs, by the installed snapper or
  * SNAPPER_BIN=/path/to/snapper. transactional-update is always a double.
  */
+
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
+import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
 import { SnapperDouble } from './doubles.ts'
 import { installedProgram, realProgram } from './real.ts'
@@ -15,6 +17,8 @@ const kinds: readonly (readonly [string, () => Snapshots])[] = [
   ['played snapshots', () => new PlayedSnapshots()],
   ...(snapper === null ? [] : [['the real snapper', () => new RealSnapshots(snapper)] as const]),
 ]
+
+if (snapper === null) leaveOut('on the real snapper', 'SNAPPER_BIN, or a kernel with btrfs')
 
 describe.each(kinds)('on %s', (name, make) => {
   slotContract({
