@@ -71,7 +71,7 @@ function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   ]
 }
 
-/** By `replace_after` people expect a replacement sooner. */
+/** Explains why the wait exceeds `replace_after`. */
 function waitedFor(plan: Plan, names: string): HostProblem[] {
   const patience = replaceDelayMs(plan)
   if (patience <= plan.settings.replaceAfterMs) return []
@@ -154,7 +154,7 @@ function lostInTurn(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   })
 }
 
-/** If it began before the history that is left, the age of that. */
+/** For a turn that is older than the history, returns the age of the oldest entry. */
 export function turnAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
   const began = history.findLast((line) => line.cause === 'os-turn' && line.node === node) ?? history[0]
   return Math.max(0, Math.round(now + state.wallOffsetMs - (began?.at ?? 0)))

@@ -7,7 +7,7 @@ import { OriginError, type OriginOptions, openOrigin, originContentError } from 
 /** Then another node may try. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
-/** Or others would take this node for stalled. Longer pauses postpone its next turn. */
+/** The longest back-off; beyond it, peers take this node for stalled. Longer pauses postpone its next turn. */
 const REST_MAX_MS = 10_000
 
 export async function* fetchFromOrigin(

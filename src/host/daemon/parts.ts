@@ -115,7 +115,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       clusterName: config.settings.network,
       ask: async (wish, signal) =>
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, wish, signal),
-      isAway: () => network.now !== null && elsewhere.are(network.now, core.driver.status()),
+      isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
     },
     onFacts: (facts) => core.report({ kind: 'distribution', facts: redactor.facts(facts) }),
   })

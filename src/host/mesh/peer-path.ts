@@ -129,7 +129,7 @@ export class PeerPath {
     return this.#health !== null && isDoubtful(this.#health)
   }
 
-  /** Infinity if not due, or the peer begins. */
+  /** The next hole punch; Infinity if none is due, or the peer initiates it. */
   get punchAt(): number {
     const isOwn = this.kind === 'relayed' && this.#line?.isOpen === true && this.#tunnel?.isLeading === true
     return isOwn ? (this.#health?.punchAt ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY

@@ -84,7 +84,7 @@ describe('a server that cannot write', () => {
     expect(first * 10_000).toBe(ISOLATED_MS)
   })
 
-  test('of which a person accepted the downtime goes back whatever the datastore says', async () => {
+  test('rolls back despite an unhealthy datastore if downtime was accepted', async () => {
     const scene = await onTrial()
     const { os } = planIn(scene.server).plan
     if (os === null) throw new Error('no rollout')

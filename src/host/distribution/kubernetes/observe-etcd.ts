@@ -34,7 +34,7 @@ export async function observeEtcd(
   return observeMembers(etcd, addresses, early)
 }
 
-/** Null also without an answer. */
+/** Returns null on any API error, including timeouts. */
 export async function nullIfRefused<T>(call: Promise<T>): Promise<T | null> {
   try {
     return await call

@@ -18,7 +18,7 @@ export class ServersElsewhere {
   #lookedAt: number | null = null
 
   /** For ten minutes an unseen server may be on this LAN: k3s can drop an address later, but not get one. */
-  are(
+  allServersRemote(
     network: NetworkRoutes,
     { self, nodes }: Pick<StatusDocument, 'self' | 'nodes'>,
     now = performance.now(),

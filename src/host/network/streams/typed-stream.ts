@@ -5,7 +5,7 @@ import { decode, encode } from '../../../core/ground/codec.ts'
 import { FrameError, type FrameLimits, Frames } from './frames.ts'
 
 export interface MessageCodec extends FrameLimits {
-  encode(word: unknown): Uint8Array
+  encode(message: unknown): Uint8Array
   decode(bytes: Uint8Array): unknown
 }
 
@@ -13,7 +13,7 @@ const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
 
 export const jsonCodec = (limits: FrameLimits): MessageCodec => ({
   ...limits,
-  encode: (word) => Buffer.from(JSON.stringify(word)),
+  encode: (message) => Buffer.from(JSON.stringify(message)),
   decode: (bytes) => JSON.parse(textOf(bytes)),
 })
 
@@ -21,7 +21,7 @@ export const cborCodec = (limits: FrameLimits): MessageCodec => ({ ...limits, en
 
 export const textCodec = (limits: FrameLimits): MessageCodec => ({
   ...limits,
-  encode: (word) => Buffer.from(String(word)),
+  encode: (message) => Buffer.from(String(message)),
   decode: textOf,
 })
 
@@ -31,19 +31,19 @@ export class ProtocolViolation extends Error {
 
 export class TypedStream {
   readonly frames: Frames
-  readonly #form: MessageCodec
+  readonly #codec: MessageCodec
 
-  constructor(stream: Stream, form: MessageCodec) {
-    this.frames = new Frames(stream, form)
-    this.#form = form
+  constructor(stream: Stream, codec: MessageCodec) {
+    this.frames = new Frames(stream, codec)
+    this.#codec = codec
   }
 
   get stream(): Stream {
     return this.frames.stream
   }
 
-  send(word: unknown): Promise<void> {
-    return this.frames.write(this.#form.encode(word))
+  send(message: unknown): Promise<void> {
+    return this.frames.write(this.#codec.encode(message))
   }
 
   async receive<T>(schema: z.ZodType<T>, signal?: AbortSignal): Promise<T> {
@@ -53,7 +53,7 @@ export class TypedStream {
       throw isBreach ? new ProtocolViolation(error.message) : error
     })
     try {
-      return schema.parse(this.#form.decode(frame))
+      return schema.parse(this.#codec.decode(frame))
     } catch (error) {
       throw new ProtocolViolation(String(error).slice(0, 200))
     }

@@ -27,7 +27,7 @@ function judged(...looks: readonly Ways[]): boolean {
       },
     }
     const { self } = readyStatus()
-    return elsewhere.are(
+    return elsewhere.allServersRemote(
       network,
       { self, nodes: [node(0), ...nodes, node(8, { role: 'agent' })] },
       i * 600_000,

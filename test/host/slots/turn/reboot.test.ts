@@ -32,7 +32,7 @@ it.each([
   await machine.remove()
 })
 
-it('with Talos, whose guests have no word for it', async () => {
+it('reboots Talos through talosctl', async () => {
   const machine = new TalosDouble()
   const engine = await machine.engine()
   machine.called.length = 0
