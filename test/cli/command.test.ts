@@ -129,6 +129,11 @@ describe('help', () => {
     }
   })
 
+  it('has its usual width on a terminal that does not know its size', async () => {
+    const { stdout } = await run(['status', '--help'], { stdout: new Screen(true, 0, 0) })
+    expect(stdout).toBe((await run(['status', '--help'])).stdout)
+  })
+
   it.each([[['reset', '--help']], [[]]])('of %j keeps to the width of the terminal', async (argv) => {
     const [stdout, stderr] = [new Screen(true, 80), new Screen(true, 80)]
     await run(argv, { stdout, stderr })

@@ -1,7 +1,7 @@
 /** The program `muster`: loads a verb, runs it, reports errors. */
 import { Command, CommanderError } from 'commander'
 import { chooseCluster } from '../sites/choose-cluster.ts'
-import type { Io } from '../terminal/io.ts'
+import type { Io, Output } from '../terminal/io.ts'
 import { reflowed } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
 import { fromVerbOn } from './argv.ts'
@@ -96,11 +96,11 @@ export async function programOf(context: Context, verbs: Verbs): Promise<Command
     .hook('preAction', (whole, verb) => chooseCluster(verb, whole.opts<ClusterOption>().cluster, context))
     .exitOverride()
     .configureOutput({
-      writeOut: (text) => void stdout.write(reflowed(text, stdout.columns ?? HELP_WIDTH)),
-      writeErr: (text) => void stderr.write(reflowed(text, stderr.columns ?? HELP_WIDTH)),
+      writeOut: (text) => void stdout.write(reflowed(text, helpWidth(stdout))),
+      writeErr: (text) => void stderr.write(reflowed(text, helpWidth(stderr))),
       outputError: () => undefined,
-      getOutHelpWidth: () => stdout.columns ?? HELP_WIDTH,
-      getErrHelpWidth: () => stderr.columns ?? HELP_WIDTH,
+      getOutHelpWidth: () => helpWidth(stdout),
+      getErrHelpWidth: () => helpWidth(stderr),
       getOutHasColors: () => false,
       getErrHasColors: () => false,
     })
@@ -112,6 +112,9 @@ export async function programOf(context: Context, verbs: Verbs): Promise<Command
 }
 
 const HELP_WIDTH = 100
+
+/** A serial console says that it has 0 columns. */
+const helpWidth = ({ columns }: Output): number => columns || HELP_WIDTH
 
 function helpFor(argv: readonly string[], program: Command): string {
   const words = ['muster']
