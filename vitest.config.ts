@@ -47,7 +47,7 @@ export default defineConfig({
           name: 'unit',
           setupFiles: 'test/seeded.ts',
           include: ['test/**/*.test.ts'],
-          exclude: [...LEFT_OUT, ...MACHINE, 'test/{k3s,k0s,boot,releases}/**'],
+          exclude: [...LEFT_OUT, ...MACHINE, 'test/{k3s,k0s,boot,releases,manual}/**'],
           // A good half of the time they wait for sockets, disks and programs.
           maxWorkers: 2 * availableParallelism(),
           testTimeout: 300_000,

@@ -1,4 +1,4 @@
-/** `kubectl get --raw PATH`, with the kubeconfig of --kubeconfig, KUBECONFIG or the server. */
+/** `kubectl get --raw PATH` and `get nodes`, with the kubeconfig of --kubeconfig, KUBECONFIG or the server. */
 import { readFileSync } from 'node:fs'
 import { parse } from 'yaml'
 import * as z from 'zod'
@@ -6,7 +6,13 @@ import { call } from './https-client.ts'
 
 const Config = z.object({
   clusters: z.tuple([
-    z.looseObject({ cluster: z.object({ server: z.string(), 'certificate-authority-data': z.base64() }) }),
+    z.looseObject({
+      cluster: z.object({
+        server: z.string(),
+        'certificate-authority-data': z.base64(),
+        'tls-server-name': z.string().optional(),
+      }),
+    }),
   ]),
   users: z.tuple([
     z.looseObject({
@@ -16,6 +22,18 @@ const Config = z.object({
 })
 
 const Status = z.object({ reason: z.string(), message: z.string() })
+
+const Nodes = z.object({
+  items: z.array(
+    z.object({
+      metadata: z.object({ name: z.string() }),
+      status: z.object({
+        conditions: z.array(z.object({ type: z.string(), status: z.string() })),
+        nodeInfo: z.object({ kubeletVersion: z.string() }),
+      }),
+    }),
+  ),
+})
 
 /** @param own the server's kubeconfig. @returns the exit code */
 export async function runKubectl(
@@ -33,8 +51,9 @@ export async function runKubectl(
     else if (name === 'kubeconfig') file = inline ?? left.shift() ?? ''
     else words.push(word)
   }
-  if (words.join(' ') !== 'get' || path === null)
-    return fail(`error: the double knows "get --raw" only, not: ${args.join(' ')}`)
+  const isNodes = words.join(' ') === 'get nodes' && path === null
+  if (!isNodes && (words.join(' ') !== 'get' || path === null))
+    return fail(`error: the double knows "get --raw" and "get nodes" only, not: ${args.join(' ')}`)
   let text: string
   try {
     text = readFileSync(file, 'utf8')
@@ -46,13 +65,15 @@ export async function runKubectl(
   const [{ cluster }] = clusters
   const [{ user }] = users
   const cert = { crt: plain(user['client-certificate-data']), key: plain(user['client-key-data']) }
+  const { 'tls-server-name': serverName } = cluster
   try {
-    const reply = await call(`${cluster.server}${path}`, {
+    const reply = await call(`${cluster.server}${path ?? '/api/v1/nodes'}`, {
+      ...(serverName === undefined ? {} : { serverName }),
       ca: plain(cluster['certificate-authority-data']),
       cert,
     })
     if (reply.status >= 200 && reply.status < 300) {
-      process.stdout.write(reply.text)
+      process.stdout.write(isNodes ? nodeTable(reply.text) : reply.text)
       return 0
     }
     return fail(`Error from server (${reasonOf(reply.text)}`)
@@ -60,6 +81,15 @@ export async function runKubectl(
     const { host } = new URL(cluster.server)
     return fail(`The connection to the server ${host} was refused - did you specify the right host or port?`)
   }
+}
+
+/** The real one also has the columns ROLES and AGE, before the last. */
+function nodeTable(list: string): string {
+  const rows = Nodes.parse(JSON.parse(list)).items.map(({ metadata, status }) => {
+    const isReady = status.conditions.some((each) => each.type === 'Ready' && each.status === 'True')
+    return [metadata.name, isReady ? 'Ready' : 'NotReady', status.nodeInfo.kubeletVersion]
+  })
+  return [['NAME', 'STATUS', 'VERSION'], ...rows].map((row) => `${row.join('   ')}\n`).join('')
 }
 
 function reasonOf(text: string): string {

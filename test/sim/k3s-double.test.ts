@@ -51,7 +51,7 @@ describe('the double of k3s', () => {
     expect(agent.stderr).toContain('level=fatal msg="flag provided but not defined: -no-such-key"')
   })
 
-  it('knows no kubectl but get --raw, and says when there is no kubeconfig', async () => {
+  it('knows no kubectl but get, and says when there is no kubeconfig', async () => {
     expect((await run('kubectl', 'apply')).exitCode).toBe(1)
     const { stderr } = await run('kubectl', '--kubeconfig', join(root, 'none'), 'get', '--raw', '/readyz')
     expect(stderr).toBe(`error: stat ${join(root, 'none')}: no such file or directory`)

@@ -1,0 +1,96 @@
+/** Reads commands and files out of the README and the pages, so that tests type what people are told to. */
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const ROOT = join(import.meta.dirname, '../..')
+
+export interface DocCommand {
+  /** Below the root. */
+  readonly page: string
+  /** Without its comment. It may have several lines. */
+  readonly text: string
+  readonly place: 'block' | 'table' | 'prose'
+  /** The first line of its block, or its own. */
+  readonly line: number
+}
+
+const BLOCK = /^( *)```(\w*)\n([\s\S]*?)^\1```$/gm
+/** A span of code, and the single words after it that are other verbs of its group: `muster node list`, `remove`. */
+const SPAN = /`([^`]+)`((?:, `[a-z]+`)*)/g
+const GROUP = /^muster (?:\w+ (?=[a-z]+(?: |$)))?/
+/** Indented, or the end of a loop. */
+const CONTINUATION = /^(\s|done\b)/
+
+export const allPages = (): string[] => ['README.md', ...globSync('docs/*.md', { cwd: ROOT }).sort()]
+
+const read = (page: string): string => readFileSync(join(ROOT, page), 'utf8')
+
+/** Of tables only what begins with `muster`, and of prose every span of code. */
+export function commandsIn(page: string, markdown = read(page)): DocCommand[] {
+  const lineOf = (offset: number): number => markdown.slice(0, offset).split('\n').length
+  const inBlocks = blocksIn(markdown).flatMap(({ language, text, offset }) =>
+    typedIn(language, text).map((typed) => ({ text: typed, place: 'block' as const, line: lineOf(offset) })),
+  )
+  const outside = markdown.replace(BLOCK, (block) => block.replace(/./g, ' '))
+  const inText = [...outside.matchAll(SPAN)].flatMap(({ 1: span = '', 2: others = '', index }) => {
+    const first = span.replace(/\s+/g, ' ')
+    const isTable = outside[outside.lastIndexOf('\n', index) + 1] === '|'
+    if (isTable && !/^(sudo )?muster /.test(first)) return []
+    const group = GROUP.exec(first)?.[0] ?? ''
+    const siblings = (others.match(/[a-z]+/g) ?? []).map((verb) => `${group}${verb}`)
+    const place = isTable ? ('table' as const) : ('prose' as const)
+    return [first, ...siblings].map((text) => ({ text, place, line: lineOf(index) }))
+  })
+  return [...inBlocks, ...inText].map((found) => ({ page, ...found }))
+}
+
+function blocksIn(markdown: string): { language: string; text: string; offset: number }[] {
+  return [...markdown.matchAll(BLOCK)].map(({ 1: indent = '', 2: language = '', 3: text = '', index }) => ({
+    language,
+    text: text.replace(new RegExp(`^${indent}`, 'gm'), ''),
+    offset: index,
+  }))
+}
+
+/** A block of `sh` or `cron` has only commands. In one that shows a terminal they follow a `$`. */
+function typedIn(language: string, text: string): string[] {
+  const lines = text.split('\n').map((line) => line.replace(/(^|\s+)#( .*)?$/, ''))
+  if (!['sh', 'cron'].includes(language)) return lines.flatMap((line) => /^\$ (.+)/.exec(line)?.[1] ?? [])
+  const commands: string[] = []
+  for (const line of lines.filter((each) => each !== ''))
+    commands.push(CONTINUATION.test(line) ? `${commands.pop()}\n${line}` : line)
+  return commands
+}
+
+/** The command that is just this text, or else the only one that begins with it. @throws unless there is one */
+export function command(page: string, beginning: string): DocCommand {
+  const all = commandsIn(page).filter(({ text }) => text.startsWith(beginning))
+  const exact = all.find(({ text }) => text === beginning)
+  const texts = new Set(all.map(({ text }) => text))
+  const found = exact ?? (texts.size === 1 ? all[0] : undefined)
+  if (found !== undefined) return found
+  throw new Error(`${page} has ${texts.size} commands that begin with "${beginning}", and a test wants one`)
+}
+
+/** All commands of the block that has this one, so that a line that is added there is typed, too. */
+export function block(page: string, beginning: string): DocCommand[] {
+  const { line, place } = command(page, beginning)
+  if (place !== 'block')
+    throw new Error(`"${beginning}" is in no code block of ${page}, where a test wants it`)
+  return commandsIn(page).filter((each) => each.place === 'block' && each.line === line)
+}
+
+/** The first block of YAML with these words. @throws if there is none */
+export function shownFile(page: string, words: string): string {
+  const found = blocksIn(read(page)).find(({ language, text }) => language === 'yaml' && text.includes(words))
+  if (found === undefined) throw new Error(`${page} shows no file with "${words}", and a test wants one`)
+  return found.text
+}
+
+/** Puts values in the place of placeholders. @throws if the text lacks one of them */
+export function filled(text: string, values: Readonly<Record<string, string>>): string {
+  return Object.entries(values).reduce((before, [placeholder, value]) => {
+    if (!before.includes(placeholder)) throw new Error(`there is no ${placeholder} in: ${text}`)
+    return before.replace(placeholder, () => value)
+  }, text)
+}

@@ -1,0 +1,384 @@
+/**
+ * A person follows the manual from the README's first command on. The commands come from the Markdown
+ * (script.ts), and each step builds on those before it.
+ */
+import { constants, globSync, readFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
+import { installMissing } from '../../lab/machines/packages.ts'
+import { fileIn } from '../../lab/machines/real-program.ts'
+import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
+import { type DocCommand, filled } from '../../lab/manual/pages.ts'
+import { PATIENCE_MS } from '../k3s/machines.ts'
+import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
+import { BLOCKS, COMMANDS, FILES, PLAYED } from './script.ts'
+import { ROOT, Shop } from './shop.ts'
+import { type Releases, RUNS_PODS, supply } from './supplies.ts'
+
+/** Free, on the machines' LAN. */
+const ADDRESS = '10.77.0.100'
+const KUBECONFIG = 'shop-12.yaml'
+const BACKUP_FOLDER = '/mnt/usb/backups'
+
+let shop: Shop
+let releases: Releases
+let laptop: DebianMachine
+let rack1: DebianMachine
+let rack2: DebianMachine
+let rack3: DebianMachine
+let rack4: DebianMachine
+let debianPackage: string
+
+/** What the person expects of the cluster by now. */
+const now = {
+  servers: [] as DebianMachine[],
+  agents: [] as DebianMachine[],
+  version: '',
+  greeting: null as string | null,
+}
+
+beforeAll(async () => {
+  const say = (line: string) => process.stderr.write(`${line}\n`)
+  await installMissing('lab', say)
+  if (testedK3s.binary !== null) await installMissing('pods', say)
+  say(`k3s is ${testedK3s.binary ?? 'the double'}; dist/manual gets a transcript, and the machines’ journals`)
+  shop = await Shop.open()
+  ;[rack1, rack2, rack3, rack4] = shop.racks
+  laptop = shop.laptop
+  releases = await supply(shop)
+})
+beforeEach(({ task }) => shop.note(`\n=== ${task.name}`))
+afterEach(() => shop.expectNoFailure())
+afterAll(() => shop?.close())
+
+const names = (machines: readonly DebianMachine[]): string[] => machines.map(({ name }) => name).sort()
+const members = (): DebianMachine[] => [...now.servers, ...now.agents]
+const tokenIn = (screen: string): string => /^muster1\S+$/m.exec(screen)?.[0] ?? `no token in: ${screen}`
+
+async function typeAll(machine: DebianMachine, commands: readonly DocCommand[]): Promise<string> {
+  const screens: string[] = []
+  for (const command of commands) screens.push(await shop.type(machine, command))
+  return screens.join('\n')
+}
+
+/** @returns the Debian package */
+async function built(command: string): Promise<string> {
+  const { stdout } = await execa('sh', ['-c', command], { cwd: ROOT })
+  return /^\/.*\.deb$/m.exec(stdout)?.[0] ?? `no package in: ${stdout}`
+}
+
+async function install(machine: DebianMachine, token: string): Promise<void> {
+  machine.write('my-cluster.yaml', filled(FILES.tokenOnly, { 'muster1…': token }))
+  machine.receive(debianPackage, basename(debianPackage))
+  machine.receive(releases.first.path, 'k3s')
+  await typeAll(machine, BLOCKS.install)
+}
+
+/** The kubeconfig works from any computer on the LAN. */
+async function getKubeconfig(): Promise<string> {
+  const screen = await typeAll(rack1, BLOCKS.getKubeconfig)
+  laptop.receive(rack1.outside(join(HOME, KUBECONFIG)), KUBECONFIG)
+  return screen
+}
+
+const kubectl = (words: string): Promise<string> =>
+  shop.shell(laptop, `cd ${HOME} && ./k3s kubectl --kubeconfig ${KUBECONFIG} ${words}`)
+
+const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps'
+
+/** Their data, by name. */
+async function configMaps(): Promise<Record<string, unknown>> {
+  const { items } = JSON.parse(await kubectl(`get --raw ${CONFIG_MAPS}`))
+  return Object.fromEntries(
+    items.map((map: { metadata: { name: string }; data: unknown }) => [map.metadata.name, map.data]),
+  )
+}
+
+/** As an app would, past muster. */
+async function writeConfigMap(name: string): Promise<void> {
+  const administrator = '--cacert server-ca.crt --cert client-admin.crt --key client-admin.key'
+  const post = `-H content-type:application/json --data-binary @- https://127.0.0.1:6443${CONFIG_MAPS}`
+  const script = `cd /var/lib/rancher/k3s/server/tls && curl -fsS ${administrator} ${post}`
+  await shop.shell(rack1, script, JSON.stringify({ metadata: { name }, data: { name } }))
+}
+
+/** As each machine says it, as kubectl on the laptop sees it, and as a customer does. */
+async function expectAllWell(): Promise<void> {
+  await shop.eventually('every machine says that all is well', async () => {
+    for (const machine of members()) {
+      const { self, cluster, nodes, distribution, problems, act } = await shop.status(machine)
+      expect({
+        on: machine.name,
+        problems: problems.filter(({ severity }) => severity !== 'info').map(({ message }) => message),
+        stage: self.stage,
+        state: cluster.state,
+        act,
+        nodes: nodes
+          .map(({ name, role, stage, alive }) => `${name} ${role} ${alive ? stage : 'silent'}`)
+          .sort(),
+        voters: distribution.members
+          .flatMap(({ name, voter, healthy }) => (voter && healthy ? name : []))
+          .sort(),
+      }).toEqual({
+        on: machine.name,
+        problems: [],
+        stage: 'ready',
+        state: 'formed',
+        act: null,
+        nodes: [
+          ...names(now.servers).map((name) => `${name} server ready`),
+          ...names(now.agents).map((name) => `${name} agent ready`),
+        ].sort(),
+        voters: names(now.servers),
+      })
+    }
+  })
+  await shop.eventually('kubectl on the laptop sees every node ready', async () => {
+    const rows = (await kubectl('get nodes')).split('\n').slice(1)
+    const seen = rows.map((row) => row.split(/\s+/)).map((cells) => `${cells[0]} ${cells[1]} ${cells.at(-1)}`)
+    expect(seen.sort().join()).toBe(
+      names(members())
+        .map((name) => `${name} Ready ${now.version}`)
+        .join(),
+    )
+  })
+  if (now.greeting !== null) await expectApp(now.greeting)
+}
+
+async function expectApp(greeting: string): Promise<void> {
+  await shop.eventually('Kubernetes has the app', async () =>
+    expect((await configMaps()).shop).toEqual({ greeting }),
+  )
+  if (!RUNS_PODS) return
+  await shop.eventually('the app answers the laptop at the shared address', async () => {
+    const each = `for try in 1 2 3 4 5; do curl -sS --max-time 2 http://${ADDRESS}; done | uniq`
+    expect(await shop.shell(laptop, each)).toBe(greeting)
+  })
+  expect(await shop.type(laptop, COMMANDS.askApp, { fill: { '192.0.2.10': ADDRESS } })).toBe(greeting)
+}
+
+const watchRollout = (): Promise<string> => shop.typeAsRoot(rack1, COMMANDS.watchRollout)
+
+/** Each changes when k3s restarts on its machine. */
+const k3sStarts = (): Promise<string[]> =>
+  Promise.all(members().map((machine) => shop.shell(machine, 'systemctl show -P InvocationID k3s k3s-agent')))
+
+let token: string
+
+it('builds the package, and makes a token on the laptop', async () => {
+  const [first, ...others] = BLOCKS.onLaptop
+  if (first === undefined) throw new Error('the block is empty')
+  // The checkout is on this computer, whose system must stay as it is. So only the build runs here.
+  const [build = '', ...rest] = first.text.split(' && ')
+  debianPackage = fileIn(process.env, 'MUSTER_DEB', constants.R_OK) ?? (await built(build))
+  laptop.receive(debianPackage, `dist/${basename(debianPackage)}`)
+  laptop.receive(releases.first.path, 'k3s')
+  await shop.type(laptop, first, { fill: { [first.text]: rest.join(' && ') } })
+  token = tokenIn(await typeAll(laptop, others))
+  expect((await laptop.run(['systemctl', 'is-active', 'muster'])).stdout).toBe('inactive')
+  expect(await shop.type(laptop, COMMANDS.help, { fill: { VERB: 'status' } })).toContain(
+    'Usage: muster status',
+  )
+})
+
+it('forms a cluster of three from the file with only the token, and reaches it with kubectl', async () => {
+  now.servers = [rack1, rack2, rack3]
+  now.version = releases.first.version
+  await Promise.all(now.servers.map((rack) => install(rack, token)))
+  expect(await getKubeconfig()).toMatch(/^NAME +STATUS .*\nrack-\d /m)
+  expect(await shop.shell(rack1, `stat -c %a ${HOME}/${KUBECONFIG}`)).toBe('600')
+  await expectAllWell()
+  const status = await shop.typeAsRoot(rack2, COMMANDS.status)
+  expect(status).toMatch(
+    /^shop-12: formed, 3 of 3 machines, leader rack-\d; this machine rack-2 .* is ready$/m,
+  )
+  expect(status).toContain(`k3s ${now.version}, healthy: rack-`)
+})
+
+it('sets the shared address, and reaches Kubernetes there', async () => {
+  await shop.typeAsRoot(rack1, COMMANDS.setAddress, { fill: { IP: ADDRESS } })
+  await shop.eventually('the address answers', () => shop.shell(laptop, `ping -c 1 -W 1 ${ADDRESS}`))
+  await getKubeconfig()
+  expect(readFileSync(laptop.outside(join(HOME, KUBECONFIG)), 'utf8')).toContain(`https://${ADDRESS}:6443`)
+  await expectAllWell()
+})
+
+it('adds a machine with the pinned token', async () => {
+  const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
+  expect(pinned).not.toBe(token)
+  await install(rack4, pinned)
+  now.agents = [rack4]
+  await expectAllWell()
+  expect(await shop.typeAsRoot(rack1, COMMANDS.listNodes)).toMatch(/^rack-4 .*\bagent\b/m)
+})
+
+it('changes a setting of muster, for which nothing restarts', async () => {
+  const starts = await k3sStarts()
+  await shop.typeAsRoot(rack3, COMMANDS.set, { fill: { KEY: 'replace_after', VALUE: '30m' } })
+  await expectAllWell()
+  expect(await shop.shell(rack1, 'muster config print --plan')).toContain('replace_after: 1800s')
+  expect(await k3sStarts()).toEqual(starts)
+})
+
+it('changes a setting of k3s, and undoes that', async () => {
+  const hasIt = async (rack: DebianMachine): Promise<boolean> =>
+    (await shop.shell(rack, 'systemctl cat k3s; cat /etc/rancher/k3s/config.yaml')).includes('traefik')
+  expect(await shop.type(rack1, COMMANDS.addArgument)).toContain('k3s restarts on one machine after another')
+  await watchRollout()
+  expect(await Promise.all(now.servers.map(hasIt))).toEqual([true, true, true])
+  await shop.typeAsRoot(rack1, COMMANDS.rollBack)
+  await watchRollout()
+  expect(await Promise.all(now.servers.map(hasIt))).toEqual([false, false, false])
+  await expectAllWell()
+})
+
+itNeeds(['versions'], 'upgrades k3s from a file on one server, with a pause', async () => {
+  if (releases.next === null) throw new Error('there is no next release')
+  rack1.receive(releases.next.path, 'k3s')
+  await shop.typeAsRoot(rack1, COMMANDS.upgrade)
+  await shop.typeAsRoot(rack1, COMMANDS.pause)
+  expect(await shop.typeAsRoot(rack1, COMMANDS.showRollout)).toContain('paused')
+  await shop.typeAsRoot(rack1, COMMANDS.resume)
+  await watchRollout()
+  now.version = releases.next.version
+  await expectAllWell()
+})
+
+it('reboots the server that has the shared address', async () => {
+  const holder = (await shop.status(rack1)).cluster.address?.holder
+  const rack = now.servers.find(({ name }) => name === holder)
+  if (rack === undefined) throw new Error(`the address is at ${holder}`)
+  await shop.typeAsRoot(rack, COMMANDS.reboot, { isCutOff: true })
+  await rack.untilBooted(2, PATIENCE_MS)
+  await expectAllWell()
+})
+
+it('updates the packages of all machines, of which one then needs a reboot', async () => {
+  const boots = members().map((rack) => rack.boots + (rack === rack2 ? 1 : 0))
+  await shop.shell(rack2, 'touch /run/reboot-required')
+  await shop.typeAsRoot(rack1, COMMANDS.updatePackages)
+  await watchRollout()
+  expect(members().map((rack) => rack.boots)).toEqual(boots)
+  await expectAllWell()
+  expect(await shop.typeAsRoot(rack3, COMMANDS.history)).toContain('weekly updates')
+})
+
+it('adds to the files of the servers, and restarts muster there while k3s runs on', async () => {
+  const starts = await k3sStarts()
+  const added = [FILES.backupFolder, FILES.remote].map((file) => filled(file, { 'muster:\n': '' })).join('')
+  for (const rack of now.servers) {
+    await shop.shell(rack, `mkdir -p ${BACKUP_FOLDER} && cat >>/etc/muster/muster.yaml`, added)
+    await shop.typeAsRoot(rack, COMMANDS.restartMuster)
+  }
+  await expectAllWell()
+  expect(await k3sStarts()).toEqual(starts)
+})
+
+it('backs up, and restores: what was written before is there, and what was written since is gone', async () => {
+  await writeConfigMap('before')
+  let name = ''
+  for (const command of BLOCKS.backUpAndRestore) {
+    if (command.text.includes('NAME')) {
+      await writeConfigMap('since')
+      await shop.typeAsRoot(rack1, command, { fill: { NAME: name } })
+    } else {
+      const screen = await shop.typeAsRoot(rack1, command)
+      name ||= /shop-12-\d+-\d+/.exec(screen)?.[0] ?? 'a name'
+      expect(screen).toContain(name)
+    }
+  }
+  expect(globSync(`${name}*`, { cwd: rack1.outside(BACKUP_FOLDER) })).not.toEqual([])
+  await shop.eventually('the later object is gone', async () =>
+    expect(await configMaps()).not.toHaveProperty('since'),
+  )
+  await expectAllWell()
+  expect(await configMaps()).toHaveProperty('before')
+})
+
+it('commands the cluster from the laptop, with a key', async () => {
+  const key = /^12D3KooW\w+$/m.exec(await shop.type(laptop, COMMANDS.newKey))?.[0] ?? 'no key'
+  for (const command of BLOCKS.allowKey)
+    await shop.type(rack1, command, command.text.includes('…') ? { fill: { '12D3KooW…': key } } : {})
+  const first = { '192.0.2.11': rack1.address }
+  await shop.type(laptop, COMMANDS.addContext, { fill: { ...first, '192.0.2.12': rack2.address } })
+  expect(await shop.type(laptop, COMMANDS.sites)).toMatch(/^shop-12 +formed /m)
+  expect(await shop.type(laptop, COMMANDS.onAllClusters)).toMatch(/^shop-12-\d+-\d+: /m)
+  const kubeconfig = await shop.type(laptop, COMMANDS.remoteKubeconfig, { fill: first })
+  expect(kubeconfig).toContain(`https://${rack1.address}:6443`)
+  await shop.type(laptop, COMMANDS.useContext)
+  expect(await shop.type(laptop, COMMANDS.status)).toContain('shop-12: formed, 4 of 4 machines')
+})
+
+it('runs a rendezvous from the same package', async () => {
+  const [start, showLog] = BLOCKS.runRendezvous
+  if (start === undefined || showLog === undefined) throw new Error('the block has lost a command')
+  await shop.typeAsRoot(laptop, start)
+  await shop.eventually('its log has its address', async () =>
+    expect(await shop.typeAsRoot(laptop, showLog)).toContain(`/ip4/${laptop.address}/tcp/4001/p2p/12D3KooW`),
+  )
+  await shop.shell(laptop, 'systemctl disable --now muster-rendezvous')
+})
+
+it('looks for what is wrong, and finds nothing', async () => {
+  expect(await shop.typeAsRoot(rack4, COMMANDS.doctor)).not.toMatch(/^no /m)
+  expect(await shop.typeAsRoot(rack1, COMMANDS.logs, { fill: { NODE: rack4.name } })).toMatch(/\bready\b/)
+  expect(await shop.typeAsRoot(rack1, COMMANDS.events)).toContain('rollout')
+  await shop.typeAsRoot(rack1, COMMANDS.support)
+  const files = await shop.shell(rack1, `tar -tf ${HOME}/muster-support-*`)
+  for (const { name } of members()) expect(files).toContain(name)
+  expect(await shop.shell(rack1, `tar -xOf ${HOME}/muster-support-*`)).not.toContain(token)
+})
+
+it('makes the fourth machine a spare, then a server, and an agent again', async () => {
+  await shop.typeAsRoot(rack1, COMMANDS.approve, { fill: { NAME: rack4.name } })
+  await shop.typeAsRoot(rack1, COMMANDS.promote, { more: rack4.name })
+  Object.assign(now, { servers: [rack1, rack2, rack3, rack4], agents: [] })
+  await expectAllWell()
+  await shop.typeAsRoot(rack1, COMMANDS.demote, { more: rack4.name })
+  Object.assign(now, { servers: [rack1, rack2, rack3], agents: [rack4] })
+  await expectAllWell()
+})
+
+it('gives the fourth machine its name back, after it came back wiped', async () => {
+  const before = (await shop.status(rack4)).self.id
+  await shop.typeAsRoot(rack4, COMMANDS.reset)
+  await shop.shell(rack4, 'mv /var/lib/rancher/k3s/agent /var/lib/rancher/k3s/agent.old')
+  await shop.typeAsRoot(rack4, COMMANDS.startMuster)
+  let newcomer = ''
+  await shop.eventually('it is a new agent', async () => {
+    const { self } = await shop.status(rack4)
+    expect([self.role, self.id === before]).toEqual(['agent', false])
+    newcomer = self.name
+  })
+  await shop.typeAsRoot(rack1, COMMANDS.replace, { fill: { OLD: rack4.name, NEW: newcomer } })
+  await expectAllWell()
+})
+
+it('removes the fourth machine from the cluster, and muster from that machine', async () => {
+  const [onServer, ...onMachine] = BLOCKS.remove
+  if (onServer === undefined) throw new Error('the block is empty')
+  await shop.typeAsRoot(rack1, onServer)
+  now.agents = []
+  const { boots } = rack4
+  for (const command of onMachine) {
+    if (command.text.startsWith('rm ') && rack4.boots === boots) {
+      await rack4.run(['reboot'])
+      await rack4.untilBooted(boots + 1, PATIENCE_MS)
+    }
+    await shop.typeAsRoot(rack4, command)
+  }
+  const left =
+    "find /etc /usr/bin /usr/local /usr/lib/systemd /var -iname '*muster*' -o -name 'k3s*'; pgrep -l 'muster|k3s' || true"
+  expect(await shop.shell(rack4, left)).toBe('')
+  await expectAllWell()
+})
+
+it('has typed every command of the script', () => {
+  const { askApp, upgrade, pause, showRollout, resume } = COMMANDS
+  const leftOut = [
+    ...(RUNS_PODS ? [] : [askApp]),
+    ...(releases.next === null ? [upgrade, pause, showRollout, resume] : []),
+  ]
+  expect(new Set(PLAYED.filter((command) => !shop.typed.has(command)))).toEqual(new Set(leftOut))
+})

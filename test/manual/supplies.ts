@@ -1,0 +1,111 @@
+/**
+ * What the person downloads or writes before the story: two releases of k3s, and an app. With the real k3s
+ * the machines also need what they would otherwise pull from a registry.
+ */
+import { constants, copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { execa } from 'execa'
+import { stringify } from 'yaml'
+import { installK3s } from '../../lab/k3s/install.ts'
+import { writeImages } from '../../lab/kubernetes/images.ts'
+import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { fileIn } from '../../lab/machines/real-program.ts'
+import type { DebianMachine } from '../../lab/manual/debian-machine.ts'
+import { FIRST_VERSION, NEXT_VERSION } from '../k3s/machines.ts'
+import { testedK3s } from '../k3s/tested-program.ts'
+import type { Shop } from './shop.ts'
+
+const APP_IMAGE = 'lab.test/busybox:1'
+/** k3s imports the archives in there when it starts. */
+const IMAGES = '/var/lib/rancher/k3s/agent/images'
+
+/** Otherwise an app's objects can be seen, but it does not answer. */
+export const RUNS_PODS = testedK3s.binary !== null && testedK3s.images !== null
+/** A manifest in the place of k3s' own Traefik, for images among which its Helm job is missing. */
+export const INGRESS = RUNS_PODS ? fileIn(process.env, 'K3S_INGRESS', constants.R_OK) : null
+
+export interface Release {
+  /** On the computer. */
+  readonly path: string
+  readonly version: string
+}
+
+export interface Releases {
+  readonly first: Release
+  /** Null for a real k3s without K3S_BIN_NEXT. */
+  readonly next: Release | null
+}
+
+export async function supply(shop: Shop): Promise<Releases> {
+  const { binary, next } = testedK3s
+  if (binary === null) return doubles(shop)
+  const appImage = join(shop.directory, 'app.tar')
+  await writeImages(appImage, [{ names: [APP_IMAGE], files: ['/usr/bin/busybox'], command: [] }])
+  for (const rack of shop.racks) await fitForKubelet(shop, rack, appImage)
+  return { first: await real(binary), next: next === null ? null : await real(next) }
+}
+
+async function doubles(shop: Shop): Promise<Releases> {
+  // The machines do not see the checkout.
+  copyFileSync(process.execPath, join(shop.directory, 'shared/node'))
+  const double = async (version: string): Promise<Release> => ({
+    path: await installK3s(join(shop.directory, version), { version, node: `${SHARED_PATH}/node` }),
+    version,
+  })
+  return { first: await double(FIRST_VERSION), next: await double(NEXT_VERSION) }
+}
+
+async function real(path: string): Promise<Release> {
+  const { stdout } = await execa(path, ['--version'])
+  return { path, version: /v1\.\S+/.exec(stdout)?.[0] ?? stdout }
+}
+
+/** By k3s' own means, so that muster's configuration stays as the pages show it. */
+async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string): Promise<void> {
+  const images = rack.outside(IMAGES)
+  mkdirSync(images, { recursive: true })
+  for (const source of [appImage, testedK3s.images ?? []].flat())
+    cpSync(source, statSync(source).isDirectory() ? images : join(images, basename(source)), {
+      recursive: true,
+    })
+  const settings = {
+    'kubelet-arg+': ['fail-cgroupv1=false'],
+    ...(INGRESS === null ? {} : { 'disable+': ['traefik', 'metrics-server'] }),
+  }
+  await shop.shell(rack, 'install -D /dev/stdin /etc/rancher/k3s/config.yaml.d/lab.yaml', stringify(settings))
+}
+
+/** A web server behind an Ingress, which answers with `greeting`. Its ConfigMap says the same. */
+export const appManifest = (greeting: string): string => `apiVersion: v1
+kind: ConfigMap
+metadata: {name: shop, namespace: default}
+data: {greeting: ${greeting}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: shop, namespace: default}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata: {labels: {app: shop}}
+    spec:
+      terminationGracePeriodSeconds: 2
+      containers:
+        - name: web
+          image: ${APP_IMAGE}
+          command: [busybox, sh, -c, 'echo ${greeting} >/tmp/index.html; exec busybox httpd -f -p 8080 -h /tmp']
+          readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: shop, namespace: default}
+spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: shop, namespace: default}
+spec:
+  rules:
+    - http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
+`
