@@ -27,6 +27,7 @@ import type { HostProblem } from './core/plan/orders.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigFault } from './config/config-error.ts'
+export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'
 
 export interface NodeConfig extends HostSettings {

@@ -42,7 +42,11 @@ export class K3sControllers {
     if (member !== null) this.#every(15_000, () => this.#tendMembers())
     this.#every(5_000, () => this.#tendNodes())
     this.#every(15_000, () => makeCoreDns(this.#state.objects, 'k3s'))
-    const deploy = new DeployController(this.#state.objects, join(settings.directory, 'manifests'))
+    const deploy = new DeployController(
+      this.#state.objects,
+      join(settings.directory, 'manifests'),
+      settings.name || hostname(),
+    )
     this.#every(15_000, () => deploy.round())
     if (!settings.disableAgent) this.#every(2_000, () => this.#label())
     if (settings.critical.DisableCCM !== '') return

@@ -33,12 +33,14 @@ const gvkOf = (apiVersion: string, kind: string): string =>
 export class DeployController {
   readonly #objects: Objects
   readonly #directory: string
+  readonly #node: string
   readonly #modified = new Map<string, number>()
   readonly #eventTokens = new Map<string, { readonly left: number; readonly at: number }>()
   /** From the start until a round has no error, every file is applied whatever its checksum. */
   #isForced = true
 
-  constructor(objects: Objects, directory: string) {
+  constructor(objects: Objects, directory: string, node: string) {
+    this.#node = node
     this.#objects = objects
     this.#directory = directory
   }
@@ -153,7 +155,7 @@ export class DeployController {
     await this.#objects.create(EVENTS, SYSTEM, {
       metadata: { name },
       involvedObject: { kind: 'Addon', namespace: SYSTEM, name: metadata.name, uid: metadata.uid },
-      source: { component: 'deploy' },
+      source: { component: 'deploy', host: this.#node },
       type,
       reason,
       message,

@@ -14,6 +14,7 @@ const VERBS: Verbs = {
   doctor: async () => (await import('./doctor.ts')).addDoctor,
   token: async () => (await import('./token/token.ts')).addToken,
   config: async () => (await import('./config/config.ts')).addConfig,
+  app: async () => (await import('./app/app.ts')).addApp,
   node: async () => (await import('./node/node.ts')).addNode,
   act: async () => (await import('./act/act.ts')).addAct,
   rollout: async () => (await import('./rollout/rollout.ts')).addRollout,

@@ -39,6 +39,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
   'test/host/preflight/neighbours.test.ts': ['clock.differs.*'],
   'test/host/preflight/preflight.test.ts': ['mesh.range-taken'],
   'test/host/remote/https-server.test.ts': ['remote.address'],
+  'test/k3s/app-checks.ts': ['app.refused.*'],
   'test/k3s/changes.test.ts': ['*.not-fetched', '*.unknown-flag'],
   'test/lab/address.slow.test.ts': [
     'address.contested',

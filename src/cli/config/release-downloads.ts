@@ -125,7 +125,7 @@ class ReleaseFiles {
 
 const WAIT_MS = 60_000
 
-function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
+export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchText>[1] {
   try {
     const { origin } = readConfig({ files: [], env, flags: {}, mayBeMember: true })
     return { caFile: origin.caFile, env: origin.proxies.reveal() }

@@ -65,7 +65,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
 }
 
 /** Kubernetes takes whatever has `items` for a list. Those of a `PodList` need not say that they are Pods. */
-function itemsOf(value: unknown): unknown[] {
+export function itemsOf(value: unknown): unknown[] {
   const [items, kind] = [at(value, 'items'), at(value, 'kind')]
   if (typeof kind !== 'string') return [value]
   if (!Array.isArray(items)) return kind === 'List' && items == null ? [] : [value]
@@ -73,7 +73,7 @@ function itemsOf(value: unknown): unknown[] {
   return items.map((item: unknown) => (typeof item === 'object' ? { ...implied, ...item } : item))
 }
 
-function objectOf(value: unknown): ManifestObject | null {
+export function objectOf(value: unknown): ManifestObject | null {
   const word = (...path: string[]): string | null => {
     const found = at(value, ...path)
     return typeof found === 'string' && found !== '' ? found : null

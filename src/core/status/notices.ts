@@ -88,7 +88,7 @@ const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
 ])
 
 /** Seen by every member. */
-const OF_ALL = /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.cloned\..+)$/
+const OF_ALL = /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.cloned\..+|app\.refused\..+)$/
 
 export interface NoticeUpdate {
   readonly told: ToldNotices

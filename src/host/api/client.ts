@@ -10,6 +10,7 @@ import type { Digest } from '../../core/ground/ids.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
+import { type AppReport, appsSchema } from '../apps/app-report.ts'
 import type { BundleAnswer, BundleFileAnswer, FileWanted } from '../bundles/loaded-bundles.ts'
 import { textLines } from '../files/text-lines.ts'
 import type { LogEvent } from '../journal/log.ts'
@@ -62,6 +63,7 @@ export interface DaemonClient {
   traffic(signal?: AbortSignal): Promise<readonly PeerTraffic[]>
   /** Null from older releases, or if the key does not permit it. */
   health(signal?: AbortSignal): Promise<ClusterHealth | null>
+  apps(withObjects: boolean, signal?: AbortSignal): Promise<readonly AppReport[]>
   settings(): Promise<PlanSettings>
   networkToken(): Promise<CurrentNetworkToken>
   kubeconfig(address: string): Promise<Kubeconfig>
@@ -120,6 +122,10 @@ export function clientOver(way: DaemonTransport): DaemonClient {
         if (error instanceof DaemonApiError) return null
         throw error
       }),
+    async apps(withObjects, signal) {
+      const asked = { path: `/v1/apps${withObjects ? '?objects=1' : ''}`, expected: [200] }
+      return parse(await exchange(way, asked, COMMAND_TIMEOUT_MS, signal), appsSchema).apps
+    },
     networkToken: () => ask('/v1/token', networkTokenSchema),
     async kubeconfig(address) {
       const asked = { path: `/v1/kubeconfig?address=${encodeURIComponent(address)}`, expected: [200, 409] }

@@ -32,7 +32,14 @@ export const PERMISSIONS: readonly Permission[] = [
   },
   {
     what: 'read logs, events, support archives, traffic and health by machine, without secrets',
-    routes: ['GET /v1/logs', 'GET /v1/notices', 'GET /v1/support', 'GET /v1/traffic', 'GET /v1/health'],
+    routes: [
+      'GET /v1/logs',
+      'GET /v1/notices',
+      'GET /v1/support',
+      'GET /v1/traffic',
+      'GET /v1/health',
+      'GET /v1/apps',
+    ],
     ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'yes', page: 'no', token: 'no' },
   },
   {

@@ -10,6 +10,8 @@
  *     GET  /metrics             Prometheus' text format
  *     GET  /v1/traffic          {apiVersion, traffic: [{id, handshakeS, receivedBytes, sentBytes}]}
  *     GET  /v1/health           machines and apps (status/health.ts)
+ *     GET  /v1/apps             {apiVersion, apps}: what became of each manifest (apps/app-report.ts);
+ *                               with ?objects=1 also the kinds and names of its objects
  *     GET  /v1/settings         {apiVersion, index, settings}: the plan's; 404 before there is one
  *     GET  /v1/token            {generation, token}, a secret; token is null before the first rotation
  *     GET  /v1/kubeconfig       {ok: true, kubeconfig}, a secret; ?address=lan|mesh|vip|NAME
@@ -100,6 +102,9 @@ export function allRoutes(options: RouteOptions, holder: KeyHolder | null = null
   routes.get('/v1/events', (asked) => ndjsonResponse(asked, logStream(view)))
   routes.get('/v1/traffic', async () => json({ apiVersion: 'muster/v1', traffic: await view.traffic() }))
   routes.get('/v1/health', async () => json(await view.health()))
+  routes.get('/v1/apps', async ({ req }) =>
+    json({ apiVersion: 'muster/v1', apps: await view.apps(req.query('objects') === '1') }),
+  )
   routes.get('/v1/settings', () => {
     const settings = view.settings()
     return settings === null ? errorResponse(404, noPlan) : json({ apiVersion: 'muster/v1', ...settings })

@@ -7,6 +7,7 @@ import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
+import type { AppReport } from '../apps/app-report.ts'
 import type { Backups } from '../backups/backups.ts'
 import type { Bundles } from '../bundles/loaded-bundles.ts'
 import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
@@ -66,6 +67,7 @@ export interface DaemonView {
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   readonly bundles: Pick<Bundles, 'load' | 'get'>
   health(): Promise<ClusterHealth>
+  apps(withObjects: boolean): Promise<readonly AppReport[]>
   takeFile(path: string): Promise<TakenFile>
   takeManifest(manifest: ManifestText): Promise<TakenFile>
   readonly backups: Pick<Backups, 'list' | 'save' | 'open'>

@@ -61,6 +61,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
       ),
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask: inquiry.ask }).look,
+    apps: parts.apps,
     settings: remembered.known,
     networkToken: () => token.shown(),
     kubeconfig: (address) => kubeconfigOf(distribution, address),

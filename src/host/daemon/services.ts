@@ -1,8 +1,10 @@
 /** What a node does besides the core's orders. */
-import { settingsAsFiles } from '../../config.ts'
+import { manifestObjects, settingsAsFiles } from '../../config.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { offeredImage, withDowntime } from '../api/daemon-requests.ts'
 import type { DaemonView } from '../api/view.ts'
+import { startApps } from '../apps/apps.ts'
+import { manifestPlace } from '../apps/manifest-place.ts'
 import type { Backups } from '../backups/backups.ts'
 import { refuseUnopened } from '../backups/node-backups.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
@@ -14,15 +16,15 @@ import type { CommandIssuer, CoreDriver } from '../process/core-driver.ts'
 import { startRolloutController } from '../rollout-resource/controller.ts'
 import { architectureMismatch } from '../slots/sources/architecture-mismatch.ts'
 import type { DaemonContext } from './context.ts'
-import type { MeshParts, SystemParts } from './parts.ts'
+import type { FileParts, MeshParts, SystemParts } from './parts.ts'
 
-interface Served extends MeshParts, SystemParts {
+interface Served extends MeshParts, FileParts, SystemParts {
   readonly distribution: Distribution
   readonly backups: Backups
   readonly driver: CoreDriver
 }
 
-export interface Services extends Pick<DaemonView, 'order' | 'image'> {
+export interface Services extends Pick<DaemonView, 'order' | 'image' | 'apps'> {
   readonly inquiry: Inquiry
 }
 
@@ -53,7 +55,20 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     opened.defer(() => rollouts.stop())
   }
 
-  const inquiry = startInquiry({
+  const apps = startApps({
+    ...own,
+    manifests: () => core.planned()?.settings.k3s?.manifests ?? [],
+    readObjects: manifestObjects,
+    find: parts.content.find,
+    placeOf: (kind, name) => manifestPlace(kind, config.k3s.dataDirectory, name),
+    ask: (...question) => inquiry.ask(...question),
+    withoutSecrets: (text) => base.redactor.text(text),
+    log: log.write,
+  })
+  opened.defer(apps.stop)
+  base.problems.push(apps.problems)
+
+  const inquiry: Inquiry = startInquiry({
     config,
     version: base.version,
     log,
@@ -63,6 +78,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),
     tokens: () => token.all(),
     give: (wish) => distribution.offerProgram(wish),
+    manifests: apps.answer,
     paths: () => Object.fromEntries(mesh.routes()),
     health: localHealth({ ...own, directory: config.stateDirectory, backups }),
   })
@@ -70,5 +86,5 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   members.ask = inquiry.ask
   base.problems.push(inquiry.problems)
   network.onOpen(inquiry.join)
-  return { order, image, inquiry }
+  return { order, image, inquiry, apps: apps.list }
 }

@@ -33,6 +33,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   /** How much of the machine is in use, and how old its newest backup is (host/health). */
   z.object({ about: z.literal('health') }),
   z.object({ about: z.literal('apps') }),
+  /** What Kubernetes made of the plan's manifests (host/apps). */
+  z.object({ about: z.literal('manifests'), objects: z.boolean() }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */
   z.object({ about: z.literal('program'), ...programRequestSchema.shape }),
   z.object({ about: z.literal('support') }),

@@ -43,6 +43,7 @@ export interface InquiryOptions {
   /** How the mesh's datagrams reached each peer lately. */
   readonly paths: () => object
   readonly health: LocalHealth
+  readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
   readonly settings: () => Readonly<Record<string, string>>
 }
@@ -102,6 +103,8 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
         return yield await health.machine()
       case 'apps':
         return yield* new Redactor(await secrets()).redactAll(await health.apps())
+      case 'manifests':
+        return yield* parts.manifests(question.objects)
       case 'program': {
         const given = await parts.give(question)
         if (given !== null) yield given

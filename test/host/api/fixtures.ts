@@ -17,6 +17,7 @@ import type {
   PlanSettings,
   TakenFile,
 } from '../../../src/host/api/view.ts'
+import type { AppReport } from '../../../src/host/apps/app-report.ts'
 import { BackupError } from '../../../src/host/backups/backup-errors.ts'
 import type { BackupListing } from '../../../src/host/backups/list-backups.ts'
 import { InquiryError, type InquiryQuestion } from '../../../src/host/inquiry/protocol.ts'
@@ -238,6 +239,12 @@ export class FakeDaemon implements DaemonView {
 
   health(): Promise<ClusterHealth> {
     return Promise.resolve(this.healthNow)
+  }
+
+  appsNow: readonly AppReport[] = []
+
+  apps(): Promise<readonly AppReport[]> {
+    return Promise.resolve(this.appsNow)
   }
 
   metrics(): Promise<string> {

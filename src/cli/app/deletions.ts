@@ -1,0 +1,44 @@
+/** Says what Kubernetes deletes when a manifest changes or goes. */
+import { type AppObject, type AppReport, objectText } from '../../host/apps/app-report.ts'
+
+/** Most kinds have a namespace, and k3s puts objects that name none into `default`. */
+const keyOf = ({ group, kind, namespace, name }: AppObject): string =>
+  [group, kind, namespace ?? 'default', name].join('/')
+
+export function without(objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] {
+  const keys = new Set(others.map(keyOf))
+  return objects.filter((object) => !keys.has(keyOf(object)))
+}
+
+export const inBoth = (objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] =>
+  without(objects, without(objects, others))
+
+/** What goes with an object, by its kind. These are listed first, and all of them. */
+const LOSSES: ReadonlyMap<string, string> = new Map([
+  ['Namespace', 'with everything in it, volumes too'],
+  ['PersistentVolumeClaim', 'with the data on its volume'],
+  ['PersistentVolume', 'perhaps with its data'],
+  ['CustomResourceDefinition', 'with all objects of that kind'],
+  ['HelmChart', 'with all that the chart installed'],
+])
+const OTHERS_SHOWN = 20
+
+/** @param others the apps that stay: they may have objects in a namespace that goes */
+export function deletionLines(deleted: readonly AppObject[], others: readonly AppReport[]): string[] {
+  const isHit = (object: AppObject, { objects }: AppReport): boolean =>
+    inBoth([object], objects ?? []).length > 0 ||
+    (object.kind === 'Namespace' && (objects ?? []).some(({ namespace }) => namespace === object.name))
+  const lineOf = (object: AppObject): string => {
+    const hit = others.filter((app) => isHit(object, app)).map(({ name }) => name)
+    const needed =
+      hit.length === 0 ? [] : [`although ${hit.join(' and ')} ${hit.length === 1 ? 'uses' : 'use'} it`]
+    return `  ${[objectText(object), LOSSES.get(object.kind) ?? [], needed].flat().join(', ')}`
+  }
+  const grave = deleted.filter(({ kind }) => LOSSES.has(kind))
+  const rest = without(deleted, grave)
+  const more = rest.length > OTHERS_SHOWN ? [`  and ${rest.length - OTHERS_SHOWN} more`] : []
+  return [...[...grave, ...rest.slice(0, OTHERS_SHOWN)].map(lineOf), ...more]
+}
+
+export const unknownDeletions = (name: string): string =>
+  `No server can tell which objects ${name} has now. Those that are no longer in it are deleted, with their volumes.`

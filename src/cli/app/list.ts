@@ -1,0 +1,33 @@
+import type { Command as Verb } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../framework/context.ts'
+import { plain } from '../terminal/plain.ts'
+import { table } from '../terminal/table.ts'
+import { NO_OBJECTS_SHA256 } from './remove.ts'
+
+const HELP = `
+An app is applied, pending, refused or removing. Applied means that Kubernetes has taken all its objects; \`muster top\` shows
+whether their pods run. With --json {"apps": [{"name", "sha256", "state", "reason"}]}.`
+
+export function addAppList(app: Verb, context: Context): void {
+  withSocket(withJson(app.command('list')))
+    .summary('show the apps, and whether Kubernetes has applied them')
+    .description('Shows each manifest of the cluster with its state and the beginning of its checksum.')
+    .addHelpText('after', HELP)
+    .action(async (options: JsonOption & SocketOption) => {
+      const apps = (await context.connect(options).apps(false)).map(({ objects: _, ...app }) =>
+        app.sha256 === NO_OBJECTS_SHA256 ? { ...app, state: 'removing' } : app,
+      )
+      if (options.json) return context.printJson({ apps })
+      if (apps.length === 0) return context.print('no apps: `muster app apply FILE` adds one')
+      const rows = apps.map(({ name, state, sha256, reason }) =>
+        [name, state, sha256.slice(0, 12), reason ?? ''].map(plain),
+      )
+      context.print(table(['NAME', 'STATE', 'CHECKSUM', 'REASON'], rows).join('\n'))
+    })
+}

@@ -1,0 +1,28 @@
+/** A manifest's objects with all their fields, for the daemon. */
+import { setImmediate } from 'node:timers/promises'
+import { decodeText } from '../../host/files/text-encoding.ts'
+import { yamlDocuments } from './kubernetes-yaml.ts'
+import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-manifest.ts'
+
+/**
+ * Pauses after each document, since a large manifest takes seconds and the daemon's heartbeats must go on.
+ * @returns why k3s and k0s cannot read these bytes, or null
+ */
+export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknown, string | null, undefined> {
+  const fault = (): string => {
+    const reading = readManifest(bytes, 'it')
+    return reading.kind === 'fault' ? reading.message : 'it is no manifest'
+  }
+  const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeText(bytes).text
+  if (text === null) return fault()
+  if (bytes.subarray(0, 4).includes(0)) return 'it is in UTF-16, which `muster app apply URL` converts'
+  for (const document of yamlDocuments(text)) {
+    if ('fault' in document) return fault()
+    for (const item of document.value === null ? [] : itemsOf(document.value)) {
+      if (objectOf(item) === null) return fault()
+      yield item
+    }
+    await setImmediate()
+  }
+  return null
+}

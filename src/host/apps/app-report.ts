@@ -1,0 +1,41 @@
+/** What is known about an app, which is one manifest of the plan. Readers get it, so it holds no text of one. */
+import * as z from 'zod'
+
+export const REASON_MAX = 600
+
+const word = z.string().max(253)
+export const appObjectSchema = z.object({
+  /** Empty for the core group. */
+  group: word,
+  kind: word,
+  /** Null if the manifest names none. */
+  namespace: word.nullable(),
+  name: word,
+})
+export type AppObject = z.infer<typeof appObjectSchema>
+
+export const appStateSchema = z.object({
+  name: word,
+  sha256: z.string().max(64),
+  state: z.enum(['applied', 'pending', 'refused']),
+  /** Why it is refused, or what it waits for. */
+  reason: z.string().max(REASON_MAX).nullable(),
+})
+export type AppState = z.infer<typeof appStateSchema>
+
+export const appReportSchema = appStateSchema.extend({
+  /** Null unless they were asked for and a server can read the text. */
+  objects: z.array(appObjectSchema).readonly().nullable(),
+})
+export type AppReport = z.infer<typeof appReportSchema>
+
+export const appsSchema = z.object({
+  apiVersion: z.literal('muster/v1'),
+  apps: z.array(appReportSchema).readonly(),
+})
+
+export const groupOf = (apiVersion: string): string =>
+  apiVersion.slice(0, Math.max(0, apiVersion.indexOf('/')))
+
+export const objectText = ({ kind, namespace, name }: Omit<AppObject, 'group'>): string =>
+  `${kind} ${namespace === null ? '' : `${namespace}/`}${name}`

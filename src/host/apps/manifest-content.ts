@@ -1,0 +1,40 @@
+/** The objects of a manifest, as the read-back needs them. */
+import * as z from 'zod'
+import { type AppObject, groupOf } from './app-report.ts'
+
+/** Yields each object of the text, and returns why the text is no manifest, or null. */
+export type ReadObjects = (bytes: Uint8Array) => AsyncGenerator<unknown, string | null, undefined>
+
+export interface WantedObject extends AppObject {
+  readonly apiVersion: string
+  readonly value: object
+}
+
+export interface ManifestContent {
+  /** Empty if there is a fault. */
+  readonly objects: readonly WantedObject[]
+  readonly fault: string | null
+}
+
+const word = z.string().transform((text) => text.slice(0, 253))
+const headSchema = z.object({
+  apiVersion: word,
+  kind: word,
+  metadata: z.object({ name: word.catch(''), namespace: word.catch('') }).catch({ name: '', namespace: '' }),
+})
+
+export async function contentOf(bytes: Uint8Array, read: ReadObjects): Promise<ManifestContent> {
+  const objects: WantedObject[] = []
+  const values = read(bytes)
+  for (;;) {
+    const { value, done } = await values.next()
+    if (done === true) return { objects: value === null ? objects : [], fault: value }
+    const { apiVersion, kind, metadata } = headSchema.parse(value)
+    const { name, namespace } = metadata
+    const group = groupOf(apiVersion)
+    objects.push({ apiVersion, group, kind, name, namespace: namespace || null, value: Object(value) })
+  }
+}
+
+export const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -1,0 +1,173 @@
+import { createHash } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { appNameOf } from '../../src/cli/app/app-name.ts'
+import { manifestWarnings } from '../../src/cli/app/manifest-warnings.ts'
+import type { ClusterSettings } from '../../src/core/ground/settings.ts'
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import type { AppObject, AppReport } from '../../src/host/apps/app-report.ts'
+import { useDaemon } from './daemon.ts'
+import { type CliRunOptions, type CommandResult, run, Screen } from './run.ts'
+
+const lab = useDaemon()
+const sumOf = (content: string | Buffer): string => createHash('sha256').update(content).digest('hex')
+const HOURS = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: shop}\n'
+const hours: AppObject = { group: '', kind: 'ConfigMap', namespace: 'shop', name: 'hours' }
+const space: AppObject = { group: '', kind: 'Namespace', namespace: null, name: 'shop' }
+const stock: AppObject = { group: '', kind: 'PersistentVolumeClaim', namespace: 'shop', name: 'stock' }
+const appWith = (name: string, objects: AppObject[] | null): AppReport => ({
+  ...{ name, sha256: sumOf(name), state: 'applied', reason: null, objects },
+})
+const settings: ClusterSettings = {
+  ...{ servers: 'auto', admission: 'open', promote: 'founders', replaceAfterMs: 900_000, operators: [] },
+  ...{ maxNodes: 1_000, vpnMode: 'wireguard', vpnCidr: '10.86.0.0/16', distribution: 'k3s' },
+  k3s: plainKubernetes(),
+}
+
+const app = (words: readonly string[], surroundings?: CliRunOptions): Promise<CommandResult> =>
+  run(['app', ...words, '--socket', lab().socket], surroundings)
+
+function fileWith(name: string, text: string): string {
+  writeFileSync(join(lab().directory, name), text)
+  return join(lab().directory, name)
+}
+
+async function served(body: string | Buffer): Promise<string> {
+  const server = createServer((_, response) => response.end(body))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  onTestFinished(() => void server.close())
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}/shop.yaml`
+}
+
+/** What the next text becomes once it is ordered. */
+function becomes(state: AppReport['state'], reason: string | null = null): void {
+  const { daemon } = lab()
+  daemon.onOrder = () => {
+    const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
+    daemon.appsNow = [{ name, sha256: sumOf(text), state, reason, objects: null }]
+  }
+}
+
+beforeEach(async () => {
+  lab().daemon.planSettings = { index: 4, settings }
+  becomes('applied')
+  await lab().start()
+})
+
+describe('muster app apply', () => {
+  it('decodes what comes from an address as it does a file', async () => {
+    const bytes = Buffer.from(`\uFEFF${HOURS.replaceAll('\n', '\r\n')}`, 'utf16le')
+    const { stdout } = await app(['apply', await served(bytes), '--checksum', sumOf(bytes)])
+    expect(stdout).toBe('shop is applied: 1 object\n')
+    expect(lab().daemon.manifestsTaken).toEqual([{ name: 'shop', text: HOURS }])
+  })
+
+  const PAGE = '<!DOCTYPE html><html></html>'
+  it.for([
+    ['a web page', PAGE, ['--checksum', sumOf(PAGE)], 'is not a manifest'],
+    ['another checksum', HOURS, ['--checksum', sumOf('')], `has the checksum ${sumOf(HOURS)}`],
+    ['a short checksum', HOURS, ['--checksum', 'a'.repeat(63)], 'has 63 digits'],
+    ['http:// without a checksum', HOURS, [], 'add --checksum'],
+  ] as const)('refuses %s', async ([, body, more, words]) => {
+    expect((await app(['apply', await served(body), ...more])).stderr).toContain(words)
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('lists what it deletes, the data first, and changes nothing after a no', async () => {
+    lab().daemon.appsNow = [
+      appWith('shop', [{ ...hours, name: 'old' }, hours, space, stock]),
+      appWith('till', [{ ...hours, name: 'till' }]),
+    ]
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)], {
+      isInteractive: true,
+      stdin: 'n\n',
+    })
+    expect(stderr.split('\n').slice(0, 4)).toEqual([
+      'The new text of shop lacks these objects. Kubernetes deletes them:',
+      '  Namespace shop, with everything in it, volumes too, although till uses it',
+      '  PersistentVolumeClaim shop/stock, with the data on its volume',
+      '  ConfigMap shop/old',
+    ])
+    expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
+  })
+
+  it('asks if no server can tell what the app has', async () => {
+    lab().daemon.appsNow = [appWith('shop', null)]
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('No server can tell')])
+  })
+
+  it('changes nothing with --dry-run', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours, stock])]
+    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
+    expect(JSON.parse(stdout)).toMatchObject({ name: 'shop', added: [], deleted: [stock] })
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('does not replace another project’s install.yaml, even with --yes', async () => {
+    lab().daemon.appsNow = [appWith('install', [stock])]
+    const { code, stderr } = await app(['apply', fileWith('install.yaml', HOURS), '--yes'])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('choose another --name')])
+  })
+
+  it('does not make a second app of a renamed file', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours])]
+    const { code, stderr } = await app(['apply', fileWith('shop-new.yaml', HOURS), '--yes'])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('`--name shop` updates that app')])
+  })
+
+  it('says what Kubernetes waits for when the time is up', async () => {
+    becomes('pending', 'failed calling webhook')
+    const over = new AbortController()
+    const stderr = new Screen()
+    const ran = app(['apply', fileWith('shop.yaml', HOURS)], { timeout: over.signal, stderr })
+    await expect.poll(() => stderr.text, { timeout: 20_000 }).toContain('not yet')
+    over.abort()
+    expect((await ran).code).toBe(1)
+    expect(stderr.text).toMatch(/has not applied shop within 5 ?m\w*: failed calling webhook/)
+  })
+})
+
+it.for([
+  ['shop-1.5.yaml', [], 'shop'],
+  ['shop_v2.0.1-rc1.yml', ['shop'], 'shop'],
+  ['shop-1.5.yaml', ['shop-1-4'], 'shop-1-4'],
+  ['shop-1.5.yaml', ['shop', 'shop-1-5'], 'shop-1-5'],
+  ['till-2.yaml', ['till-1'], 'till-2'],
+] as const)('%s among %j is the app %s', ([file, present, name]) => {
+  expect(appNameOf(file, undefined, present)).toBe(name)
+})
+
+describe('a change of the settings', () => {
+  const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({
+    ...{ ...settings, distribution },
+    k3s: { ...plainKubernetes(), manifests: [{ name, url: null, sha256 }] },
+  })
+  const old = appWith('shop-1-4', [hours, stock])
+  const warnings = (name: string, distribution: 'k3s' | 'k0s'): Promise<string[]> =>
+    manifestWarnings(
+      withManifest(old.name, old.sha256, distribution),
+      withManifest(name, sumOf(HOURS), distribution),
+      [{ name, sha256: sumOf(HOURS), text: HOURS }],
+      { apps: async () => [old] },
+    )
+
+  it('warns of objects that a new text lacks', async () => {
+    expect(await warnings('shop-1-4', 'k3s')).toEqual([
+      'The new text of shop-1-4 lacks these objects. Kubernetes deletes them:',
+      '  PersistentVolumeClaim shop/stock, with the data on its volume',
+    ])
+  })
+
+  it('warns that k0s deletes an app whose name follows its version', async () => {
+    expect(await warnings('shop-1-5', 'k0s')).toEqual([
+      'The manifest shop-1-4 goes, and k0s deletes its objects:',
+      '  PersistentVolumeClaim shop/stock, with the data on its volume',
+      '  ConfigMap shop/hours',
+      'If shop-1-5 is its next version, give that manifest `name: shop-1-4`.',
+    ])
+  })
+})

@@ -1,0 +1,159 @@
+/** What `muster app` does alike with k3s and with k0s, on real daemons. */
+import { createHash } from 'node:crypto'
+import { expect, it } from 'vitest'
+import * as z from 'zod'
+import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { logged, untilSeen } from '../lab/cluster.ts'
+import { PATIENCE_MS } from './machines.ts'
+
+export interface AppCluster {
+  readonly server: LabHost
+  /** The server, and the agent if the program can run one here. */
+  readonly members: readonly LabHost[]
+  /** Calls Kubernetes as its administrator. */
+  call(
+    method: string,
+    path: string,
+    body?: object,
+  ): Promise<{ readonly status: number; readonly text: string }>
+  /** Returns the path of the file on all machines. */
+  share(name: string, text: string): string
+}
+
+export const map = (name: string, namespace = 'default', open = '9-18'): string =>
+  `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: ${name}, namespace: ${namespace}}\ndata: {open: "${open}"}\n`
+const CLAIM = `apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: stock, namespace: default}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+`
+const deployment = (label: string): string => `apiVersion: apps/v1
+kind: Deployment
+metadata: {name: till, namespace: default}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: till}}
+  template: {metadata: {labels: {app: ${label}}}, spec: {containers: [{name: till, image: till}]}}
+`
+const joined = (...documents: string[]): string => documents.join('---\n')
+const MAPS = '/api/v1/namespaces/default/configmaps'
+const STOCK = '/api/v1/namespaces/default/persistentvolumeclaims/stock'
+const TILL = '/apis/apps/v1/namespaces/default/deployments/till'
+
+export const WEB_PAGE = '<!DOCTYPE html>\n<html><body>Sign in</body></html>\n'
+export const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
+
+export function appChecks(of: () => AppCluster): void {
+  const app = (...words: string[]): Promise<ExecResult> =>
+    of().server.muster(['app', ...words], { timeoutMs: PATIENCE_MS })
+  const apply = (file: string, text: string, ...more: string[]): Promise<ExecResult> =>
+    app('apply', of().share(file, text), ...more)
+  const done = async (ran: Promise<ExecResult>): Promise<ExecResult> => {
+    expect((await ran).exitCode, (await ran).stderr).toBe(0)
+    return await ran
+  }
+  const isThere = async (path: string): Promise<boolean> => {
+    const { status, text } = await of().call('GET', path)
+    return status === 200 && !text.includes('"deletionTimestamp"')
+  }
+  const untilProblem = (name: string, words: string | null): Promise<unknown> =>
+    untilSeen(of().members, `${name} has ${words ?? 'no problem'} on every machine`, async () => {
+      const all = await Promise.all(of().members.map((host) => host.status()))
+      const shown = all.map((status) => status?.problems.find(({ code }) => code === `app.refused.${name}`))
+      return shown.every((problem) =>
+        words === null ? problem === undefined : problem?.message.includes(words),
+      )
+    })
+
+  it('an app is there when the command returns, and its next version deletes only after a yes', async () => {
+    await done(apply('shop-1.4.yaml', joined(map('hours'), CLAIM)))
+    expect([await isThere(`${MAPS}/hours`), await isThere(STOCK)]).toEqual([true, true])
+
+    const unasked = await apply('shop-1.5.yaml', map('hours', 'default', '8-20'))
+    expect(unasked.exitCode).toBe(2)
+    expect(unasked.stderr).toContain('PersistentVolumeClaim default/stock, with the data on its volume')
+    expect(await isThere(STOCK)).toBe(true)
+
+    await done(apply('shop-1.5.yaml', map('hours', 'default', '8-20'), '--yes'))
+    expect((await of().call('GET', `${MAPS}/hours`)).text).toContain('"open":"8-20"')
+    await untilSeen([of().server], 'the claim is deleted', async () => !(await isThere(STOCK)))
+    for (const host of of().members)
+      await untilSeen([host], 'it lists shop', async () =>
+        /^shop +applied /m.test((await host.muster(['app', 'list'])).stdout),
+      )
+    expect(logged(of().server, 'datastore.ending')).toEqual([])
+    expect((await of().server.status())?.rollout).toBeNull()
+  })
+
+  it('a refused manifest fails the command, and is a problem everywhere until the former text is back', async () => {
+    const refused = await apply('shop.yaml', joined(map('hours', 'default', '0-24'), deployment('typo')))
+    expect(refused.exitCode).toBe(1)
+    expect(refused.stderr).toMatch(
+      /refuses shop: Deployment default\/till: .*`selector` does not match template/,
+    )
+    await untilProblem('shop', '`selector` does not match')
+
+    await done(apply('shop.yaml', map('hours', 'default', '8-20'), '--yes'))
+    expect((await of().call('GET', `${MAPS}/hours`)).text).toContain('"open":"8-20"')
+    await untilProblem('shop', null)
+  })
+
+  it('a manifest is applied by itself once what it lacked exists', async () => {
+    const refused = await apply('late.yaml', map('late', 'later'))
+    expect([refused.exitCode, refused.stderr]).toEqual([
+      1,
+      expect.stringContaining('namespaces "later" not found'),
+    ])
+    await untilProblem('late', 'not found')
+    await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
+    await untilProblem('late', null)
+    expect(await isThere('/api/v1/namespaces/later/configmaps/late')).toBe(true)
+  })
+
+  it('a namespace may come after its objects', async () => {
+    await done(
+      apply(
+        'back.yaml',
+        joined(map('first', 'back'), 'apiVersion: v1\nkind: Namespace\nmetadata: {name: back}\n'),
+      ),
+    )
+    expect(await isThere('/api/v1/namespaces/back/configmaps/first')).toBe(true)
+  })
+
+  it('removing deletes the objects, also those of a manifest that was never applied whole', async () => {
+    const secret =
+      'apiVersion: v1\nkind: Secret\nmetadata: {name: key, namespace: default}\ndata: {key: "sesame!"}\n'
+    const refused = await apply('till.yaml', joined(deployment('till'), secret))
+    expect([refused.exitCode, refused.stderr]).toEqual([1, expect.stringContaining('illegal base64')])
+    expect(await isThere(TILL)).toBe(true)
+    expect(JSON.stringify(await of().server.status())).not.toContain('sesame')
+
+    const { stderr } = await done(app('remove', 'till', '--yes'))
+    expect(stderr).toContain('  Deployment default/till\n')
+    expect(await isThere(TILL)).toBe(false)
+    await untilProblem('till', null)
+    const { apps } = z
+      .object({ apps: z.array(z.object({ name: z.string() })) })
+      .parse(JSON.parse((await done(app('list', '--json'))).stdout))
+    expect(apps.map(({ name }) => name).sort()).toEqual(['back', 'late', 'shop'])
+  })
+
+  it('a web page that came into the plan by its checksum is a problem', async () => {
+    const { server } = of()
+    const curl = [
+      'curl',
+      '-sf',
+      '--unix-socket',
+      '/run/muster.sock',
+      '--json',
+      '@-',
+      'http://muster/v1/manifests',
+    ]
+    await done(server.exec(curl, { input: JSON.stringify({ name: 'page', text: WEB_PAGE }) }))
+    const item = `{name: page, url: "http://127.0.0.1:9/page.yaml", checksum: "${sumOf(WEB_PAGE)}"}`
+    await done(server.muster(['config', 'add', '--yes', 'distribution.manifests', item]))
+    await untilProblem('page', 'it is not a manifest')
+    await done(app('remove', 'page', '--yes'))
+    await untilProblem('page', null)
+  })
+}

@@ -1,0 +1,54 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { ExecResult } from '../../lab/machines/host.ts'
+import { type Cluster, startAll } from '../lab/cluster.ts'
+import { type AppCluster, appChecks, map } from './app-checks.ts'
+import { createK3sCluster, serversOf } from './clusters.ts'
+import { callApi, PATIENCE_MS } from './machines.ts'
+import { testedK3s } from './tested-program.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
+let cluster: Cluster
+let apps: AppCluster
+
+beforeAll(async () => {
+  const count = testedK3s.has.includes('node') ? 2 : 1
+  const more = { remote: {}, servers: 1 }
+  cluster = await createK3sCluster({ name: 'k3s-apps', hosts: 3, expect: count, more })
+  const members = cluster.lab.hosts.slice(0, count)
+  await startAll(members)
+  const server = (await serversOf(cluster, members))[0]?.host
+  if (server === undefined) throw new Error('there is no server')
+  apps = {
+    server,
+    members,
+    call: (method, path, body) => callApi(server, method, path, body),
+    share: (name, text) => cluster.lab.share(name, text),
+  }
+})
+afterAll(async () => {
+  rmSync(directory, { recursive: true })
+  await cluster.lab.destroy()
+})
+
+appChecks(() => apps)
+
+it('from a laptop an operator applies the standard input, and a reader only lists', async () => {
+  const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
+  const type = (words: string[], input = ''): Promise<ExecResult> =>
+    cluster.host(3).muster(words, { env, input, timeoutMs: PATIENCE_MS })
+  for (const [name, ...right] of [['boss'], ['guest', '--read-only']] as const) {
+    const key = join(directory, `${name}.pem`)
+    const { stdout } = await type(['operator', 'new', key])
+    await apps.server.muster(['operator', 'add', stdout.trim(), ...right, '--yes'])
+    await type(['context', 'add', name, apps.server.address, '--key', key, '--yes'])
+  }
+
+  const applied = await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))
+  expect(applied.stdout, applied.stderr).toBe('afar is applied: 1 object')
+  expect((await type(['--cluster', 'guest', 'app', 'list'])).stdout).toMatch(/^afar +applied /m)
+  const denied = await type(['--cluster', 'guest', 'app', 'remove', 'afar', '--yes'])
+  expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a reader’s key')])
+})
