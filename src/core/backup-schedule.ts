@@ -13,6 +13,8 @@ export interface BackupSeen {
   readonly id: string
   readonly at: number
   readonly isScheduled: boolean
+  /** A rollout made it. */
+  readonly isBeforeChange?: boolean
   /** Read back and found complete. */
   readonly isVerified: boolean
 }
@@ -74,18 +76,24 @@ export function sendsBackup(
   return (alive.includes(maker) ? maker : alive[0]) === self
 }
 
+/** Enough to go back behind a change, its correction and its rollback. */
+const BEFORE_CHANGE_KEPT = 3
+
 /**
- * Those with `keep` newer verified ones, scheduled and manual ones apart.
+ * Those with `keep` newer verified ones. Scheduled ones, manual ones and those before rollouts count apart, so that an
+ * afternoon of changes does not push out the week's backups.
  * @param seen may list a backup once for each place that has it
  */
 export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: number): string[] {
   // The last entry of an ID stays: the verified one, if any.
   const order = [...seen].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
   const each = [...new Map(order.map((one) => [one.id, one])).values()]
-  return [true, false].flatMap((isScheduled) => {
-    const alike = each.filter((one) => one.isScheduled === isScheduled)
+  const sorts = Map.groupBy(each, (one) =>
+    one.isBeforeChange ? 'change' : one.isScheduled ? 'schedule' : 'person',
+  )
+  return [...sorts].flatMap(([sort, alike]) => {
     const newest = counted(alike, now).sort((a, b) => b.at - a.at)
-    const oldest = newest[Math.max(1, keep) - 1]
+    const oldest = newest[Math.max(1, sort === 'change' ? Math.min(keep, BEFORE_CHANGE_KEPT) : keep) - 1]
     return oldest === undefined ? [] : alike.filter(({ at }) => at < oldest.at).map(({ id }) => id)
   })
 }

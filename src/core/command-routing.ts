@@ -365,6 +365,11 @@ function timingFault(
   if (command.verb === 'rotate') return rotationFault(step, plan)
   if (command.verb === 'run-all') return releaseFault(step, plan, ERRANDS_SINCE)
   if (command.verb === 'manifest') return releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
+  if (command.verb === 'restore' && command.manifests !== undefined) {
+    const old = releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
+    const way = 'or add --keep-manifests, if the present manifests have all that the backup’s had'
+    return old && no(`the manifests must change with this backup, and ${old.message}`, `${old.hint}; ${way}`)
+  }
   if (id === undefined) return null
   const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
   if (isOfServers && isEraFull(state)) return no(ERA_FULL.message, ERA_FULL.hint)

@@ -94,6 +94,28 @@ describe('snapshot', () => {
     ])
   })
 
+  it('restore says what becomes of the manifests before it asks, and how to follow it', async () => {
+    await lab().start()
+    const { daemon } = lab()
+    const manifest = (name: string, sum: string) => ({ name, url: null, sha256: sum.repeat(64) })
+    const present = [manifest('shop', '1'), manifest('later', '3'), manifest('same', '4')]
+    const manifests = [manifest('shop', '2'), manifest('till', '5'), manifest('same', '4')]
+    daemon.found = { backups: [BACKUP], silent: [] }
+    daemon.takeover = { manifests, present, isKnown: true, remarks: ['the arguments differ'] }
+    const { stderr } = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
+    expect(stderr).toMatch(
+      /at the backup: shop\n.*with the backup: till\n.*stops applying: later\..*arguments differ.*is replaced by/s,
+    )
+    expect((await run(at('restore', 'first', '--yes'))).stdout).toContain('`muster status --wait ready')
+    const kept = await run(at('restore', 'first', '--yes', '--keep-manifests'))
+    expect(kept.stderr).toContain('warning: shop, later will be applied to the restored data')
+    daemon.takeover = { manifests: [], present, isKnown: false, remarks: [] }
+    expect((await run(at('restore', 'first', '--yes'))).stderr).toContain('stops applying shop, later, same')
+    expect(daemon.orders).toMatchObject(
+      [manifests, present, []].map((sent) => ({ command: { manifests: sent } })),
+    )
+  })
+
   it('restore warns where Kubernetes may not read what another version wrote', async () => {
     await lab().start()
     const { daemon } = lab()
@@ -104,6 +126,7 @@ describe('snapshot', () => {
       }
       const distribution = { ...daemon.current.distribution, kind: 'k3s', version: running }
       daemon.current = { ...daemon.current, distribution }
+      daemon.takeover = { manifests: [], present: [], isKnown: true, remarks: [] }
       return (await run(at('restore', 'first', '--yes'))).stderr
     }
     expect(await warned('v1.32.1+k3s1', 'v1.33.10+k3s1')).not.toContain('warning')

@@ -111,6 +111,11 @@ describe('old backups', () => {
     expect(outdatedBackups([...copies, backup('25T03:00')], 4, now)).toEqual([])
   })
 
+  it('before rollouts push out only each other, and three are kept', () => {
+    const changes = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { isBeforeChange: true }))
+    expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
+  })
+
   it('of people are counted apart from those of the schedule', () => {
     const own = backup('01T12:00', { isScheduled: false })
     expect(outdatedBackups([own, ...days.map((day) => backup(day))], 1, now)).not.toContain(own.id)

@@ -238,6 +238,8 @@ describe(`${COUNT} machines that fetch k3s`, () => {
         expect(new Set(nodes.map(({ version }) => version))).toEqual(new Set([next.version]))
       const snapshots = await Promise.all(servers.map((each) => each.run(['etcd-snapshot', 'ls'])))
       expect(snapshots.map(({ stdout }) => stdout).join('\n')).toMatch(/^muster-/m)
+      const listed = await server(0).host.muster(['snapshot', 'list'])
+      expect(listed.stdout).toMatch(/^before-change-/m)
     },
   )
 

@@ -4,29 +4,37 @@ import type { Command } from 'commander'
 import { digest } from '../../core/ground/ids.ts'
 import { encodeToken } from '../../core/ground/token.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
+import { isSameSet } from '../../core/plan/backup.ts'
 import { stepFault } from '../../core/plan/revisions.ts'
 import type { BackupDocument } from '../../host/api/answer-schemas.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
-  confirmSendPrint,
+  confirmAndSend,
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
+import { plain } from '../terminal/plain.ts'
 import { tokenOfFile } from '../token/read-token.ts'
 import { keyCountText, originText, sizeText } from './backup-text.ts'
+import { manifestsText } from './manifests-text.ts'
 
 interface Options extends CommandOptions {
   readonly tokenFile?: string
+  readonly keepManifests?: true
 }
 
 const HELP = `
 Run it on a server that is a member of the datastore. Everything that was written since the backup is lost. Each server
 moves its former data aside, and \`muster status\` says where to. If restoring fails, \`muster act break\` lets another
-server go on with its data.
+server go on with its data. The command ends once the restore has begun: \`muster status --wait ready\` waits for its end.
+
+The cluster's manifests become those of the backup. If a backup does not contain them, muster stops applying the present
+ones, which could delete restored objects. A cluster with other --cluster-cidr, --service-cidr or --secrets-encryption than
+the backup's is refused.
 
 After the loss of all machines, form a cluster of new ones, and restore there, from a file or the bucket. Machines, their
 roles and addresses stay those of the new cluster. If that has another token, give the old one with --token-file. A token of
@@ -47,6 +55,7 @@ export function addSnapshotRestore(snapshot: Command, context: Context): void {
       '--token-file <file>',
       'the token that the backup was encrypted with, if the network has another now',
     )
+    .option('--keep-manifests', 'apply the present manifests to the restored data, and delete what they lack')
     .addHelpText('after', HELP)
     .action((from: string, options: Options) => restore(from, options, context))
 }
@@ -58,13 +67,28 @@ async function restore(from: string, options: Options, context: Context): Promis
   const isFile = !from.startsWith('s3://') && (from.includes('/') || existsSync(from))
   const answer = await client.openBackup(isFile ? resolve(from) : from, token && encodeToken(token))
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
-  const { backup } = answer
+  const { backup, takeover } = answer
   const { self, distribution } = await client.status()
   const step = versionStep(backup.version, distribution.version)
   if (step !== null) context.remark(step)
-  const command = { verb: 'restore', node: self.id, backup: digest(backup.id) } as const
-  await confirmSendPrint(command, questionOf(backup, context.io.now()), options, context)
+  const isKept = options.keepManifests === true
+  const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
+  if (takeover === undefined && backup.kind !== 'etcd') remarks.push(OLDER_DAEMON)
+  for (const remark of remarks) context.remark(plain(remark))
+  const isSaid = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
+  const manifests = isSaid ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] } : {}
+  const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
+  const message = await confirmAndSend(command, questionOf(backup, context.io.now()), options, context)
+  if (options.json) context.printJson({ ok: true, message })
+  else context.print(`${plain(message)}\n${FOLLOW}`)
 }
+
+const FOLLOW =
+  'Follow it with `muster status --watch`, or wait for its end with `muster status --wait ready --timeout 15m`.'
+
+/** @until 14 */
+const OLDER_DAEMON =
+  'warning: the daemon is of an older release, which applies the present manifests to the restored data, and deletes what they lack. If the cluster has manifests, update muster there first'
 
 /** Null if the running Kubernetes can read the backup. */
 function versionStep(made: string | null, running: string | null): string | null {

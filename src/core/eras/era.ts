@@ -16,7 +16,7 @@ import { type Statement, statement } from '../ground/codec.ts'
 import type { Crypto } from '../ground/crypto.ts'
 import { compareText, type Digest, digest, type NodeId, term } from '../ground/ids.ts'
 import { countSchema, nodeIdSchema, signatureSchema } from '../ground/record.ts'
-import { withoutBackup } from '../plan/backup.ts'
+import { settingsAfterGivingUp, withoutBackup } from '../plan/backup.ts'
 import { abortedWith } from '../plan/changes/datastore.ts'
 import { removeMember } from '../plan/changes/membership.ts'
 import { haltedWithoutAct } from '../plan/changes/rollout.ts'
@@ -116,7 +116,13 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: EraStart
   if (!isInOrder || !survivors.every((id) => maySurvive(before, id))) return null
   const datastore = datastoreOf(before, survivors, sources)
   if (datastore === null || nextAddress < before.nextAddress) return null
-  let plan: Plan = { ...withoutAct(before, survivors, datastore), voters: [...survivors], datastore }
+  const settings = datastore.backup === undefined ? settingsAfterGivingUp(before) : before.settings
+  let plan: Plan = {
+    ...withoutAct(before, survivors, datastore),
+    settings,
+    voters: [...survivors],
+    datastore,
+  }
   for (const member of before.members) {
     if (member.role !== 'server' || survivors.includes(member.id)) continue
     const { act } = before

@@ -24,6 +24,7 @@ const fileSchema = z.strictObject({
 
 export type Manifest = z.infer<typeof fileSchema>
 export const MANIFESTS_MAX = 32
+export const manifestListSchema = z.array(fileSchema).max(MANIFESTS_MAX)
 
 /** k3s names a Kubernetes object after the file, up to its first dot. */
 export const manifestNameSchema = z.string().regex(/^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$/)

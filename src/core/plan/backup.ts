@@ -2,8 +2,13 @@
  * Restores the datastore from a backup. One server has it decrypted on its disk and begins a datastore from
  * it; the others move their data aside and join. If the backup is useless, a person ends the act, and another
  * server goes on with its own data.
+ *
+ * k3s and k0s delete the objects that a manifest no longer has. So data and manifests change in the same entry of
+ * the plan: no server ever has the one without the other.
  */
 import type { Digest, NodeId } from '../ground/ids.ts'
+import { type Manifest, manifestsOf, withManifests } from '../kubernetes/settings.ts'
+import type { Command } from './commands.ts'
 import { isOsUnderWay } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 import { settingsUnderWay } from './revisions.ts'
@@ -11,9 +16,34 @@ import { settingsUnderWay } from './revisions.ts'
 export const backupToTake = ({ datastore }: Plan): Digest | null =>
   datastore.remains === null ? null : (datastore.backup ?? null)
 
-export function withoutBackup({ backup: _, ...datastore }: Plan['datastore']): Plan['datastore'] {
+export function withoutBackup({
+  backup: _,
+  hasBackupManifests: __,
+  ...datastore
+}: Plan['datastore']): Plan['datastore'] {
   return datastore
 }
+
+/** In any order, and from wherever. */
+export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boolean =>
+  a.length === b.length &&
+  a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
+
+/**
+ * When a restore is given up. The server that goes on may have the former data or the restored, and a manifest of
+ * the other would delete objects. Without manifests they all stay.
+ */
+export const settingsAfterGivingUp = ({ settings, datastore }: Plan): Plan['settings'] =>
+  datastore.hasBackupManifests && settings.k3s !== null
+    ? { ...settings, k3s: withManifests(settings.k3s, []) }
+    : settings
+
+/** Null if the cluster's stay as they are. */
+export const changedManifests = (
+  { settings: { k3s } }: Plan,
+  manifests: readonly Manifest[] | undefined,
+): readonly Manifest[] | null =>
+  k3s === null || manifests === undefined || isSameSet(manifests, manifestsOf(k3s)) ? null : manifests
 
 export function backupFault(plan: Plan, node: NodeId): { fault: string; hint: string } | null {
   const { settings, datastore } = plan
@@ -46,12 +76,14 @@ export const isReplaceable = ({ act }: Plan): boolean => act === null || ['reset
 export function beginFromBackup(
   plan: Plan,
   node: NodeId,
-  backup: Digest,
-): Pick<Plan, 'acts' | 'act' | 'datastore'> {
-  const { datastore } = plan
+  { backup, manifests }: Extract<Command, { verb: 'restore' }>,
+): Pick<Plan, 'acts' | 'act' | 'datastore' | 'settings'> {
+  const { datastore, settings } = plan
+  const changed = changedManifests(plan, manifests)
   const acts = plan.acts + 1
   const clusterId = datastore.clusterId ?? datastore.remains?.clusterId ?? null
   return {
+    settings: changed && settings.k3s ? { ...settings, k3s: withManifests(settings.k3s, changed) } : settings,
     acts,
     act: { kind: 'reset', node, attempt: acts },
     datastore: {
@@ -62,6 +94,7 @@ export function beginFromBackup(
       members: [],
       remains: { clusterId, nodes: [node, ...havingData(plan).filter((id) => id !== node)].slice(0, 8) },
       backup,
+      ...(changed && { hasBackupManifests: true }),
     },
   }
 }

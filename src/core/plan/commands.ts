@@ -7,7 +7,7 @@ import { type Statement, statement } from '../ground/codec.ts'
 import type { Crypto } from '../ground/crypto.ts'
 import type { Digest, NodeId } from '../ground/ids.ts'
 import { countSchema, digestSchema, nodeIdSchema, signatureSchema } from '../ground/record.ts'
-import { manifestFileSchema, manifestNameSchema } from '../kubernetes/settings.ts'
+import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
 import { errandSchema } from './errand-rollout.ts'
 import { clusterSettingsSchema, sharedAddressSchema } from './genesis.ts'
 import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
@@ -50,7 +50,13 @@ export const commandSchema = z.discriminatedUnion('verb', [
   /** The network's token and those of k3s: what revoked nodes know is then worthless. */
   z.strictObject({ verb: z.literal('rotate'), acceptDowntime: z.boolean() }),
   /** From a backup decrypted on this server's disk. Later writes are lost. */
-  z.strictObject({ verb: z.literal('restore'), node: wordSchema, backup: digestSchema }),
+  z.strictObject({
+    verb: z.literal('restore'),
+    node: wordSchema,
+    backup: digestSchema,
+    /** They replace the cluster's. Absent if those stay: releases before 15 do not know the key. */
+    manifests: manifestListSchema.optional(),
+  }),
   z.strictObject({
     verb: z.literal('upgrade'),
     target: osReleaseSchema,

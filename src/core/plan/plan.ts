@@ -115,6 +115,8 @@ const datastoreSchema = z.strictObject({
     .nullable(),
   /** Being restored (backup.ts); absent afterwards. */
   backup: digestSchema.optional(),
+  /** Meanwhile, if the manifests were changed to fit that backup. */
+  hasBackupManifests: z.literal(true).optional(),
 })
 
 export const historySchema = z.strictObject({

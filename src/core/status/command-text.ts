@@ -1,5 +1,7 @@
 import { assertNever, type NodeId } from '../ground/ids.ts'
+import { joinNames } from '../ground/join-names.ts'
 import type { SignedRecord } from '../ground/record.ts'
+import { changedManifests } from '../plan/backup.ts'
 import { isCounted } from '../plan/changes/membership.ts'
 import type { Command } from '../plan/commands.ts'
 import { commandText } from '../plan/errand-rollout.ts'
@@ -12,6 +14,20 @@ const STEERED = {
   rollback: 'every machine rolls back, one after another',
   limit: 'the rollout continues with the new limits',
 } as const
+
+function takenOverText(plan: Plan, { manifests }: Extract<Command, { verb: 'restore' }>): string {
+  const names = changedManifests(plan, manifests)?.map(({ name }) => name)
+  if (names === undefined) return ''
+  return names.length === 0
+    ? '; the cluster has no manifests now'
+    : `; the manifests are the backup’s now: ${joinNames(names)}`
+}
+
+/** With k0s the same restore is tried again. */
+function givenUpText({ act, datastore, settings }: Plan, attempt: number): string {
+  if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
+  return '. The backup’s manifests may not fit the data that goes on, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'
+}
 
 export function doneText(
   plan: Plan,
@@ -42,7 +58,7 @@ export function doneText(
     case 'demote':
       return `${id} becomes an agent${slowly}`
     case 'act-break':
-      return `act ${command.attempt} is over`
+      return `act ${command.attempt} is over${givenUpText(plan, command.attempt)}`
     case 'act-run':
       return `${id} holds act ${plan.acts + 1}`
     case 'run-all':
@@ -58,7 +74,7 @@ export function doneText(
         return 'no other machine runs the command'
       return STEERED[command.to]
     case 'restore':
-      return `${id} rebuilds the datastore from the backup, and the other servers then join it`
+      return `${id} rebuilds the datastore from the backup, and the other servers then join it${takenOverText(plan, command)}`
     case 'upgrade':
       return `${command.target.version ?? 'the image'} goes to every machine, one after another`
     default:

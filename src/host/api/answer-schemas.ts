@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
 import { digestSchema, nodeIdSchema } from '../../core/ground/record.ts'
-import { kubernetesSettingsSchema } from '../../core/kubernetes/settings.ts'
+import { kubernetesSettingsSchema, manifestListSchema } from '../../core/kubernetes/settings.ts'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
 import { clusterSettingsSchema } from '../../core/plan/genesis.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
@@ -283,12 +283,23 @@ export const backupListSchema = z.object({
 })
 export type BackupList = Readonly<z.infer<typeof backupListSchema>>
 
+/** See backups/takeover.ts. */
+const takeoverSchema = z.object({
+  manifests: manifestListSchema.readonly(),
+  isKnown: z.boolean(),
+  present: manifestListSchema.readonly(),
+  remarks: z.array(z.string()).readonly(),
+})
+export type TakeoverDocument = z.infer<typeof takeoverSchema>
+
 export const backupAnswerSchema = z.discriminatedUnion('ok', [
   z.object({
     ok: z.literal(true),
     backup: backupSchema,
     // Earlier releases have none.
     missing: z.array(z.object({ name: z.string(), why: z.string(), hint: z.string() })).default([]),
+    /** For an opened backup of Kubernetes. Releases before 15 have none. */
+    takeover: takeoverSchema.optional(),
   }),
   z.object({ ok: z.literal(false), message: z.string(), hint: z.string() }),
 ])

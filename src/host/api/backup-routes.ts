@@ -5,12 +5,12 @@
  *     POST /v1/backups        {name}: makes one → {ok: true, backup, missing: […]}, else 409; missing: places
  *                             that did not get it
  *     POST /v1/backups/open   {from, token}: unpacks one here, for the command `restore`
- *                             → {ok: true, backup}, else 409
+ *                             → {ok: true, backup, takeover}, else 409; takeover: what becomes of the manifests
  */
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
 import { parseToken } from '../../core/ground/token.ts'
-import { type Backups, refusalOf, type SavedBackup } from '../backups/backups.ts'
+import { type Backups, type RestorableBackup, refusalOf, type SavedBackup } from '../backups/backups.ts'
 import type { ListedBackup } from '../backups/list-backups.ts'
 import type { BackupAnswer, BackupDocument, BackupList } from './answer-schemas.ts'
 import { FILES_OF_MACHINE } from './remote-access.ts'
@@ -41,10 +41,11 @@ export function addBackupRoutes(
   backups: Pick<Backups, 'list' | 'save' | 'open'>,
   isHere: boolean,
 ): void {
-  const answer = async (doing: Promise<SavedBackup>): Promise<Response> => {
+  const answer = async (doing: Promise<SavedBackup & Partial<RestorableBackup>>): Promise<Response> => {
     try {
-      const { missing, ...backup } = await doing
-      return json({ ok: true, backup: documentOf(backup), missing: [...missing] } satisfies BackupAnswer)
+      const { missing, takeover, ...backup } = await doing
+      const more = { missing: [...missing], ...(takeover && { takeover }) }
+      return json({ ok: true, backup: documentOf(backup), ...more } satisfies BackupAnswer)
     } catch (error) {
       const refusal = refusalOf(error)
       if (refusal === null) throw error
@@ -58,7 +59,7 @@ export function addBackupRoutes(
   post(routes, '/v1/backups', saveSchema, ({ name }) => answer(backups.save(name)))
   post(routes, '/v1/backups/open', openSchema, ({ from, token }) => {
     if (!isHere && isAbsolute(from)) return refused(FILES_OF_MACHINE)
-    const opening = async (): Promise<SavedBackup> => ({
+    const opening = async (): Promise<SavedBackup & RestorableBackup> => ({
       ...(await backups.open(from, token === null ? null : parseToken(token))),
       places: [],
       missing: [],

@@ -21,7 +21,7 @@ import {
 import { errorText } from '../../core/ground/error-text.ts'
 import type { Digest, NodeId } from '../../core/ground/ids.ts'
 import { type Token, TokenError } from '../../core/ground/token.ts'
-import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import type { KubernetesSettings, Manifest } from '../../core/kubernetes/settings.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import { ByteRateLimit } from '../content/byte-rate-limit.ts'
 import type { Content } from '../content/content.ts'
@@ -43,6 +43,7 @@ import { BackupFolder } from './destination.ts'
 import { applyRetention, ExternalCopies } from './external-copies.ts'
 import {
   type BackupListing,
+  BEFORE_CHANGE,
   backupsOfCluster,
   beyondRetention,
   type ListedBackup,
@@ -54,6 +55,7 @@ import {
 import { BackupPeer, serveBackups } from './peers.ts'
 import { S3Destination, type S3Options } from './s3-destination.ts'
 import { settingsToSave } from './saved-settings.ts'
+import { adoptManifests, type Takeover, takeoverOf, unpackManifests } from './takeover.ts'
 
 export interface BackupSettings {
   /** Null: only on demand. */
@@ -104,6 +106,11 @@ export interface SavedBackup extends ListedBackup {
   readonly missing: readonly { readonly name: string; readonly why: string; readonly hint: string }[]
 }
 
+export interface RestorableBackup extends CheckedBackup {
+  /** Null for plain etcd. */
+  readonly takeover: Takeover | null
+}
+
 /** Methods throw BackupError or DatastoreError. */
 export interface Backups {
   join(streams: Streams): Promise<void>
@@ -114,9 +121,14 @@ export interface Backups {
    * @param from a name, the start of an ID, an absolute path, or `s3://…`
    * @param token null: the network's
    */
-  open(from: string, token: Token | null): Promise<CheckedBackup>
-  /** Keeps an opened backup for its restore. @returns whether it is open here */
-  hold(id: Digest): Promise<boolean>
+  open(from: string, token: Token | null): Promise<RestorableBackup>
+  /** Keeps an opened backup for its restore. @returns its manifests; null if it is not open here */
+  hold(id: Digest): Promise<readonly Manifest[] | null>
+  /**
+   * Before a rollout changes the first server. A failure is only logged: the rollout has a snapshot of its own, and
+   * may be the cure. @param rollout each gets one backup
+   */
+  beforeChange(rollout: string): Promise<void>
   /** Null on machines that keep no backups; `at` is null before the first. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -163,6 +175,7 @@ export function startBackups(options: BackupOptions): Backups {
   let saving = 0
   let failedAt = Number.NEGATIVE_INFINITY
   let isLooking = false
+  let backedUpFor: string | null = null
   let looked: Looked | null = null
 
   /** All jobs share a directory and the disk. */
@@ -211,7 +224,7 @@ export function startBackups(options: BackupOptions): Backups {
       schedule === null &&
       cluster.isOwnDatastore &&
       hasAsked &&
-      !seen.some(({ isScheduled }) => isScheduled)
+      !seen.some(({ isScheduled, isBeforeChange }) => isScheduled && !isBeforeChange)
     return { seen, failure, schedule, isForgotten }
   }
 
@@ -318,16 +331,19 @@ export function startBackups(options: BackupOptions): Backups {
     if (name !== null && !BACKUP_NAME.test(name)) throw noName(name)
     if (name !== null && (await gather(options.cluster())).backups.some(({ about }) => about.name === name))
       throw nameTaken(name)
+    return whileSaving(async () => spreadAndList(await inTurn(() => make(name, isScheduled))))
+  }
+
+  const whileSaving = async (job: () => Promise<SavedBackup>): Promise<SavedBackup> => {
     saving += 1
     try {
-      return await makeAndSpread(name, isScheduled)
+      return await job()
     } finally {
       saving -= 1
     }
   }
 
-  const makeAndSpread = async (name: string | null, isScheduled: boolean): Promise<SavedBackup> => {
-    const checked = await inTurn(() => make(name, isScheduled))
+  const spreadAndList = async (checked: CheckedBackup): Promise<SavedBackup> => {
     const cluster = clusterNow()
     await spread(cluster, checked)
     void outside.makeUp(cluster)
@@ -457,7 +473,7 @@ export function startBackups(options: BackupOptions): Backups {
     )
   }
 
-  const openHere = async (from: string, given: Token | null): Promise<CheckedBackup> => {
+  const openHere = async (from: string, given: Token | null): Promise<RestorableBackup> => {
     const cluster = clusterNow()
     if (!isServer(cluster))
       throw new BackupError(
@@ -477,8 +493,15 @@ export function startBackups(options: BackupOptions): Backups {
       await makeDirectoryDurably(directory)
       await needSpace(directory, about.bytes, from)
       // The plan names one opened backup at most; the same command opens it again.
-      await distribution.checkBackup(await openBackup(path, tokens, openedBackupPath(directory, id), from))
-      return checked
+      const place = openedBackupPath(directory, id)
+      const opened = await openBackup(path, tokens, place, from)
+      await distribution.checkBackup(opened)
+      const { kind, kubernetes } = cluster
+      if (kind === 'etcd' || kubernetes === null) return { ...checked, takeover: null }
+      const here = { kind, settings: kubernetes, isSame: about.cluster === cluster.id }
+      const takeover = takeoverOf(opened.settings, here, from)
+      await unpackManifests(opened.settings, takeover, place)
+      return { ...checked, takeover }
     } finally {
       await rm(work, { recursive: true, force: true })
     }
@@ -503,9 +526,17 @@ export function startBackups(options: BackupOptions): Backups {
     open: (from, token) => inTurn(() => openHere(from, token)),
     async hold(id) {
       const opened = openedBackupPath(directory, id)
-      if (!existsSync(join(opened, 'snapshot'))) return false
+      if (!existsSync(join(opened, 'snapshot'))) return null
       await utimes(opened, new Date(), new Date())
-      return true
+      return options.cluster()?.kubernetes == null ? [] : adoptManifests(opened, options.content)
+    },
+    async beforeChange(rollout) {
+      if (rollout === backedUpFor) return
+      const warn = (error: unknown): void => log('warn', 'backup.failed', { message: errorText(error) })
+      const made = inTurn(() => make(`${BEFORE_CHANGE}${timeText(Date.now())}`, true))
+      // The rollout does not wait for the copies.
+      void whileSaving(async () => spreadAndList(await made)).catch(warn)
+      if (await made.catch(() => null)) backedUpFor = rollout
     },
     newest: () => looked && { at: newestBackup(looked.seen, Date.now()) },
     problems: () => {

@@ -50,10 +50,21 @@ export const withListTimeout = <T>(answer: Promise<T>): Promise<T> => {
   return Promise.race([answer, late.promise]).finally(() => clearTimeout(timer))
 }
 
+/** Begins the names of backups before rollouts. They count as scheduled for releases that know only two sorts. */
+export const BEFORE_CHANGE = 'before-change-'
+
+const sortOf = ({
+  isScheduled,
+  name,
+}: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'isBeforeChange'> => ({
+  isScheduled,
+  isBeforeChange: isScheduled && name.startsWith(BEFORE_CHANGE),
+})
+
 export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSeen => ({
   id,
   at: about.at,
-  isScheduled: about.isScheduled,
+  ...sortOf(about),
   isVerified: verifiedAt !== null,
 })
 
@@ -66,6 +77,6 @@ export const beyondRetention = (kept: readonly StoredBackup[], keep: number): st
 export const scheduleView = ({ id, about, places }: ListedBackup): BackupSeen => ({
   id,
   at: about.at,
-  isScheduled: about.isScheduled,
+  ...sortOf(about),
   isVerified: places.some(({ verifiedAt }) => verifiedAt !== null),
 })

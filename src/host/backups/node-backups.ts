@@ -3,6 +3,8 @@ import { join } from 'node:path'
 import { digest, nodeId } from '../../core/ground/ids.ts'
 import type { Secret } from '../../core/ground/secret.ts'
 import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { Manifest } from '../../core/kubernetes/settings.ts'
+import { isSameSet } from '../../core/plan/backup.ts'
 import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
 import type { EraRoot } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
@@ -53,22 +55,42 @@ export function startNodeBackups(config: Configured, { status, settings, era, ..
   })
 }
 
-/** An opened backup is deleted after an hour. */
-export async function refuseUnopened(
+interface Restoring {
+  readonly self: { readonly id: string; readonly name: string } | undefined
+  /** The cluster's. */
+  readonly manifests: readonly Manifest[]
+  readonly isSigned: boolean
+}
+
+/**
+ * Checks that a restore's backup is still open here, for it is deleted after an hour. A restore that does not say
+ * what becomes of the manifests, as from a script or an older release, gets those that fit the backup.
+ * @returns the command to give, or why not
+ */
+export async function prepareRestore(
   command: Command,
-  self: { readonly id: string; readonly name: string } | undefined,
+  { self, manifests: present, isSigned }: Restoring,
   backups: Pick<Backups, 'hold'>,
-): Promise<CommandAnswer | null> {
-  if (command.verb !== 'restore' || self === undefined) return null
+): Promise<Command | CommandAnswer> {
+  if (command.verb !== 'restore' || self === undefined) return command
   // Another machine's disk cannot be checked from here. Without the backup it would wait for ever.
   if (![self.id, self.name].includes(command.node)) {
     const hint = 'run `muster snapshot restore` on the server that should restore it'
     return no('this machine cannot check whether the other one has unpacked the backup', hint)
   }
-  if (await backups.hold(command.backup)) return null
+  const fitting = await backups.hold(command.backup)
+  if (fitting === null)
+    return no(
+      'this machine no longer has the unpacked backup',
+      'run `muster snapshot restore` again, and confirm within an hour',
+    )
+  const { manifests = fitting, ...plain } = command
+  // Without the key, releases before 15 can read the command.
+  if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
+  if (command.manifests !== undefined || isSameSet(fitting, present)) return command
   return no(
-    'this machine no longer has the unpacked backup',
-    'run `muster snapshot restore` again, and confirm within an hour',
+    'the cluster’s manifests are not those of the backup, and would delete restored objects',
+    'update muster on the machine where you sign, or run `muster snapshot restore` on the server without --key',
   )
 }
 

@@ -4,20 +4,18 @@ import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import * as z from 'zod'
 import { FOUNDING_FLAGS, foundingValue } from '../../core/kubernetes/founding-flags.ts'
-import { type KubernetesSettings, kubernetesSettingsSchema } from '../../core/kubernetes/settings.ts'
-
-const { manifests } = kubernetesSettingsSchema.shape
+import { type KubernetesSettings, MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
 
 export const savedSettingsSchema = z.object({
   manifests: z
     .array(
       z.object({
-        ...manifests.unwrap().element.shape,
+        ...manifestListSchema.element.shape,
         /** The file, in gzip. Null if the server that made the backup did not have it yet. */
         packed: z.base64().nullable(),
       }),
     )
-    .max(32),
+    .max(MANIFESTS_MAX),
   /** Flags that k3s takes only at founding, without dashes. One that is absent is not known. */
   fixed: z.record(z.string().max(64), z.string().max(1_024)),
   /** The servers' arguments; null if they are not known. */

@@ -47,6 +47,8 @@ export interface DaemonContext extends DaemonOptions {
   readonly cluster: ClusterSettings
   /** Null until that part has started. */
   readonly members: { ask: InquiryRouter['ask'] | null }
+  /** Null until that part has started. */
+  readonly backups: { beforeChange: ((rollout: string) => Promise<void>) | null }
   readonly problems: (() => readonly HostProblem[])[]
   readonly opened: AsyncDisposableStack
   /** Whether mesh and datastore outlive the daemon. */
@@ -89,6 +91,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       isInside: clusterInternalNow(() => core.planned() ?? { index: -1, settings: cluster }),
       cluster,
       members: { ask: null },
+      backups: { beforeChange: null },
       problems: [],
       opened,
       keep: { isOn: true },

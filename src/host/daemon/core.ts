@@ -134,6 +134,7 @@ export function startBackupPart(base: DaemonContext, distribution: Distribution,
     tokens: () => [token.newest(), config.token],
   })
   base.opened.defer(() => backups.stop())
+  base.backups.beforeChange = backups.beforeChange
   base.problems.push(backups.problems)
   network.onOpen((joined) => backups.join(joined.streams))
   return backups

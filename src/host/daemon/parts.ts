@@ -116,6 +116,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       ask: async (wish, signal) =>
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, wish, signal),
       isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
+      backUp: async (rollout) => base.backups.beforeChange?.(rollout),
     },
     onFacts: (facts) => core.report({ kind: 'distribution', facts: redactor.facts(facts) }),
   })

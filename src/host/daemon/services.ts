@@ -1,12 +1,13 @@
 /** What a node does besides the core's orders. */
 import { manifestObjects, settingsAsFiles } from '../../config.ts'
+import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { offeredImage, withDowntime } from '../api/daemon-requests.ts'
 import type { DaemonView } from '../api/view.ts'
 import { startApps } from '../apps/apps.ts'
 import { manifestPlace } from '../apps/manifest-place.ts'
 import type { Backups } from '../backups/backups.ts'
-import { refuseUnopened } from '../backups/node-backups.ts'
+import { prepareRestore } from '../backups/node-backups.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { localHealth } from '../health/local-health.ts'
@@ -33,8 +34,11 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   const { mesh, names, slots, rebooters, distribution, backups, driver } = parts
   const order = async (command: Command, by: CommandIssuer): Promise<CommandAnswer> => {
     const self = driver.status().nodes.find(({ id }) => id === identity.id)
-    const misfit = architectureMismatch(command, self) ?? (await refuseUnopened(command, self, backups))
-    return misfit ?? (await driver.command(withDowntime(command, by, config.os.acceptDowntime), by))
+    const manifests = manifestsOf(core.settings().k3s)
+    const given =
+      architectureMismatch(command, self) ??
+      (await prepareRestore(command, { self, manifests, isSigned: by.operator !== null }, backups))
+    return 'ok' in given ? given : driver.command(withDowntime(given, by, config.os.acceptDowntime), by)
   }
   const image: DaemonView['image'] = async (wanted, signal) => offeredImage(await slots, wanted, signal)
 

@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { digest } from '../../../src/core/ground/ids.ts'
+import { type Manifest, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../cast.ts'
 import { orderOf, running, workUntil } from '../k3s-stage.ts'
@@ -141,5 +142,61 @@ describe('a backup that becomes the datastore', () => {
     expect(give(stage, server, { verb: 'restore', node: 'nobody', backup: BACKUP })).toMatch(
       /no node is called/,
     )
+  })
+})
+
+describe('the manifests of a backup', () => {
+  const shop = (sum: string): Manifest[] => [{ name: 'shop', url: null, sha256: sum.repeat(64) }]
+  const [ONE, TWO] = [shop('1'), shop('2')]
+  const manifestsIn = (actor: Actor): readonly Manifest[] => manifestsOf(planIn(actor).plan.settings.k3s)
+  const withOne = (): Promise<Cast> => running({ count: 3 }, { manifests: ONE })
+  const takeOver = (stage: Cast, except?: Parameters<typeof workUntil>[2], manifests = TWO): string => {
+    const at = leaderOf(stage)
+    return give(stage, at, { verb: 'restore', node: at.id, backup: BACKUP, manifests }, except)
+  }
+  const hangs = (): object => ({ healthy: false, ready: false, running: false })
+  const giveUp = (stage: Cast): string => {
+    const attempt = planIn(leaderOf(stage)).plan.act?.attempt ?? 0
+    return give(stage, leaderOf(stage), { verb: 'act-break', attempt }, hangs)
+  }
+
+  test('come with its data: no server sees the one without the other, and there is no rollout', async () => {
+    const stage = await withOne()
+    const { epoch } = datastoreIn(stage)
+    const seen = new Set<string>()
+    const watch = (actor: Actor): object => {
+      seen.add(`${planIn(actor).plan.datastore.epoch - epoch} ${manifestsIn(actor)[0]?.sha256[0]}`)
+      return {}
+    }
+    for (const actor of stage.actors) watch(actor)
+    expect(takeOver(stage, watch)).toBe('ok')
+    workUntil(stage, () => isWhole(stage) && datastoreIn(stage).epoch > epoch, watch)
+    expect([...seen]).toEqual(['0 1', '1 2'])
+    expect(planIn(leaderOf(stage)).plan.rollout).toBeNull()
+    expect(datastoreIn(stage)).not.toHaveProperty('hasBackupManifests')
+  })
+
+  test('never meet the former data: a restore that is given up leaves none', async () => {
+    const stage = await withOne()
+    expect(takeOver(stage, hangs)).toBe('ok')
+    expect(giveUp(stage)).toBe('ok')
+    expect(manifestsIn(leaderOf(stage))).toEqual([])
+  })
+
+  test('wait for machines of release 14, which can still restore without them', async () => {
+    const stage = await withOne()
+    const leader = leaderOf(stage)
+    for (const [id, { signed }] of leader.state.gossip.records) if (id !== leader.id) signed.record.rules = 14
+    stage.drop = (_from, _to, { kind }) => kind === 'records'
+    expect(takeOver(stage)).toMatch(/^the manifests must change with this backup, and muster is too old/)
+    expect(restore(stage, leader, hangs)).toBe('ok')
+    expect(datastoreIn(stage)).not.toHaveProperty('hasBackupManifests')
+  })
+
+  test('stay when a restore is given up, if they were the cluster’s anyway', async () => {
+    const stage = await withOne()
+    expect(takeOver(stage, hangs, ONE)).toBe('ok')
+    expect(giveUp(stage)).toBe('ok')
+    expect(manifestsIn(leaderOf(stage))).toEqual(ONE)
   })
 })

@@ -20,6 +20,7 @@ import type {
 import type { AppReport } from '../../../src/host/apps/app-report.ts'
 import { BackupError } from '../../../src/host/backups/backup-errors.ts'
 import type { BackupListing } from '../../../src/host/backups/list-backups.ts'
+import type { Takeover } from '../../../src/host/backups/takeover.ts'
 import { InquiryError, type InquiryQuestion } from '../../../src/host/inquiry/protocol.ts'
 import type { LogEvent } from '../../../src/host/journal/log.ts'
 import type { PeerTraffic } from '../../../src/host/mesh/wg.ts'
@@ -171,6 +172,7 @@ export class FakeDaemon implements DaemonView {
   errandAnswers: CommandAnswer[] = []
   readonly backupsAsked: (string | null)[] = []
   found: BackupListing = { backups: [], silent: [] }
+  takeover: Takeover | null = null
   missing: { name: string; why: string; hint: string }[] = []
   readonly backups: DaemonView['backups'] = {
     list: async () => this.found,
@@ -184,7 +186,7 @@ export class FakeDaemon implements DaemonView {
       this.backupsAsked.push(from)
       const backup = this.found.backups.find(({ about }) => about.name === from)
       if (backup === undefined) throw new BackupError(`no backup is called ${from}`, 'see the list')
-      return backup
+      return { ...backup, takeover: this.takeover }
     },
   }
   healthNow: ClusterHealth = { apiVersion: 'muster/v1', machines: [], apps: null, backup: null }

@@ -1,10 +1,12 @@
+import { createHash } from 'node:crypto'
 import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { nodeId } from '../../../src/core/ground/ids.ts'
+import { type Manifest, plainKubernetes, withManifests } from '../../../src/core/kubernetes/settings.ts'
 import { backupProblems } from '../../../src/host/backups/backup-problems.ts'
 import { type BackupSettings, type Backups, startBackups } from '../../../src/host/backups/backups.ts'
-import { refuseUnopened } from '../../../src/host/backups/node-backups.ts'
+import { prepareRestore } from '../../../src/host/backups/node-backups.ts'
 import { eventually } from '../../eventually.ts'
 import { GENESIS, SECRETS, snapshotIn, temporary, token } from './fixtures.ts'
 
@@ -15,17 +17,24 @@ interface Ground {
   readonly backups: Backups
   /** Opened backups, which the distribution checks. */
   readonly checked: string[]
+  /** Texts that went into the store of files. */
+  readonly adopted: string[]
 }
+
+const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
+const shopOf = (text: string): Manifest[] => [{ name: 'shop', url: null, sha256: sumOf(text) }]
 
 /** The only server of a cluster. Snapshots are always the same. */
 function ground(
   changes: Partial<BackupSettings> = {},
   kind: 'etcd' | 'k3s' = 'k3s',
   directory = temporary(),
-  { isNew = false, isOwnDatastore = true } = {},
+  { isNew = false, isOwnDatastore = true, shop = 'the shop' } = {},
 ): Ground {
   const snapshot = snapshotIn(directory)
   const checked: string[] = []
+  const adopted: string[] = []
+  writeFileSync(join(directory, 'shop.yaml'), shop)
   const backups = startBackups({
     directory: join(directory, 'backups'),
     settings: { schedule: null, usesDefault: false, keep: 2, folder: null, s3: null, ...changes },
@@ -37,7 +46,14 @@ function ground(
       },
       checkBackup: async ({ path }) => void checked.push(path),
     },
-    content: { find: async () => null, adoptLocal: () => Promise.reject(new Error('there is no manifest')) },
+    content: {
+      find: async () => join(directory, 'shop.yaml'),
+      adoptLocal: async (path) => {
+        const text = readFileSync(path, 'utf8')
+        adopted.push(text)
+        return { sha256: sumOf(text), size: text.length, url: null, name: 'shop' }
+      },
+    },
     bytesPerSecond: null,
     isNew,
     cluster: () => ({
@@ -45,7 +61,7 @@ function ground(
       network: 'shop-12',
       kind,
       self: SELF,
-      kubernetes: null,
+      kubernetes: kind === 'etcd' ? null : withManifests(plainKubernetes(), shopOf(shop)),
       isReady: true,
       isRestoring: false,
       isOwnDatastore,
@@ -57,7 +73,7 @@ function ground(
     count: () => undefined,
   })
   onTestFinished(() => backups.stop())
-  return { directory, backups, checked }
+  return { directory, backups, checked, adopted }
 }
 
 const namesOf = async (backups: Backups): Promise<string[]> =>
@@ -128,10 +144,48 @@ describe('the backups of a server', () => {
     await backups.save('first')
     const { id } = await backups.open('first', null)
     const command = { verb: 'restore', node: SELF.id, backup: id } as const
-    expect(await refuseUnopened(command, SELF, backups)).toBeNull()
+    const here = { self: SELF, manifests: shopOf('the shop'), isSigned: false }
+    expect(await prepareRestore(command, here, backups)).toEqual(command)
+    expect(await prepareRestore({ ...command, node: 'another' }, here, backups)).toMatchObject({ ok: false })
     rmSync(join(directory, 'backups/open'), { recursive: true })
-    expect(await refuseUnopened(command, SELF, backups)).toMatchObject({ ok: false })
-    expect(await refuseUnopened({ ...command, node: 'another' }, SELF, backups)).toMatchObject({ ok: false })
+    expect(await prepareRestore(command, here, backups)).toMatchObject({ ok: false })
+  })
+
+  it('bring their manifests to another cluster, also if the command does not mention them', async () => {
+    const old = ground({}, 'k3s', temporary(), { shop: 'version two' })
+    await old.backups.save('last')
+    const { backups, adopted } = ground({}, 'k3s', temporary(), { shop: 'version one' })
+    const { id, takeover } = await backups.open(join(old.directory, 'backups/last.backup'), null)
+    const [one, two] = [shopOf('version one'), shopOf('version two')]
+    expect(takeover).toEqual({ manifests: two, present: one, isKnown: true, remarks: [] })
+    const command = { verb: 'restore', node: SELF.id, backup: id } as const
+    const here = { self: SELF, manifests: one, isSigned: false }
+    expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: two })
+    expect(adopted).toEqual(['version two'])
+    // A signed command cannot be completed.
+    expect(await prepareRestore(command, { ...here, isSigned: true }, backups)).toMatchObject({ ok: false })
+    // Whoever keeps the present ones gives a command that older releases read.
+    expect(await prepareRestore({ ...command, manifests: one }, here, backups)).toEqual(command)
+  })
+
+  it('of a release that kept no manifests leave the cluster without any', async () => {
+    const { backups } = ground()
+    const { id } = await backups.open(
+      join(import.meta.dirname, '../../fixtures/backups/3613af61.backup'),
+      null,
+    )
+    const command = { verb: 'restore', node: SELF.id, backup: id } as const
+    const here = { self: SELF, manifests: shopOf('the shop'), isSigned: false }
+    expect(await prepareRestore(command, here, backups)).toEqual({ ...command, manifests: [] })
+  })
+
+  it('get one more before a rollout, however often that asks', async () => {
+    const { backups } = ground()
+    await backups.beforeChange('muster-1-abc')
+    await backups.beforeChange('muster-1-abc')
+    const names = await namesOf(backups)
+    expect(names).toEqual([expect.stringMatching(/^before-change-\d{8}-\d{6}$/)])
+    expect((await backups.open(names[0] ?? '', null)).takeover?.isKnown).toBe(true)
   })
 
   it('are made by the schedule, also where the clock was ahead at first, and go to the folder once that is there', async () => {

@@ -6,8 +6,20 @@ import type { SignedRecord } from '../../ground/record.ts'
 import { isKubernetes } from '../../ground/settings.ts'
 import { withoutUndefined } from '../../ground/without-undefined.ts'
 import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
-import { type KubernetesSettings, manifestsOf, sameKubernetes } from '../../kubernetes/settings.ts'
-import { backupFault, backupToTake, beginFromBackup, isReplaceable, withoutBackup } from '../backup.ts'
+import {
+  type KubernetesSettings,
+  kubernetesSettingsSchema,
+  manifestsOf,
+  sameKubernetes,
+} from '../../kubernetes/settings.ts'
+import {
+  backupFault,
+  backupToTake,
+  beginFromBackup,
+  isReplaceable,
+  settingsAfterGivingUp,
+  withoutBackup,
+} from '../backup.ts'
 import type { Cause, CommandCause } from '../causes.ts'
 import { authorityFault } from '../command-authority.ts'
 import { COMMAND_WINDOW, type Command } from '../commands.ts'
@@ -162,7 +174,16 @@ function carryOut(
       if (!isReplaceable(plan)) return actHeld(plan)
       const fault = backupFault(plan, id)
       if (fault !== null) return refusal(fault.fault, fault.hint)
-      return { changes: beginFromBackup(plan, id, command.backup), node: id, name: 'restore' }
+      const changes = beginFromBackup(plan, id, command)
+      if (
+        command.manifests !== undefined &&
+        !kubernetesSettingsSchema.nullable().safeParse(changes.settings.k3s).success
+      )
+        return refusal(
+          'the cluster’s settings have no room for the names and URLs of the backup’s manifests',
+          'shorten distribution.args or distribution.rules with `muster config edit`, then restore again',
+        )
+      return { changes, node: id, name: 'restore' }
     }
     default:
       return assertNever(command)
@@ -338,7 +359,8 @@ function breakAct(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
   const from = isKept ? datastore : withoutBackup(datastore)
   const halted = haltedWithoutAct(plan, `a person ended the act of ${nameOf(plan, act.node)}`)
-  const changes = { ...halted, act: null, datastore: { ...from, aborted, remains } }
+  const settings = isKept ? plan.settings : settingsAfterGivingUp(plan)
+  const changes = { ...halted, settings, act: null, datastore: { ...from, aborted, remains } }
   return { changes, node: act.node, name: 'act-broken' }
 }
 

@@ -59,6 +59,8 @@ export interface KubernetesOptions {
   readonly ask?: AskServers | undefined
   /** All other servers are at other sites. */
   isAway?(): boolean
+  /** Makes a backup that people can restore, beside the snapshot of this name. It never fails. */
+  backUp?(snapshot: string): Promise<void>
   log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
   count(counter: string): void
 }
@@ -464,6 +466,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     for (const name of await this.#distro.syncLabels(order, observed)) note('node.marked', { name })
     const { snapshot, settings } = order
     if (snapshot === null || settings.external || program === null) return
+    // k3s cannot be backed up while its tokens are rotated.
+    if (order.renews && readSnapshot(this.#paths.state) !== snapshot) await this.#options.backUp?.(snapshot)
     await this.#distro.ensureSnapshot(snapshot, program, PATH)
   }
 }

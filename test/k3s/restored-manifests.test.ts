@@ -1,0 +1,125 @@
+/**
+ * k3s deletes what a manifest no longer has. So the first day's manifest must never meet restored data, which may
+ * have claims of volumes from a later one. The tests build on each other.
+ */
+import { copyFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect } from 'vitest'
+import * as z from 'zod'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { parseToken } from '../../src/core/ground/token.ts'
+import { checkBackup, openBackup, sealBackup } from '../../src/host/backups/backup-file.ts'
+import { type Cluster, historyOf, startAll, statusOf } from '../lab/cluster.ts'
+import { createK3sCluster, machineOf, serversOf, settings } from './clusters.ts'
+import { PATIENCE_MS } from './machines.ts'
+import { itNeeds } from './tested-program.ts'
+
+const DATA = '/api/v1/namespaces/default'
+const FILE = '/var/lib/rancher/k3s/server/manifests/muster-app-shop.yaml'
+
+const shop = (version: string): string => `apiVersion: v1
+kind: ConfigMap
+metadata: {name: shop, namespace: default}
+data: {version: ${version}}
+`
+const ONE = shop('one')
+const TWO = `${shop('two')}---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: till, namespace: default}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+`
+const withShop = (content: string) => ({ manifests: [{ name: 'shop', content }] })
+
+const Claim = z.object({
+  metadata: z.object({ uid: z.string(), deletionTimestamp: z.undefined().optional() }),
+})
+
+describe('three servers with k3s, whose files have the first day’s manifest', () => {
+  let cluster: Cluster
+  let hosts: readonly LabHost[]
+  /** Of the claim in the backup. One that was deleted and made again has another. */
+  let uid: string | null
+
+  beforeAll(async () => {
+    cluster = await createK3sCluster({ name: 'k3s-restored', hosts: 3, settings: withShop(ONE) })
+    hosts = [...cluster.lab.hosts]
+  })
+  afterAll(() => cluster.lab.destroy())
+
+  const first = () => machineOf(cluster, cluster.host(1))
+  const shared = (name: string): string => join(cluster.lab.directory, 'shared', name)
+  const muster = async (...words: string[]) => {
+    const done = await cluster.host(1).muster(words, { timeoutMs: 3 * PATIENCE_MS })
+    expect(done.exitCode, done.stderr).toBe(0)
+    return done
+  }
+  const claim = async (): Promise<string | null> => {
+    const text = await first().raw(`${DATA}/persistentvolumeclaims/till`)
+    return Claim.safeParse(JSON.parse(text ?? '{}')).data?.metadata.uid ?? null
+  }
+  const untilVersion = (version: string) =>
+    first().until(`the shop is of version ${version}`, async () =>
+      (await first().raw(`${DATA}/configmaps/shop`))?.includes(`"version":"${version}"`),
+    )
+  const apply = async (name: string, content: string): Promise<void> => {
+    const [, file = ''] = cluster.upWith(name, { settings: settings(withShop(content)) })
+    await muster('config', 'apply', file, '--yes')
+    await untilVersion(name)
+  }
+  const filesOfServers = () => Promise.all(hosts.map(async (host) => (await host.exec(['cat', FILE])).stdout))
+
+  /** @returns what it said beforehand */
+  async function restore(file: string): Promise<string> {
+    const { stdout, stderr } = await muster('snapshot', 'restore', `${SHARED_PATH}/${file}`, '--yes')
+    expect(stdout).toContain('muster status --wait ready')
+    expect((await statusOf(cluster.host(1))).restore).toBeDefined()
+    await muster('status', '--wait', 'ready', '--timeout', '15m')
+    const causes = (await historyOf(cluster.host(1))).map(({ cause }) => cause)
+    expect(causes.slice(causes.lastIndexOf('restore')).filter((cause) => cause === 'joined')).toHaveLength(2)
+    await serversOf(cluster, hosts)
+    return stderr
+  }
+
+  itNeeds(['rotation'], 'take the backup’s manifest over when they replace machines that burnt', async () => {
+    await startAll(hosts)
+    await serversOf(cluster, hosts)
+    await apply('two', TWO)
+    await first().until('there is a claim', async () => (await claim()) !== null)
+    uid = await claim()
+    await muster('snapshot', 'save', 'last')
+    copyFileSync(join(cluster.host(1).place.stateDirectory, 'backups/last.backup'), shared('last.backup'))
+
+    await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
+    for (const host of hosts) {
+      cluster.lab.wipe(host)
+      await cluster.lab.powerOn(host)
+    }
+    await startAll(hosts)
+    await serversOf(cluster, hosts)
+    await untilVersion('one')
+
+    expect(await restore('last.backup')).toContain('manifests that become what they were at the backup: shop')
+    expect(await filesOfServers()).toEqual([TWO, TWO, TWO])
+    await untilVersion('two')
+    expect(await claim()).toBe(uid)
+  })
+
+  itNeeds(['rotation'], 'apply no manifest to a backup that does not have its own', async () => {
+    const token = parseToken(cluster.token)
+    const { about } = await checkBackup(shared('last.backup'))
+    const opened = await openBackup(shared('last.backup'), [token], shared('opened'), 'last')
+    await sealBackup({ ...opened, settings: null }, about, token, shared('older.backup'))
+    await apply('one', ONE)
+    await first().until(
+      'the first day’s manifest has deleted the claim',
+      async () => (await claim()) === null,
+    )
+
+    expect(await restore('older.backup')).toContain('So muster stops applying shop')
+    expect(await filesOfServers()).toEqual(['', '', ''])
+    await untilVersion('two')
+    expect(await claim()).toBe(uid)
+  })
+})
