@@ -124,10 +124,17 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
       explained(fault, texts),
     ),
     manifests: brought,
-    unsaid: unsetSettings(muster, kairos),
+    // A member whose manifest is gone or faulty cannot tell whether its list differs from the cluster's.
+    unsaid: [
+      ...unsetSettings(muster, kairos),
+      ...(foundingFaults.some(isOfManifest) ? ['k3s.manifests'] : []),
+    ],
     sources: documents.map(({ file }) => file),
   }
 }
+
+const isOfManifest = ({ key }: ConfigFault): boolean =>
+  key?.startsWith('muster.distribution.manifests') === true
 
 /** For a member: with the token that its cluster was founded with. */
 export function asFounded(config: NodeConfig, networkId: string | null): NodeConfig {

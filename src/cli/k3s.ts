@@ -6,16 +6,27 @@ import type { ClusterSettings, KubernetesKind } from '../core/ground/settings.ts
 import { k3sVersion } from '../core/kubernetes/settings.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { inspectProgram, type ProgramFile } from '../host/distribution/kubernetes/program/inspect.ts'
-import { type ChangeOptions, changeSettings, withChangeOptions } from './config/change-settings.ts'
+import {
+  type ChangeOptions,
+  changeSettings,
+  withChangeOptions,
+  withDowngradeOption,
+} from './config/change-settings.ts'
 import { downloadsOfRelease } from './config/release-downloads.ts'
 import { COMMAND_HELP } from './framework/cluster-command.ts'
 import type { Context } from './framework/context.ts'
 import { UsageError, VerbError } from './framework/errors.ts'
 
+const binaryText = (kind: KubernetesKind): string =>
+  `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}, and the one that it came with, such as\n/usr/local/bin/${kind}, stays as it is. distribution.bin_dir chooses another place.`
+
 const helpOf = (kind: KubernetesKind): string => `${COMMAND_HELP}
 First it takes a snapshot of the datastore, then it upgrades the servers one by one, then the agents. At the first failure it
 halts. A file must be on this machine, which gives it to all others. For machines of several architectures, name a file for
 each, also for this machine. A version is enough if distribution.download is set.
+
+${binaryText(kind)}
+An older release needs --allow-downgrade, and an older minor version is refused.
 
 Examples:
   muster ${kind} upgrade ./${kind}
@@ -30,7 +41,7 @@ const addGroup = (kind: KubernetesKind) => (program: Verb, context: Context) => 
     .helpCommand(false)
     .summary(`upgrade ${kind} on all machines`)
     .description(`The version of ${kind} on all machines.`)
-  withChangeOptions(group.command('upgrade'))
+  withDowngradeOption(withChangeOptions(group.command('upgrade')))
     .argument('<file-or-version...>', 'the binary, as a file on this machine, or the version of a release')
     .summary('upgrade it on one machine after another')
     .description(`Installs another version of ${kind} on all machines, one after another.`)
@@ -53,11 +64,15 @@ async function upgrade(
   if (settings.distribution !== kind) throw otherKind(kind, settings)
   const [first = ''] = words
   const running = versionEverywhere(settings, await client.status())
-  const change = (wanted: ClusterSettings, prepare?: () => Promise<void>): Promise<void> =>
-    changeSettings(settings, wanted, options, context, {
-      unchanged: `${settings.k3s?.version == null ? 'this machine runs' : 'the machines run'} ${kind} ${running} already: nothing to change`,
-      ...(prepare && { prepare }),
-    })
+  const change = async (wanted: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
+    const unchanged =
+      running === null
+        ? `${kind} ${settings.k3s?.version} is on its way to all machines already: see \`muster rollout status\``
+        : `${settings.k3s?.version == null ? 'this machine runs' : 'the machines run'} ${kind} ${running} already: nothing to change`
+    await changeSettings(settings, wanted, options, context, { unchanged, ...(prepare && { prepare }) })
+    const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
+    if (isSent && options.json !== true) context.remark(binaryText(kind))
+  }
   if (words.length === 1 && k3sVersion(first) !== null) {
     if (first === running) return await change(settings)
     const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]

@@ -1,7 +1,9 @@
 /** Changes single settings of a running cluster, with all checks of a configuration. */
 import { resolve } from 'node:path'
 import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, stringify, YAMLSeq } from 'yaml'
+import { CLUSTER_KEYS } from '../core/ground/setting-keys.ts'
 import type { ClusterSettings } from '../core/ground/settings.ts'
+import type { HostProblem } from '../core/plan/orders.ts'
 import { clusterKeys } from './cluster-keys.ts'
 import { checkTopKeys } from './config-documents.ts'
 import { ConfigError, type ConfigFault, keyText, NOWHERE } from './config-error.ts'
@@ -13,7 +15,6 @@ import { readMusterBlock } from './muster-block.ts'
 import { musterKeys } from './schema.ts'
 import { readCluster } from './settings.ts'
 import { suggestion } from './suggestion.ts'
-import { CLUSTER_KEYS } from './unset-settings.ts'
 
 /** `key` is a path below `muster`. */
 export type SettingEdit =
@@ -25,6 +26,8 @@ export type SettingEdit =
 export interface EditedSettings {
   readonly settings: ClusterSettings
   readonly manifests: readonly LocalManifest[]
+  /** Only what the change brings. */
+  readonly advice: readonly HostProblem[]
 }
 
 /** Includes secrets. */
@@ -47,12 +50,17 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
 
 /** Faults that existed before, by an earlier release's rules, do not prevent the change. */
 export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
-  const old = read(clusterText(before), before).faults.map(({ key, message }) => `${key} ${message}`)
-  const { cluster, manifests, faults } = read(text, before)
+  const was = read(clusterText(before), before)
+  const old = was.faults.map(({ key, message }) => `${key} ${message}`)
+  const { cluster, manifests, faults, advice } = read(text, before)
   const fresh = faults.filter(({ key, message }) => !old.includes(`${key} ${message}`))
   // If the k3s settings are unreadable, an existing fault says why.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
-    return { settings: cluster, manifests }
+    return {
+      settings: cluster,
+      manifests,
+      advice: advice.filter(({ code }) => was.advice.every((known) => known.code !== code)),
+    }
   throw new ConfigError(
     (fresh.length > 0 ? fresh : faults).map((fault) => ({
       ...fault,
@@ -66,15 +74,17 @@ interface Reading {
   readonly cluster: ClusterSettings | null
   readonly manifests: readonly LocalManifest[]
   readonly faults: readonly ConfigFault[]
+  readonly advice: readonly HostProblem[]
 }
 
 function read(text: string, before: ClusterSettings): Reading {
   const faults: ConfigFault[] = []
   const brought: LocalManifest[] = []
+  const advice: HostProblem[] = []
   // Relative paths start at the current directory.
   const source = { file: resolve('settings.yaml'), text, isFound: false, isPublic: false, brokenLine: null }
   const document = ConfigDocument.parse(source, ['muster'], faults)
-  if (document === null) return { cluster: null, manifests: [], faults }
+  if (document === null) return { cluster: null, manifests: [], faults, advice }
   checkTopKeys(document, faults)
   const block = readMusterBlock(document, faults)
   const muster = mergeBlocks(block === null ? [] : [block], false, faults)
@@ -89,12 +99,12 @@ function read(text: string, before: ClusterSettings): Reading {
     faults,
     foundingFaults: faults,
     warnings: [],
-    advice: [],
+    advice,
     brought,
   })
-  if (cluster === null || cluster.k3s === null) return { cluster, manifests: brought, faults }
+  if (cluster === null || cluster.k3s === null) return { cluster, manifests: brought, faults, advice }
   const k3s = { ...cluster.k3s, external: before.k3s?.external ?? false }
-  return { cluster: { ...cluster, k3s }, manifests: brought, faults }
+  return { cluster: { ...cluster, k3s }, manifests: brought, faults, advice }
 }
 
 /** The address of an external datastore is in each server's own file. */

@@ -2,7 +2,7 @@ import { basename } from 'node:path'
 import { distance } from 'fastest-levenshtein'
 import { type ConfigFault, KEYS_TOLD, keyText, NOWHERE } from './config-error.ts'
 import { type ConfigFile, defaultFiles, defaultPlaces, readConfigFile } from './config-files.ts'
-import { ConfigDocument } from './document.ts'
+import { ConfigDocument, mentions } from './document.ts'
 import { KAIROS_BLOCKS } from './kairos.ts'
 import { inManual } from './manual.ts'
 import { oldToken, overlookedFiles } from './overlooked.ts'
@@ -28,7 +28,7 @@ export function readDocuments(
   const sources = places.flatMap(({ file, isFound }) => readConfigFile(file, isFound, faults) ?? [])
   for (const { file, text } of sources) texts.set(file, text)
   const documents = sources
-    .filter((source) => !isManifest(source, sources))
+    .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !isLeftManifest(source)))
     .flatMap((source) => ConfigDocument.parse(source, OURS, faults) ?? [])
   for (const document of documents) checkTopKeys(document, faults)
   const ours = documents.filter((document) => document.topKeys().some((key) => OURS.includes(key)))
@@ -55,6 +55,10 @@ export function readDocuments(
 const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boolean =>
   /^apiVersion:/m.test(text) &&
   all.some((other) => other.file !== file && other.text.includes(basename(file)))
+
+/** A manifest stays in /etc/muster after its entry was taken out, and must not keep muster from starting. */
+const isLeftManifest = ({ text }: ConfigFile): boolean =>
+  mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, OURS)
 
 interface Place {
   readonly file: string

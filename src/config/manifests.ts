@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { basename } from 'node:path'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { fileNameOf, readChecksum } from './checksums.ts'
-import { type ConfigFault, type ConfigLocation, locationText, shown } from './config-error.ts'
+import { type ConfigFault, type ConfigLocation, shown } from './config-error.ts'
 import { besideFile, readBytes } from './config-files.ts'
 import type { KubernetesInputs } from './k3s.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from './manifest/read-manifest.ts'
@@ -58,7 +58,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
       inputs.advice.push({
         code: 'config.manifest',
         severity: 'warning',
-        message: `${locationText(place)}: ${message}`,
+        message: `${place.key}: ${message}`,
         hint,
       })
     const text = content ?? reading.text

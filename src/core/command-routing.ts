@@ -14,6 +14,7 @@ import { redactedText } from './ground/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './ground/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './ground/timing.ts'
 import { releasesWith } from './kubernetes/releases.ts'
+import { DOWNGRADE_GUARD_SINCE } from './kubernetes/version-change.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionFault, removalFault } from './membership/server-replacement.ts'
 import type { CommandCause } from './plan/causes.ts'
@@ -33,6 +34,7 @@ import { commandText, ERRANDS_SINCE } from './plan/errand-rollout.ts'
 import { COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import { MANIFESTS_AT_ONCE_SINCE, releaseFor } from './plan/settings-release.ts'
 import type { MessageOf } from './protocol.ts'
+import { downgradeFault } from './rollouts/downgrade-fault.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
 import { restoreFaultNow, rollbackFault, servingVersions } from './rollouts/rollback.ts'
 import { settingsFault } from './rollouts/settings-fault.ts'
@@ -355,8 +357,15 @@ function timingFault(
   if (command.verb === 'config') {
     const old = releaseFault(step, plan, releaseFor(command.settings))
     if (old !== null) return old
-    const found = command.settings.k3s == null ? null : settingsFault(step, plan, command.settings.k3s)
-    return found === null ? null : no(found.fault, found.hint)
+    const { k3s } = command.settings
+    const found = k3s == null ? null : settingsFault(step, plan, k3s)
+    if (found !== null) return no(found.fault, found.hint)
+    // @until 14: nobody can say `allowDowngrade` while a member cannot read it, and a rollback must stay
+    // possible. Only the command line guards then.
+    const unguarded = releaseFault(step, plan, DOWNGRADE_GUARD_SINCE)
+    if (command.allowDowngrade === true) return unguarded
+    const back = k3s == null || unguarded !== null ? null : downgradeFault(step, plan, k3s)
+    return back === null ? null : no(back.fault, back.hint)
   }
   if (command.verb === 'rollout' && command.to === 'rollback' && command.keepDatastore !== true) {
     const found = command.restoreSnapshot ? restoreFaultNow(step, plan) : rollbackFault(step, plan)

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../src/core/ground/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { no } from '../../src/core/plan/commands.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
@@ -98,6 +99,23 @@ describe('muster k3s upgrade', () => {
     expect([lab().daemon.orders, lab().daemon.filesTaken]).toEqual([[], []])
   })
 
+  it('says which binary runs afterwards, and names the version for the history', async () => {
+    const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
+    expect(stderr).toMatch(/\/var\/lib\/muster\/k3s\/bin\/k3s.*\n\/usr\/local\/bin\/k3s, stays/)
+    expect(lab().daemon.orders[0]?.by.why).toContain('changed: distribution.version to v1.36.3+k3s1')
+  })
+
+  it('goes back only with --allow-downgrade, and never a minor version', async () => {
+    const k3s = { ...plainKubernetes(), version: 'v1.36.4+k3s1' }
+    lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
+    const back = (version: string, ...flags: string[]) =>
+      muster('k3s', 'upgrade', file('k3s', program(version)), '--yes', ...flags)
+    expect((await back('v1.36.3+k3s1')).stderr).toContain('add --allow-downgrade')
+    expect((await back('v1.35.9+k3s1', '--allow-downgrade')).stderr).toContain('older minor version')
+    expect([lab().daemon.orders, lab().daemon.filesTaken]).toEqual([[], []])
+    expect((await back('v1.36.3+k3s1', '--allow-downgrade')).code).toBe(0)
+  })
+
   it('gives nothing away before the yes', async () => {
     const { stdout } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--dry-run')
     expect(stdout).toContain('  distribution.version: not set → v1.36.3+k3s1\n')
@@ -164,6 +182,19 @@ describe('muster rollout rollback', () => {
     expect([code, lab().daemon.orders[0]?.command]).toEqual([
       0,
       { verb: 'config', settings: { k3s: before }, acceptDowntime: true },
+    ])
+  })
+
+  it('says that it means to go back where the leader asks for that, and does not offer to undo itself', async () => {
+    const k3s = { ...before, version: 'v1.36.4+k3s1' }
+    lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s }, before }
+    const order = lab().daemon.order.bind(lab().daemon)
+    lab().daemon.order = async (command, by) =>
+      'allowDowngrade' in command ? order(command, by) : no('it is older', 'add --allow-downgrade')
+    const { code, stderr } = await muster('rollout', 'rollback', '--settings', '--yes')
+    expect([code, stderr]).toEqual([0, '`muster rollout status --watch` shows the progress.\n'])
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { settings: { k3s: before }, allowDowngrade: true } },
     ])
   })
 

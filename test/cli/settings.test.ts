@@ -24,6 +24,7 @@ const k3s = {
     replaceEnv: false,
   },
 }
+const PROGRAM_ALONE = { ...plainKubernetes(), version: k3s.version, artefacts: k3s.artefacts }
 const settings: ClusterSettings = {
   servers: 'auto',
   admission: 'open',
@@ -112,7 +113,7 @@ describe('muster config set', () => {
         '  distribution.args: without --disable=traefik',
         '  distribution.args: with --disable=servicelb',
         '  distribution.env.UMASK: 0022 → 0077',
-        'k3s restarts on one machine after another.',
+        'k3s restarts on the servers, one after another.',
         'Continue? [y/N]',
       ].join('\n'),
     )
@@ -169,6 +170,14 @@ describe('muster config add, remove and unset', () => {
   it('say what a list has, where the item is not in it', async () => {
     const { code, stderr } = await config(['remove', '--yes', 'distribution.args', '--disable=traefic'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('it contains --disable=traefik')])
+  })
+
+  it('do not leave the machines to the binary that they came with, unless a person says so', async () => {
+    const words = ['unset', '--yes', 'distribution.version', 'distribution.download']
+    const { code, stderr } = await config(words)
+    expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
+    await config([...words, '--allow-downgrade'])
+    expect(ordered()).toMatchObject({ settings: { k3s: { version: null, artefacts: [] } } })
   })
 
   it('put a key back to its default', async () => {
@@ -260,12 +269,12 @@ describe('muster config apply', () => {
     expect(stderr).toContain(
       'For all machines:\n  distribution.registry: false → true\nThe file does not set these keys',
     )
-    expect(stderr).toContain('  distribution.version: v1.35.1+k3s1 → not set\n')
+    expect(stderr).toContain('  distribution.args: without --disable=traefik\n')
     expect(ordered()).toBeUndefined()
     await asked('k')
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, registry: true } } })
     await asked('y')
-    expect(ordered()).toMatchObject({ settings: { k3s: { ...plainKubernetes(), registry: true } } })
+    expect(ordered()).toMatchObject({ settings: { k3s: { ...PROGRAM_ALONE, registry: true } } })
   })
 
   it('keeps the environment where the file names arguments alone', async () => {
@@ -275,18 +284,67 @@ describe('muster config apply', () => {
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, server } } })
   })
 
-  it('sets all of it back with --yes, and says what', async () => {
+  it('sets all but the version back with --yes, and says what', async () => {
     const { code, stderr } = await config(['apply', '--yes', file('')])
     expect([code, stderr]).toEqual([
       0,
-      expect.stringContaining('distribution.version: v1.35.1+k3s1 → not set'),
+      expect.stringContaining('distribution.args: without --disable=traefik'),
     ])
+    expect(stderr).toContain('No file sets distribution.version: it stays v1.35.1+k3s1')
+    expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
+  })
+
+  it('resets the version only for a person who says so', async () => {
+    await config(['apply', '--yes', '--allow-downgrade', file('')])
     expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
+  })
+
+  it('keeps the download of a version that the file names again', async () => {
+    await config(['apply', '--yes', file(', version: v1.35.1+k3s1')])
+    expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
+  })
+
+  it('refuses the first day’s file, which names an older version', async () => {
+    const { code, stderr } = await config(['apply', '--yes', '--keep', file(', version: v1.35.0+k3s1')])
+    expect([code, stderr, ordered()]).toEqual([1, expect.stringContaining('--allow-downgrade'), undefined])
+  })
+
+  it('removes no app by leaving it out, and says what k0s deletes where the list has another name', async () => {
+    const manifests = [{ name: 'shop-1-4', url: null, sha256: SUM }]
+    await config(['apply', '--yes', file('')], {}, { ...settings, k3s: { ...k3s, manifests } })
+    expect(ordered()).toMatchObject({ settings: { k3s: { manifests } } })
+    const k0s = { ...settings, distribution: 'k0s', k3s: { ...plainKubernetes(), manifests } } as const
+    const renamed = file(`, kind: k0s, manifests: [{name: shop-1-5, checksum: ${OTHER}}]`)
+    const { stderr } = await config(['apply', renamed], { isInteractive: true, stdin: 'n\n' }, k0s)
+    expect(stderr).toContain('k0s DELETES all objects of the manifest shop-1-4')
+    expect(stderr).not.toContain('restarts')
+  })
+
+  it('keeps what the file leaves out with --keep', async () => {
+    await config(
+      ['apply', '--yes', '--keep', file(', registry: true')],
+      {},
+      { ...settings, address: '192.0.2.10' },
+    )
+    expect(ordered()).toEqual({
+      verb: 'config',
+      settings: { k3s: { ...k3s, registry: true } },
+      acceptDowntime: false,
+    })
+  })
+
+  it('speaks of a restart only for the answer that brings one', async () => {
+    const images = `, images: [{name: shop.tar, checksum: ${OTHER}}]`
+    const kept = await config(['apply', '--keep', file(images)], { isInteractive: true, stdin: 'n\n' })
+    expect(kept.stderr).toContain('distribution.images')
+    expect(kept.stderr).not.toContain('restarts')
+    const { stderr } = await config(['apply', file(images)], { isInteractive: true, stdin: 'n\n' })
+    expect(stderr).toContain('If they are reset: k3s restarts on the servers')
   })
 
   it('keeps what was written down at the founding, where the file is silent', async () => {
     await config(['apply', '--yes', file('')], {}, { ...settings, vpnCidr: '10.99.0.0/24', maxNodes: 250 })
-    expect(ordered()).toMatchObject({ settings: { k3s: plainKubernetes() } })
+    expect(ordered()).toMatchObject({ settings: { k3s: PROGRAM_ALONE } })
     expect(ordered()).not.toHaveProperty('settings.vpnCidr')
   })
 

@@ -45,6 +45,8 @@ describe('a manifest', () => {
     const { sources, manifests } = read([], { root: places.directory })
     expect(sources).toEqual([own])
     expect(manifests.map(({ name }) => name)).toEqual(['shop'])
+    places.write('etc/muster/muster.yaml', `muster: {token: ${TOKEN}}\n`)
+    expect(read([], { root: places.directory }).sources, 'after its entry is gone').toEqual([own])
     places.remove()
   })
 

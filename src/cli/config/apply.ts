@@ -4,7 +4,6 @@ import { withoutSecrets } from '../../config/secrecy.ts'
 import { readConfig } from '../../config.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/ground/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
-import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
@@ -14,57 +13,71 @@ import {
   type ChangeOptions,
   changeSettings,
   diffLines,
+  effectLines,
   refuseFixedKeys,
-  restartText,
+  remarkAdvice,
   sendAndPrintSettings,
   uploadingManifests,
   withChangeOptions,
+  withDowngradeOption,
 } from './change-settings.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 const HELP = `${COMMAND_HELP}
-Keys that the files leave out go back to their defaults. You are asked about these separately, and can keep them; with
---yes they are reset and listed. The keys of operators and readers stay. To change a single setting, use
-\`muster config set KEY VALUE\`.
+Keys that the files leave out go back to their defaults. You are asked about these separately; --keep keeps them, and with
+--yes alone they are reset and listed. A list is one key: if a file has it, it replaces the cluster's. The keys of operators
+and readers stay, and the manifests, and so do distribution.version and distribution.download, unless you add
+--allow-downgrade. To change a single setting, use \`muster config set KEY VALUE\`.
 
 With --dry-run --json {"changes": [{"key", "from", "to", "isDefault"}], "settings": [{"key", "from", "to"}]}: the
 first list has internal names, the second the keys of the configuration. Secrets are hidden.
 
 Examples:
   muster config apply --dry-run /etc/muster/muster.yaml
+  muster config apply --keep --yes my-cluster.yaml
   muster config apply /etc/muster/muster.yaml --why "k3s v1.34"`
 
 export function addConfigApply(config: Verb, context: Context): void {
-  withChangeOptions(config.command('apply'))
+  withDowngradeOption(withChangeOptions(config.command('apply')))
+    .option('--keep', 'keep the settings that the files leave out')
     .summary('apply a configuration file to the whole cluster')
     .description(
       'Applies the cluster’s settings in the file to all machines, and ignores settings of a single machine. Changed settings or versions of k3s are rolled out, one machine after another.',
     )
     .argument('<file...>', 'configuration files, as `muster up` reads them')
     .addHelpText('after', HELP)
-    .action((files: string[], options: ChangeOptions) => apply(files, options, context))
+    .action((files: string[], options: ApplyOptions) => apply(files, options, context))
 }
 
-async function apply(files: readonly string[], options: ChangeOptions, context: Context): Promise<void> {
-  const { settings, unsaid, manifests } = readConfig({
+interface ApplyOptions extends ChangeOptions {
+  readonly keep?: true
+}
+
+async function apply(files: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
+  const { settings, unsaid, manifests, advice } = readConfig({
     files,
     env: context.io.env,
     flags: {},
     isForOthers: true,
   })
   const { settings: current } = await context.connect(options).settings()
-  // Operators' keys have verbs of their own, and the founding fixed the rest: leaving them out resets
+  // Operators' keys and apps have verbs of their own, and the founding fixed the rest: leaving them out resets
   // nothing.
-  const wanted = keepingCurrent(
-    current,
-    settings.cluster,
-    unsaid.filter((setting) => NEVER_RESET.has(setting)),
-  )
-  const kept = keepingCurrent(
-    current,
-    wanted,
-    unsaid.filter((setting) => isKeepable(setting, unsaid)),
-  )
+  const stays = [...NEVER_RESET, ...(options.allowDowngrade ? [] : PROGRAM)]
+  // Downloads of the old version are useless once the file has another version.
+  const isOtherVersion = !unsaid.includes('k3s.version') && settings.cluster.k3s?.version !== current.k3s?.version
+  const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
+  const kept = keepingCurrent(current, settings.cluster, keepable)
+  const wanted = options.keep
+    ? kept
+    : keepingCurrent(
+        current,
+        settings.cluster,
+        keepable.filter((setting) => stays.includes(setting)),
+      )
+  remarkAdvice(advice, context)
+  if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
+    context.remark(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
   const changes = changesBetween(current, wanted)
   const fromFile = changesBetween(current, kept)
   const prepare = uploadingManifests(manifests, options, context)
@@ -84,13 +97,16 @@ async function apply(files: readonly string[], options: ChangeOptions, context: 
     refuseFixedKeys(changesBetween(current, each))
     refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(each).operators, context)
   }
+  const effects = await effectLines(current, wanted, options, context)
+  const ifKept = await effectLines(current, kept, options, context)
   requireTerminalOrYes(context.io)
   const answer = await ask(
     [
       ...(fromFile.length === 0 ? [] : ['For all machines:', ...diffLines(fromFile)]),
       'The file does not set these keys. They would go back to their defaults:',
       ...diffLines(resets),
-      ...(needsRollout(current.k3s, wanted.k3s) ? [restartText(wanted)] : []),
+      ...effects.map((line) => (ifKept.includes(line) ? line : `If they are reset: ${line}`)),
+      ...ifKept.filter((line) => !effects.includes(line)).map((line) => `If they are kept: ${line}`),
       `${fromFile.length === 0 ? 'Reset them?' : 'Continue? y: apply all of it, k: keep the keys that the file does not set'} [${fromFile.length === 0 ? 'y' : 'y/k'}/N]`,
     ].join('\n'),
     context.io,
@@ -103,11 +119,9 @@ async function apply(files: readonly string[], options: ChangeOptions, context: 
 
 const BACK = ' (reset to the default: no file sets it)'
 
-const NEVER_RESET: ReadonlySet<string> = new Set(['operators', 'vpnMode', 'vpnCidr'])
-
-/** Downloads of the old version are useless once the file has another version. */
-const isKeepable = (setting: string, unsaid: readonly string[]): boolean =>
-  setting !== 'k3s.artefacts' || unsaid.includes('k3s.version')
+const NEVER_RESET = ['operators', 'k3s.manifests', 'vpnMode', 'vpnCidr']
+/** Without these, machines would go back to the binary that they came with. */
+const PROGRAM = ['k3s.version', 'k3s.artefacts']
 
 /** @param settings by internal names: `admission`, `k3s.version` */
 function keepingCurrent(

@@ -4,7 +4,9 @@ import type { Command as Verb } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster-edits.ts'
 import type { LocalManifest } from '../../config/manifests.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/ground/settings.ts'
-import { needsRollout } from '../../core/kubernetes/settings.ts'
+import { manifestsOf, needsRollout } from '../../core/kubernetes/settings.ts'
+import { DOWNGRADE_FLAG, versionReason } from '../../core/kubernetes/version-change.ts'
+import type { HostProblem } from '../../core/plan/orders.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import {
   type CommandOptions,
@@ -19,11 +21,16 @@ import { VerbError } from '../framework/errors.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
+import { checkVersionChange } from './going-back.ts'
+import { restartLines } from './restart-text.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 export interface ChangeOptions extends CommandOptions {
   readonly dryRun?: true
   readonly acceptDowntime?: true
+  readonly allowDowngrade?: true
+  /** Set by `muster rollout rollback`, which is not told how to undo itself. */
+  readonly isRollback?: true
 }
 
 export const CHANGE_HELP = `
@@ -36,6 +43,10 @@ export const withChangeOptions = (command: Verb): Verb =>
       '--accept-downtime',
       'even if too few servers are left, and the cluster is down while one restarts',
     )
+
+/** For the verbs that can change the version. */
+export const withDowngradeOption = (command: Verb): Verb =>
+  command.option(DOWNGRADE_FLAG, 'even if k3s or k0s goes back to an older release of the same minor version')
 
 interface ChangeTexts {
   readonly about?: (change: SettingChange) => string
@@ -72,16 +83,14 @@ export async function changeSettings(
   }
   refuseFixedKeys(changes)
   refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(wanted).operators, context)
+  const effects = await effectLines(current, wanted, options, context)
   const lines = diffLines(changes, about)
-  if (options.dryRun === true) return context.print([...lines, ...(remark ? [remark] : [])].join('\n'))
+  if (options.dryRun === true) return context.print([...lines, ...removalLines(current, wanted), ...(remark ? [remark] : [])].join('\n'))
   reasonAndKeyOf(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
-    const restart = isRollout(current, wanted) ? [restartText(wanted)] : []
-    if (await isIrreversible(current, wanted, options, context))
-      restart.push('You can only return to the older minor version with a snapshot from before.')
     await confirm(
-      ['For all machines:', ...lines, ...restart, ...(remark ? [remark] : [])].join('\n'),
+      ['For all machines:', ...lines, ...effects, ...(remark ? [remark] : [])].join('\n'),
       context.io,
     )
   }
@@ -111,8 +120,45 @@ async function isIrreversible(
   return from !== null && isStepBack(to, from)
 }
 
-export const restartText = ({ distribution }: ClusterSettings): string =>
-  `${distribution} restarts on one machine after another.`
+/** What the change does, for the question. Throws if it goes back to an older version unasked. */
+export async function effectLines(
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+  options: ChangeOptions,
+  context: Context,
+): Promise<string[]> {
+  const client = context.connect(options)
+  const { running, warnings } = await checkVersionChange(
+    current,
+    wanted,
+    options.allowDowngrade === true,
+    client,
+  )
+  const isForGood = await isIrreversible(current, wanted, options, context)
+  return [
+    ...restartLines(current, wanted, running),
+    ...warnings,
+    ...removalLines(current, wanted),
+    ...(isForGood ? ['You can only return to the older minor version with a snapshot from before.'] : []),
+  ]
+}
+
+/** A manifest whose file or address gets another name is removed, too. */
+function removalLines(current: ClusterSettings, wanted: ClusterSettings): string[] {
+  const kept = manifestsOf(wanted.k3s).map(({ name }) => name)
+  return manifestsOf(current.k3s)
+    .filter(({ name }) => !kept.includes(name))
+    .map(({ name }) =>
+      wanted.distribution === 'k0s'
+        ? `k0s DELETES all objects of the manifest ${name}, with their volumes. To update it instead, write \`name: ${name}\` in its entry.`
+        : `The objects of the manifest ${name} stay in Kubernetes.`,
+    )
+}
+
+/** Such as what Kubernetes will refuse in a manifest. */
+export function remarkAdvice(advice: readonly HostProblem[], context: Context): void {
+  for (const { message, hint } of advice) context.remark(`warning: ${plain(message)}\n  hint: ${plain(hint)}`)
+}
 
 export const uploadingManifests =
   (manifests: readonly LocalManifest[], options: ChangeOptions, context: Context) =>
@@ -141,7 +187,7 @@ export async function sendAndPrintSettings(
       `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. The file that \`muster kubeconfig\` prints already works before that.`,
     )
   if (!isRollout(current, wanted)) return
-  const back = isForGood ? '' : ', and `muster rollout rollback --settings` undoes it'
+  const back = isForGood || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'
   context.remark(`\`muster rollout status --watch\` shows the progress${back}.`)
 }
 
@@ -167,17 +213,30 @@ export async function sendSettings(
   const isUnset = current.address !== undefined && wanted.address === undefined
   const acceptDowntime = options.acceptDowntime === true
   const by = { ...options, why: reasonFor(changes, options.why) }
-  return await confirmAndSend(
-    { verb: 'config', settings: { ...settings, ...(isUnset ? { address: null } : {}) }, acceptDowntime },
-    null,
-    by,
-    context,
-  )
+  const command = {
+    verb: 'config',
+    settings: { ...settings, ...(isUnset ? { address: null } : {}) },
+    acceptDowntime,
+  } as const
+  try {
+    return await confirmAndSend(command, null, by, context)
+  } catch (error) {
+    // @until 14: its daemons refuse the key, so it is sent only to a leader that asks for it.
+    const isAskedFor = error instanceof VerbError && error.hint.includes(DOWNGRADE_FLAG)
+    if (!isAskedFor || options.allowDowngrade !== true) throw error
+    return await confirmAndSend({ ...command, allowDowngrade: true }, null, by, context)
+  }
 }
 
 /** The changed keys, then the user's reason if there is room. */
 function reasonFor(changes: readonly SettingChange[], why: string | undefined): string {
-  const keys = new Set(changes.map(({ key }) => key.split('.').slice(0, 2).join('.')))
+  const keys = new Set(
+    changes.map(({ key, to }) =>
+      key === 'distribution.version' && typeof to === 'string'
+        ? versionReason(to)
+        : key.split('.').slice(0, 2).join('.'),
+    ),
+  )
   const changed = `changed: ${[...keys].join(', ')}`
   if (why === undefined) return changed.slice(0, WHY_MAX)
   const both = `${changed}; ${why}`

@@ -12,8 +12,10 @@ import {
   CHANGE_HELP,
   type ChangeOptions,
   changeSettings,
+  remarkAdvice,
   uploadingManifests,
   withChangeOptions,
+  withDowngradeOption,
 } from './change-settings.ts'
 
 const HELP = `${COMMAND_HELP}
@@ -25,7 +27,7 @@ Example:
   EDITOR=nano muster config edit`
 
 export function addConfigEdit(config: Verb, context: Context): void {
-  withChangeOptions(config.command('edit'))
+  withDowngradeOption(withChangeOptions(config.command('edit')))
     .summary('change the cluster’s settings in your editor')
     .description('Opens the settings of the cluster in your editor, and applies what you changed.')
     .addHelpText('after', HELP)
@@ -45,6 +47,7 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
   await openEditor(file, context)
   // If this throws, the file stays, and the errors name it.
   const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
+  remarkAdvice(wanted.advice, context)
   try {
     const prepare = uploadingManifests(wanted.manifests, options, context)
     await changeSettings(settings, wanted.settings, options, context, { prepare })

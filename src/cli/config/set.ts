@@ -8,8 +8,10 @@ import {
   CHANGE_HELP,
   type ChangeOptions,
   changeSettings,
+  remarkAdvice,
   uploadingManifests,
   withChangeOptions,
+  withDowngradeOption,
 } from './change-settings.ts'
 import { downloadsOfRelease } from './release-downloads.ts'
 
@@ -37,14 +39,14 @@ Examples:
   muster config remove distribution.args --disable=traefik`
 
 export function addConfigSet(config: Verb, context: Context): void {
-  withChangeOptions(config.command('set'))
+  withDowngradeOption(withChangeOptions(config.command('set')))
     .usage('[options] <key> <value> [<key> <value> …]')
     .argument('<words...>', 'keys, each with its value')
     .summary('change single settings of the cluster')
     .description('Changes these settings for all machines, and no others.')
     .addHelpText('after', SET_HELP)
     .action((words: string[], options: ChangeOptions) => change(keyValuePairs(words), options, context))
-  withChangeOptions(config.command('unset'))
+  withDowngradeOption(withChangeOptions(config.command('unset')))
     .argument('<key...>', 'keys, such as distribution.args')
     .summary('reset settings of the cluster to their defaults')
     .description('Resets these settings to their defaults, for all machines.')
@@ -110,6 +112,7 @@ async function change(
   const { settings } = await context.connect(options).settings()
   const release = await downloadsOfRelease(settings, edits, context)
   const wanted = applyEdits(settings, [...edits, ...release.edits])
+  remarkAdvice(wanted.advice, context)
   await changeSettings(settings, wanted.settings, options, context, {
     prepare: uploadingManifests(wanted.manifests, options, context),
     ...(release.remark !== null && { remark: release.remark }),

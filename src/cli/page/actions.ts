@@ -1,14 +1,14 @@
 /** The actions of `muster page`, which ask and check as their verbs do. */
 import { DEFAULT_POLICY } from '../../core/plan/os.ts'
 import { ACT_BREAK_DESCRIPTION, actBreakCommand } from '../act/act.ts'
-import { diffLines, restartText, sendSettings } from '../config/change-settings.ts'
+import { diffLines, effectLines, sendSettings } from '../config/change-settings.ts'
 import { changesBetween } from '../config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../framework/cluster-command.ts'
 import { type CommandSpec, warningOf } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { NODE_COMMANDS } from '../node/node-commands.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../rollout/rollout-commands.ts'
-import { settingsToRollBack } from '../rollout/settings-rollback.ts'
+import { ROLLBACK, settingsToRollBack } from '../rollout/settings-rollback.ts'
 import {
   dryRun,
   planUpgrade,
@@ -79,13 +79,14 @@ const rollback = (offer: PageAction): PageAction => ({
     const back = await settingsToRollBack(context.connect(options), flags)
     if (back === null) return await offer.prepare(given, options, context)
     const { current, wanted } = back
+    const effects = await effectLines(current, wanted, { ...options, ...ROLLBACK }, context)
     return {
-      question: [...diffLines(changesBetween(current, wanted)), restartText(wanted)],
+      question: [...diffLines(changesBetween(current, wanted)), ...effects],
       carryOut: (by) =>
         sendSettings(
           current,
           wanted,
-          { ...by, ...(flags.has('accept-downtime') && { acceptDowntime: true }) },
+          { ...by, ...ROLLBACK, ...(flags.has('accept-downtime') && { acceptDowntime: true }) },
           context,
         ),
     }

@@ -9,7 +9,7 @@ export const DOWNTIME_HELP = 'even if too few servers are left, and the cluster 
 
 const ROLLBACK_HELP = `
 After a change of settings or of Kubernetes' version, all machines get the former settings, one after another, even if the
-rollout halted. It never goes back to an older minor version of Kubernetes, and leaves the manifests as they are.
+rollout halted. That may be an older release of Kubernetes, but never an older minor version. The manifests stay as they are.
 
 After an upgrade of the operating system, all machines boot the former image. If the images contain Kubernetes, and all
 servers run a newer minor version than before, muster refuses: the old version may not be able to read what the new one

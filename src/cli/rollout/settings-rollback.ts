@@ -6,6 +6,9 @@ import { type ChangeOptions, changeSettings } from '../config/change-settings.ts
 import type { Context } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
 
+/** Whoever rolls back means to go back, also to an older release. */
+export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
+
 export interface SettingsRollback {
   readonly current: ClusterSettings
   readonly wanted: ClusterSettings
@@ -46,6 +49,6 @@ export async function rollBackSettings(
       `--${other} is for the operating system, and the last rollout changed settings`,
       'leave it out; or choose the other rollout with --os',
     )
-  await changeSettings(back.current, back.wanted, options, context)
+  await changeSettings(back.current, back.wanted, { ...options, ...ROLLBACK }, context)
   return true
 }

@@ -73,6 +73,8 @@ export interface Settings {
   /** Take part although the state directory does not survive a reboot (labs). */
   readonly allowEphemeral: boolean
   readonly cluster: ClusterSettings
+  /** Those of `cluster` that this machine's files leave to their defaults, such as `k3s.server.args`. */
+  readonly unsaid?: readonly string[]
 }
 
 export const isKubernetes = (kind: DistributionKind): kind is KubernetesKind =>

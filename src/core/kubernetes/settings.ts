@@ -113,36 +113,47 @@ const compared = new WeakMap<
   { readonly here: KubernetesSettings; readonly differences: string[] }
 >()
 
-/** Cached: this is asked every second, and settings never change in place. */
+/**
+ * Arguments and rules are only named, because they are long.
+ * @param keyOf what people call a setting such as `server.args`; null leaves it out
+ */
 export function k3sDifferences(
   here: KubernetesSettings | null,
   inPlan: KubernetesSettings | null,
+  keyOf: (setting: string) => string | null = (setting) => setting,
 ): readonly string[] {
   if (here === null || inPlan === null) return []
+  // Cached: this is asked every second, and settings never change in place.
   const before = compared.get(inPlan)
-  if (before?.here === here) return before.differences
-  const differences = findDifferences(here, inPlan)
+  const differences = before?.here === here ? before.differences : findDifferences(here, inPlan)
   compared.set(inPlan, { here, differences })
-  return differences
+  return differences.flatMap((setting) => {
+    const key = keyOf(setting)
+    if (key === null) return []
+    return setting === 'version'
+      ? `${key} is ${here.version ?? 'not set'} here, ${inPlan.version ?? 'not set'} in the cluster`
+      : `different ${key}`
+  })
 }
 
-/** Arguments and rules are only named, because they are long. */
 function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): string[] {
-  const { version, artefacts } = here
   // A machine without a release in its configuration agrees with any: `muster k3s upgrade` gives them all the
   // same.
-  const isOpen = version === null && artefacts.length === 0
-  // An optional key, such as `manifests`, may be absent on either side.
-  const keys = Object.keys({ ...inPlan, ...here }) as (keyof KubernetesSettings)[]
-  return keys
+  const isOpen = here.version === null && here.artefacts.length === 0
+  return differingKeys(here, inPlan)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
-    .filter((key) => !sameBytes(encode(here[key] ?? null), encode(inPlan[key] ?? null)))
-    .map((key) =>
-      key === 'version'
-        ? `version is ${version} here, ${inPlan.version ?? 'not set'} in the plan`
-        : `different ${key}`,
+    .flatMap((key) =>
+      key === 'server' || key === 'agent'
+        ? differingKeys(here[key], inPlan[key]).map((part) => `${key}.${part}`)
+        : key,
     )
 }
+
+/** An optional key, such as `manifests`, may be absent on either side. */
+const differingKeys = <T extends object>(a: T, b: T): (keyof T & string)[] =>
+  (Object.keys({ ...b, ...a }) as (keyof T & string)[]).filter(
+    (key) => !sameBytes(encode(a[key] ?? null), encode(b[key] ?? null)),
+  )
 
 export const sameKubernetes = (a: KubernetesSettings, b: KubernetesSettings): boolean =>
   sameBytes(encode(a), encode(b))

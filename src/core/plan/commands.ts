@@ -40,6 +40,8 @@ export const commandSchema = z.discriminatedUnion('verb', [
     settings: clusterSettingsSchema.partial().extend({ address: sharedAddressSchema.nullable().optional() }),
     /** Rule 6. */
     acceptDowntime: z.boolean(),
+    /** A person means to go back to an older k3s or k0s. Releases before 15 do not know the key. */
+    allowDowngrade: z.literal(true).optional(),
   }),
   /** Sets one manifest, or removes it if `file` is null. Without a URL a member must have the file. */
   z.strictObject({

@@ -17,7 +17,8 @@ interface SettingsFault {
 
 export function settingsFault(look: StateAt, plan: Plan, settings: KubernetesSettings): SettingsFault | null {
   if (plan.datastore.clusterId === null) return null
-  const fault = settings.version === null ? null : versionFault(look, plan, settings.version)
+  const wanted = settings.version ?? ownVersion(look, plan, settings)
+  const fault = wanted === null ? null : versionFault(look, plan, wanted)
   if (fault !== null) return fault
   return plan.settings.distribution === 'k3s' ? foundingFault(look, plan, settings) : null
 }
@@ -25,6 +26,20 @@ export function settingsFault(look: StateAt, plan: Plan, settings: KubernetesSet
 const BETWEEN = 'upgrade to the version in between first; `muster status` shows what each machine runs'
 const ONWARDS =
   'an older minor version may not be able to read what the newer one wrote. Go forward instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
+
+/**
+ * Halfway through an upgrade, the machines that still wait show what settings without a version would go back
+ * to. Otherwise only each machine knows that, and refuses an older minor version itself.
+ */
+function ownVersion({ state }: StateAt, plan: Plan, { artefacts }: KubernetesSettings): string | null {
+  if (plan.settings.k3s?.version == null || artefacts.length > 0) return null
+  const versions = plan.members.flatMap(({ id }) => {
+    const [own, told] = [revisionFor(plan, id), factsOf(state, id)?.distribution]
+    const isOwn = own?.settings.version === null && own.settings.artefacts.length === 0
+    return isOwn && told?.revision === own.revision ? (told.version ?? []) : []
+  })
+  return versions[0] ?? null
+}
 
 /** Settings may name no version, so those of the nodes count. */
 function versionFault({ state, now }: StateAt, plan: Plan, wanted: string): SettingsFault | null {

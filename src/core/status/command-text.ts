@@ -63,8 +63,13 @@ export function doneText(
       return `${id} holds act ${plan.acts + 1}`
     case 'run-all':
       return `every machine runs it, one after another: ${commandText(command.words)}`
-    case 'config':
-      return 'the cluster’s settings have been changed'
+    case 'config': {
+      const { distribution, k3s } = plan.settings
+      const version = command.settings.k3s?.version ?? null
+      return version === null || version === k3s?.version
+        ? 'the cluster’s settings have been changed'
+        : `${distribution} ${version} goes to every machine, one after another`
+    }
     case 'manifest':
       return `the manifest ${command.name} ${command.file === null ? 'is removed' : 'goes to the servers'}`
     case 'rotate':

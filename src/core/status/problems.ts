@@ -22,8 +22,6 @@ import {
   SILENT_MS,
   TIMER_SLACK_MS,
 } from '../ground/timing.ts'
-import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
-import { k3sDifferences } from '../kubernetes/settings.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'
@@ -33,6 +31,7 @@ import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
+import { configDiffers } from './config-differs.ts'
 import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
@@ -51,7 +50,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   membership: ofMember(membershipProblems),
   latency: ofMember(latencyProblems),
   'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
-  config: ofMember(configProblems),
+  config: ofMember((state, plan) => configDiffers(state.settings, plan)),
   clones: cloneProblems,
   others: troublesOfOthers,
   datastore: distributionProblems,
@@ -316,45 +315,6 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
       hint: `check that UDP passes between the machines (${unreachable
         .flatMap((id) => recordOf(state, id)?.endpoints[0] ?? [])
         .join(', ')})`,
-    })
-  }
-  return problems
-}
-
-function configProblems(state: NodeState, plan: Plan): HostProblem[] {
-  const problems: HostProblem[] = []
-  const { cluster } = state.settings
-  const inPlan = withoutHeartbeat(plan.settings)
-  const namesKeys = cluster.operators.length > 0
-  const differing = (
-    [
-      'servers',
-      'admission',
-      'promote',
-      'replaceAfterMs',
-      'operators',
-      'maxNodes',
-      'vpnMode',
-      'vpnCidr',
-      'distribution',
-      'address',
-    ] as const
-  )
-    // Without keys in the configuration, `muster operator` manages them, also for `muster config apply`.
-    .filter((key) => key !== 'operators' || namesKeys)
-    .filter((key) => String(cluster[key] ?? '') !== String(inPlan[key] ?? ''))
-  const shown = (value: unknown): string => String(value ?? '') || 'none'
-  const list = differing.map(
-    (key) => `${key} is ${shown(cluster[key])} here, ${shown(inPlan[key])} in the cluster`,
-  )
-  for (const key of k3sDifferences(cluster.k3s, inPlan.k3s)) list.push(`k3s: ${key}`)
-  if (list.length > 0) {
-    problems.push({
-      code: 'config.differs',
-      // True on all machines but one after every `muster config apply`.
-      severity: 'info',
-      message: `this machine’s configuration differs from the cluster’s settings: ${list.join('; ')}`,
-      hint: 'the cluster’s settings count, and nothing needs to be done; `muster config print --plan` prints them as a file for this machine, and `muster config apply` changes them',
     })
   }
   return problems

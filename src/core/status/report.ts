@@ -4,6 +4,7 @@ import { certifiedOf, planOf } from '../consensus/voters.ts'
 import { freshRecords, presentRecords, recordOf } from '../gossip/gossip.ts'
 import { compareText, type Millis, type NodeId } from '../ground/ids.ts'
 import { redactedAuthor } from '../ground/redact.ts'
+import { versionInReason } from '../kubernetes/version-change.ts'
 import { actLine, actSince, turnAgeMs } from '../membership/membership-problems.ts'
 import { type HostProblem, RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
@@ -348,15 +349,22 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     text: `founded as ${state.genesisId?.slice(0, 12)}`,
     by: null,
   }
+  let version: string | null = null
   const entryOf = ({ index, term, at, cause, node, by: given }: Plan['history'][number]): HistoryEntry => {
     const by = given === null ? null : redactedAuthor(given)
+    if (cause === 'configured' || cause === 'rotated') version = versionInReason(by?.why ?? null)
+    const plain = TEXTS[cause] ?? cause
+    const text =
+      version === null
+        ? plain
+        : plain.replace(/(the )?new settings/, `${plan.settings.distribution} ${version}`)
     return {
       index,
       term,
       at: new Date(at).toISOString(),
       cause,
       node,
-      text: `${nameOfNode(node)} ${TEXTS[cause] ?? cause}${by === null ? '' : byText(by)}`,
+      text: `${nameOfNode(node)} ${text}${by === null ? '' : byText(by)}`,
       by: by === null ? null : { ...by, where: nameOf(plan, by.where) },
     }
   }

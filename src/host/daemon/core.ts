@@ -44,7 +44,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
   const first = isMember ? { problems: [], routes: '' } : await runChecks(prospect)
   const start: NodeStart = {
     id: identity.id,
-    settings,
+    settings: { ...settings, unsaid: config.unsaid },
     claim,
     version: base.version,
     fingerprint: machineFingerprint(),

@@ -65,7 +65,7 @@ describe('settings of k3s', () => {
     expect(sameKubernetes(plainKubernetes(), plainKubernetes())).toBe(true)
     expect(sameKubernetes(other, plainKubernetes())).toBe(false)
     expect(k3sDifferences(other, plainKubernetes())).toEqual([
-      'version is v1.33.10+k3s1 here, not set in the plan',
+      'version is v1.33.10+k3s1 here, not set in the cluster',
       'different registry',
     ])
     expect(k3sDifferences(null, plainKubernetes())).toEqual([])

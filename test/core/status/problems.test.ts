@@ -199,7 +199,7 @@ describe('a problem', () => {
     expect(differs.length).toBeGreaterThan(0)
     for (const actor of differs)
       expect(problem(stage, actor, 'config.differs').message).toMatch(
-        /maxNodes is \d+ here, \d+ in the cluster/,
+        /max_nodes is \d+ here, \d+ in the cluster/,
       )
   })
 

@@ -28,6 +28,7 @@ import { ownArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
 import { keepManifests } from './program/manifests.ts'
+import { unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
@@ -411,8 +412,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#preparations.stop()
   }
 
-  #preparationsFor({ settings, prepare }: KubernetesOrder): PreparedProgram[] {
-    return this.#preparations.want([settings, prepare.settings], performance.now())
+  #preparationsFor(order: KubernetesOrder): PreparedProgram[] {
+    const { kind, settings, prepare } = order
+    const last = readStarted(this.#paths.state)
+    return this.#preparations
+      .want([settings, prepare.settings], performance.now())
+      .map((prepared, at) => unlessOlderMinor(kind, prepared, at === 0 ? order : prepare, last))
   }
 
   #programFor(order: KubernetesOrder): InstalledProgram | null {

@@ -5,10 +5,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
+import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import type { Distribution } from '../../../../src/host/distribution/distribution.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
+import { writeStarted } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
 import { DatastoreReconciler } from '../../../../src/host/distribution/reconciler/reconciler.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
@@ -113,5 +115,23 @@ it('data of a cluster that is made stays where it is, whatever k3s says of it', 
   await until('it was started again', () => starts().length > 2)
   expect(starts().join()).not.toContain('--cluster-init')
   expect(existsSync(join(data, 'server/db/etcd/member/wal'))).toBe(true)
+  await distribution.stop()
+})
+
+it('does not go back to the older minor version that the machine came with, when settings stop naming one', async () => {
+  const { distribution, starts } = cutOff('older')
+  const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
+  mkdirSync(join(root, 'older/state'), { recursive: true })
+  await writeStarted(join(root, 'older/state'), { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
+  const settings = plainKubernetes()
+  const unnamed = { action: 'run', clusterId: 'c4'.repeat(32), version: null, settings } as const
+  distribution.apply(order({ ...unnamed, revision: 2, prepare: { revision: 2, settings } }))
+  await until('it says why', () =>
+    distribution.facts().problems.some(({ message }) => message.includes('older minor version than v1.36.4')),
+  )
+  expect([starts(), distribution.facts().prepared]).toEqual([[], null])
+  // With the settings of the last start, the binary is one that a rollback of the operating system brought.
+  distribution.apply(order({ ...unnamed, revision: 1, prepare: { revision: 1, settings } }))
+  await until('it is started', () => starts().length > 0)
   await distribution.stop()
 })

@@ -1,0 +1,29 @@
+/** Says where new settings restart k3s or k0s. Each machine decides that itself, by its restart fingerprint. */
+import { isDeepStrictEqual } from 'node:util'
+import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+
+/**
+ * @param running the version on the machine that was asked
+ * @returns no line if nothing restarts, as for manifests and images
+ */
+export function restartLines(
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+  running: string | null,
+): string[] {
+  const [from, to, kind] = [current.k3s, wanted.k3s, wanted.distribution]
+  if (from === null || to === null) return []
+  const differs = (key: keyof KubernetesSettings): boolean => !isDeepStrictEqual(from[key], to[key])
+  const isOtherVersion = to.version !== null && to.version !== (from.version ?? running)
+  if (isOtherVersion || differs('registry') || differs('flannel') || (differs('server') && differs('agent')))
+    return [`${kind} restarts on one machine after another.`]
+  const isUnknown = differs('version') || (to.version === null && differs('artefacts'))
+  const where = [
+    ...(differs('server') ? ['on the servers'] : []),
+    ...(differs('agent') ? ['on the agents'] : []),
+    ...(differs('rules') ? ['where labels or taints change'] : []),
+    ...(isUnknown ? ['where its version changes'] : []),
+  ]
+  return where.length === 0 ? [] : [`${kind} restarts ${where.join(' and ')}, one after another.`]
+}

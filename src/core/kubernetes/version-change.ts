@@ -1,0 +1,64 @@
+/** What other settings mean for the version of k3s or k0s that runs. */
+import { type KubernetesSettings, k3sVersion } from './settings.ts'
+
+type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
+
+/** The first release that knows `allowDowngrade` in a command. */
+export const DOWNGRADE_GUARD_SINCE = 15
+export const DOWNGRADE_FLAG = '--allow-downgrade'
+
+export interface Downgrade {
+  readonly fault: string
+  readonly hint: string
+}
+
+/**
+ * Settings without a version count as going back, because nobody knows beforehand what they bring: after an
+ * upgrade to 1.36.4, /usr/local/bin/k3s is still the 1.36.3 that the machine came with.
+ * @param running the versions that machines run, or may run
+ */
+export function downgradeIn(current: Program, wanted: Program, running: readonly string[]): Downgrade | null {
+  const { version, artefacts } = wanted
+  if (version !== null) {
+    const newer = version === current.version ? undefined : running.find((each) => isOlder(version, each))
+    if (newer === undefined) return null
+    return {
+      fault: `${version} is older than ${newer}, which the cluster runs`,
+      hint: `keep the newer version; or add ${DOWNGRADE_FLAG} if you mean to go back`,
+    }
+  }
+  const now = current.version ?? running[0] ?? 'the one that runs'
+  if (artefacts.length > 0) {
+    const isChanged = ({ arch, sha256 }: Program['artefacts'][number]): boolean =>
+      !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
+    if (!artefacts.some(isChanged)) return null
+    return {
+      fault: `distribution.download names another binary, and no distribution.version says that it is not older than ${now}`,
+      hint: `set its version too; or add ${DOWNGRADE_FLAG} if you mean to go back`,
+    }
+  }
+  if (current.version === null && current.artefacts.length === 0) return null
+  return {
+    fault: `without distribution.version and distribution.download each machine runs the binary that it came with, which may be older than ${now}`,
+    hint: `keep these keys; or add ${DOWNGRADE_FLAG} if you mean it`,
+  }
+}
+
+/** A release candidate comes before its release. */
+function isOlder(version: string, other: string): boolean {
+  const [a, b] = [k3sVersion(version), k3sVersion(other)]
+  if (a === null || b === null) return false
+  const candidate = Number(other.includes('-')) - Number(version.includes('-'))
+  return (
+    (a.major - b.major || a.minor - b.minor || a.patch - b.patch || candidate || a.release - b.release) < 0
+  )
+}
+
+/**
+ * How a command's reason names the version. The history has no other place for it that older releases can
+ * read.
+ */
+export const versionReason = (version: string): string => `distribution.version to ${version}`
+
+export const versionInReason = (why: string | null): string | null =>
+  /^changed: [^;]*distribution\.version to (v[^\s,;]+)/.exec(why ?? '')?.[1] ?? null

@@ -1,0 +1,24 @@
+/** The leader lets no command take k3s or k0s back to an older version, unless a person says so. */
+import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import type { KubernetesSettings } from '../kubernetes/settings.ts'
+import { type Downgrade, downgradeIn } from '../kubernetes/version-change.ts'
+import type { Plan } from '../plan/plan.ts'
+import { isNewestInUse, revisionOf, revisionsInUse } from '../plan/revisions.ts'
+import type { StateAt } from './node-reports.ts'
+
+export function downgradeFault(
+  { state, now }: StateAt,
+  plan: Plan,
+  wanted: KubernetesSettings,
+): Downgrade | null {
+  const current = plan.settings.k3s
+  if (current === null || plan.datastore.clusterId === null) return null
+  const reported = plan.members.flatMap(({ id }) =>
+    isAlive(state, id, now) ? (factsOf(state, id)?.distribution?.version ?? []) : [],
+  )
+  // A version that no machine has begun with, such as a mistyped one, is nothing to go back from.
+  const named = revisionsInUse(plan)
+    .filter(({ revision }) => revision !== revisionOf(plan) || isNewestInUse(plan))
+    .flatMap(({ settings }) => settings.version ?? [])
+  return downgradeIn(current, wanted, [...named, ...reported])
+}

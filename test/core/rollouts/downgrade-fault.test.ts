@@ -1,0 +1,110 @@
+import { describe, expect, test } from 'vitest'
+import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
+import { downgradeIn, versionReason } from '../../../src/core/kubernetes/version-change.ts'
+import { historyOf } from '../../../src/core/status/report.ts'
+import { type Cast, leaderOf, planIn } from '../cast.ts'
+import { running, serversOf, work, workUntil } from '../k3s-stage.ts'
+
+const [OLD, NEW, NEXT_MINOR] = ['v1.30.0+k3s1', 'v1.30.4+k3s1', 'v1.31.0+k3s1']
+const binary = (letter: string): KubernetesSettings['artefacts'] => [
+  { arch: 'amd64', url: null, sha256: letter.repeat(64) },
+]
+const UPGRADED = { version: NEW, artefacts: binary('a') }
+const UNNAMED = { version: null, artefacts: [] }
+const ASKS = { ok: false, hint: expect.stringContaining('--allow-downgrade') }
+
+function ask(stage: Cast, k3s: Partial<KubernetesSettings>, isMeant = false, why: string | null = null) {
+  const leader = leaderOf(stage)
+  const before = planIn(leader).plan.settings.k3s
+  if (before === null) throw new Error('it runs k3s')
+  const request = `change ${stage.now}`
+  const command = { verb: 'config', settings: { k3s: { ...before, ...k3s } }, acceptDowntime: true } as const
+  stage.tell(leader, {
+    ...{ kind: 'command', request, who: 'root', why, operator: null },
+    command: isMeant ? { ...command, allowDowngrade: true } : command,
+  })
+  stage.pass(2_000)
+  return leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
+}
+
+async function cluster(k3s: Partial<KubernetesSettings>): Promise<Cast> {
+  const stage = await running({ count: 3 }, k3s)
+  stage.pass(2_000)
+  return stage
+}
+
+describe('the leader', () => {
+  test.each([
+    ['an older release', { version: OLD }],
+    ['no version and no download', UNNAMED],
+    ['another download without a version', { version: null, artefacts: binary('b') }],
+  ])('takes %s only from a person who says so', async (_, k3s) => {
+    const stage = await cluster(UPGRADED)
+    expect(ask(stage, k3s)).toMatchObject(ASKS)
+    expect(planIn(leaderOf(stage)).plan.settings.k3s).toMatchObject(UPGRADED)
+    expect(ask(stage, k3s, true)).toMatchObject({ ok: true })
+  })
+
+  test('counts the binary that the machines came with', async () => {
+    const stage = await cluster(UNNAMED)
+    work(stage, () => ({ version: NEW }))
+    stage.pass(2_000)
+    expect(ask(stage, { version: OLD })).toMatchObject(ASKS)
+  })
+
+  test('lets a version be corrected that no machine has begun with', async () => {
+    const stage = await cluster({ version: OLD })
+    expect(ask(stage, { version: 'v1.30.44+k3s1' })).toMatchObject({ ok: true })
+    expect(ask(stage, { version: NEW })).toMatchObject({ ok: true })
+  })
+
+  test('lets nobody go back a minor version, by its name or to the machines’ own binary', async () => {
+    const stage = await cluster(UNNAMED)
+    ask(stage, { version: NEXT_MINOR })
+    const first = serversOf(stage).find((server) => server !== leaderOf(stage))
+    const isFirstDone = (): boolean => planIn(stage.actor(0)).plan.rollout?.moved.length === 1
+    workUntil(stage, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
+    for (const back of [{ version: OLD }, UNNAMED])
+      expect(ask(stage, back, true)).toMatchObject({
+        ok: false,
+        message: expect.stringContaining('older minor version'),
+      })
+  })
+
+  test('puts no new key into a command while a member cannot read it, and keeps the way back open', async () => {
+    const stage = await cluster(UPGRADED)
+    const old = stage.actors.find((actor) => actor !== leaderOf(stage))
+    const known = old && leaderOf(stage).state.gossip.records.get(old.id)
+    if (known !== undefined) known.signed.record.rules = 14
+    stage.drop = (_from, _to, { kind }) => kind === 'records'
+    expect(ask(stage, { version: OLD }, true)).toMatchObject({ message: expect.stringContaining('too old') })
+    expect(ask(stage, { version: OLD })).toMatchObject({ ok: true })
+  })
+})
+
+test.each([
+  ['v1.30.4+k3s1', 'v1.30.4+k3s2', true],
+  ['v1.30.4-rc1+k3s1', 'v1.30.4+k3s1', true],
+  ['v1.30.4+k3s1', 'v1.30.4-rc1+k3s1', false],
+  ['v1.30.10+k3s1', 'v1.30.9+k3s1', false],
+  ['v1.31.0+k0s.0', 'v1.30.9+k0s.1', false],
+])('%s after %s is a downgrade: %s', (version, before, isOne) => {
+  expect(downgradeIn({ ...UNNAMED, version: before }, { ...UNNAMED, version }, [before]) !== null).toBe(isOne)
+})
+
+test('leaving out either version or download keeps the binary, and is no downgrade', () => {
+  for (const half of [{ version: null }, { artefacts: [] }])
+    expect(downgradeIn(UPGRADED, { ...UPGRADED, ...half }, [NEW])).toBeNull()
+})
+
+test('the answer and the history of an upgrade speak of the version', async () => {
+  const stage = await cluster({ version: OLD })
+  expect(ask(stage, { version: NEW }, false, `changed: ${versionReason(NEW)}`)).toMatchObject({
+    message: `k3s ${NEW} goes to every machine, one after another`,
+  })
+  workUntil(stage, () => planIn(leaderOf(stage)).plan.rollout?.state === 'done')
+  const history = historyOf(leaderOf(stage).state).map(({ text }) => text)
+  expect(history).toContain(`host-0 is healthy with k3s ${NEW}`)
+  expect(history.at(-1)).toBe(`the cluster has k3s ${NEW} everywhere`)
+  expect(history.join()).not.toContain('settings')
+})

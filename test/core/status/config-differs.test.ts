@@ -1,0 +1,54 @@
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ClusterSettings } from '../../../src/core/ground/settings.ts'
+import type { Plan } from '../../../src/core/plan/plan.ts'
+import { configDiffers } from '../../../src/core/status/config-differs.ts'
+import { makeFiles, read, TOKEN } from '../../config/config-files.ts'
+import { formed, planIn } from '../cast.ts'
+
+const files = makeFiles()
+afterAll(() => files.remove())
+let plan: Plan
+beforeAll(async () => {
+  plan = planIn((await formed({ count: 1 })).actor(0)).plan
+})
+
+const configOf = (keys: string) =>
+  read([files.write('muster.yaml', `muster: {token: ${TOKEN}, ${keys}}`)], { mayBeMember: true })
+
+function told(keys: string, settings: ClusterSettings): string[] {
+  const own = configOf(keys)
+  return configDiffers({ ...own.settings, unsaid: own.unsaid }, { ...plan, settings }).flatMap(
+    ({ message }) => message.replace(/^.*?: /, '').split('; '),
+  )
+}
+
+const SUM = 'a'.repeat(64)
+const LATER = `address: 192.0.2.10, admission: approve, replace_after: never, distribution: {
+  version: v1.36.4+k3s1, download: {amd64: {checksum: ${SUM}}}, args: [--disable=traefik], env: {A: b},
+  agent: {args: [--debug]}, registry: true, manifests: [{name: shop, checksum: ${SUM}}]}`
+
+test('a file that does not mention a setting does not differ from the cluster in it', () => {
+  expect(told('', configOf(LATER).settings.cluster)).toEqual([])
+})
+
+test('a file that says something else is told by the keys that people write', () => {
+  const keys = 'replace_after: 10m, distribution: {version: v1.36.3+k3s1, args: [], env: {A: b}}'
+  expect(told(keys, configOf(LATER).settings.cluster)).toEqual([
+    'replace_after is 600s here, never in the cluster',
+    'distribution.version is v1.36.3+k3s1 here, v1.36.4+k3s1 in the cluster',
+    'different distribution.args',
+  ])
+})
+
+test('optional keys are compared where only the file has them', () => {
+  expect(told(LATER, configOf('').settings.cluster)).toEqual(
+    expect.arrayContaining([
+      'address is 192.0.2.10 here, none in the cluster',
+      'different distribution.manifests',
+    ]),
+  )
+})
+
+test('a member whose manifest file was removed starts, and has no difference to tell', () => {
+  expect(told('distribution: {manifests: [gone.yaml]}', configOf(LATER).settings.cluster)).toEqual([])
+})
