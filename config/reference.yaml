@@ -191,9 +191,9 @@ muster:
     # create that resource may reboot all machines.
     kubernetes: true
     # Where container images come from. A mirror is asked first: a HOST, or HOST/PATH if it has the images below a path. The
-    # password is alone in a file, relative to this one; ca_file has a private authority's certificates in PEM. Proxies are
-    # those of the daemon's environment. A login is for its host alone, as in k3s' registries.yaml, so a mirror with a login
-    # has an entry of its own.
+    # password is alone in a file, relative to this one, or in Docker's config.json; ca_file has a private authority's
+    # certificates in PEM. Proxies are those of the daemon's environment. A login is for its host alone, as in k3s'
+    # registries.yaml, so a mirror with a login has an entry of its own.
     #     - {host: registry.example.org:5000, username: robot, password_file: registry-password,
     #        mirror: mirror.example.org, ca_file: /etc/ssl/shop-ca.pem}
     #     - {host: mirror.example.org, username: cache, password_file: mirror-password}

@@ -6,6 +6,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { templateWarnings } from './config/cloud-init.ts'
 import { readDocuments } from './config/config-documents.ts'
 import { ConfigError, type ConfigFault, locationText, NOWHERE } from './config/config-error.ts'
 import { isAbsence } from './config/config-files.ts'
@@ -32,8 +33,8 @@ export { printableConfig, printablePlan, settingsAsFiles } from './config/print.
 
 export interface NodeConfig extends HostSettings {
   readonly token: Token
-  /** What 0536c11 read out of the same file, if it differs; see {@link asFounded}. */
-  readonly formerToken: Token | null
+  /** What earlier releases read out of the same file, if it differs; see {@link asFounded}. */
+  readonly formerTokens: readonly Token[]
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
   /** Those warnings that concern the cluster's settings; a daemon does not show them. */
@@ -61,10 +62,12 @@ export interface ConfigInputs {
   readonly mayBeMember?: boolean
   /** Other machines have the files that it names. */
   readonly isForOthers?: boolean
+  /** For a disk image: the manifests with absolute paths, as far as they were read from its system. */
+  readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
 export function readConfig(inputs: ConfigInputs): NodeConfig {
-  const { files, env, flags, root = '/', mayBeMember = false, isForOthers = false } = inputs
+  const { files, env, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
   const faults: ConfigFault[] = []
   const foundingFaults: ConfigFault[] = []
   const warnings: HostProblem[] = []
@@ -87,6 +90,7 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   const text = tokenText(tokenFile, documents, muster, kairos, faults, warnings)
   const token = text === null ? null : readToken(text, kairos, faults, warnings)
   warnings.push(...publicFileWarnings(documents, blocks, kairos))
+  warnings.push(...documents.flatMap(templateWarnings))
   warnings.push(...publicDatabaseWarnings(documents, muster, kairos))
   const isTold = existsSync(join(root, KAIROS_CLOUD_CONFIG))
   for (const fault of isTold ? [] : documents.flatMap((document) => remoteConfig(document) ?? [])) {
@@ -105,6 +109,7 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
     warnings,
     advice,
     brought,
+    inImage,
   })
   const host = readHostSettings({ flags, env, root, muster, kairos, faults, warnings })
 
@@ -115,7 +120,7 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   }
   return {
     token: token.token,
-    formerToken: token.former,
+    formerTokens: token.former,
     settings,
     ...host,
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
@@ -138,10 +143,9 @@ const isOfManifest = ({ key }: ConfigFault): boolean =>
 
 /** For a member: with the token that its cluster was founded with. */
 export function asFounded(config: NodeConfig, networkId: string | null): NodeConfig {
-  const { formerToken: token, settings } = config
-  const former = token === null ? null : deriveKeys(token).networkId
-  if (token === null || former === null || former !== networkId) return config
-  return { ...config, token, settings: { ...settings, networkId: former } }
+  const token = config.formerTokens.find((each) => deriveKeys(each).networkId === networkId)
+  if (token === undefined) return config
+  return { ...config, token, settings: { ...config.settings, networkId: deriveKeys(token).networkId } }
 }
 
 function inOrder(faults: readonly ConfigFault[]): ConfigFault[] {

@@ -71,7 +71,7 @@ async function upgrade(
         : `${settings.k3s?.version == null ? 'this machine runs' : 'the machines run'} ${kind} ${running} already: nothing to change`
     await changeSettings(settings, wanted, options, context, { unchanged, ...(prepare && { prepare }) })
     const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
-    if (isSent && options.json !== true) context.remark(binaryText(kind))
+    if (isSent && options.json !== true) context.remark(binaryText(kind).replace('\n', ' '))
   }
   if (words.length === 1 && k3sVersion(first) !== null) {
     if (first === running) return await change(settings)

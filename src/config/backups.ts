@@ -32,7 +32,7 @@ const EVERY_LEAST_MS = 60_000
 const CLOCK = /^([01]\d|2[0-3]):([0-5]\d)$/
 
 export const backupKeys = () => ({
-  every: duration(30 * DAY_MS, '720h').refine((ms) => ms === 0 || ms >= EVERY_LEAST_MS, {
+  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= EVERY_LEAST_MS, {
     error: 'must be at least a minute, or 0s for no schedule',
   }),
   at: checked('a time of day such as 03:00', (value) =>

@@ -1,13 +1,13 @@
 /** Changes single settings of a running cluster, with all checks of a configuration. */
 import { resolve } from 'node:path'
-import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, stringify, YAMLSeq } from 'yaml'
-import { CLUSTER_KEYS } from '../core/ground/setting-keys.ts'
+import { isMap, parseDocument, stringify } from 'yaml'
 import type { ClusterSettings } from '../core/ground/settings.ts'
 import type { HostProblem } from '../core/plan/orders.ts'
 import { clusterKeys } from './cluster-keys.ts'
 import { checkTopKeys } from './config-documents.ts'
 import { ConfigError, type ConfigFault, keyText, NOWHERE } from './config-error.ts'
 import { ConfigDocument, keepTexts } from './document.ts'
+import { listWith, nodeFor } from './edit-values.ts'
 import { readKairosBlocks } from './kairos-blocks.ts'
 import type { LocalManifest } from './manifests.ts'
 import { mergeBlocks } from './merged-config.ts'
@@ -15,6 +15,7 @@ import { readMusterBlock } from './muster-block.ts'
 import { musterKeys } from './schema.ts'
 import { readCluster } from './settings.ts'
 import { suggestion } from './suggestion.ts'
+import { CLUSTER_KEYS } from './unset-settings.ts'
 
 /** `key` is a path below `muster`. */
 export type SettingEdit =
@@ -41,8 +42,8 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
   for (const edit of edits) {
     const path = ['muster', ...edit.key.split('.')]
     if (edit.kind === 'unset') document.deleteIn(path)
-    else if (edit.kind === 'set') document.setIn(path, nodeOf(edit.key, edit.value))
-    else document.setIn(path, listWith(edit, document.getIn(path, true)))
+    else if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
+    else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
   }
   if (isMap(document.contents)) keepTexts(document.contents)
   return readClusterText(String(document), null, cluster)
@@ -155,43 +156,4 @@ function ownKeyFault(key: string): Pick<ConfigFault, 'message' | 'hint'> {
     message,
     hint: 'set it in that machine’s own file, such as /etc/muster/muster.yaml, then run `systemctl restart muster` there',
   }
-}
-
-/** Text that only looks like YAML, such as `*.example`, is taken literally. */
-function nodeOf(key: string, text: string): Node {
-  const { contents, errors, comment } = parseDocument(text, { logLevel: 'error' })
-  const isWhole = errors.length === 0 && comment === null && !contents?.comment
-  if (isWhole && contents !== null && !isAlias(contents)) return contents
-  if (!/^\s*[[{]/.test(text)) return new Scalar(text)
-  const hint = 'write a list as [a, b] and a map as {a: b}, with shell quotes around the whole value'
-  throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message: 'the value is not valid YAML', hint }])
-}
-
-function listWith(
-  { kind, key, value }: Extract<SettingEdit, { kind: 'add' | 'remove' }>,
-  before: unknown,
-): YAMLSeq {
-  const refuse = (message: string, hint: string): never => {
-    throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message, hint }])
-  }
-  if (before !== undefined && !isSeq(before))
-    return refuse('is not a list', `\`muster config set ${key} VALUE\` changes it`)
-  const list = new YAMLSeq()
-  const items = before === undefined ? [] : (before.items as Node[])
-  const node = nodeOf(key, value)
-  const given = isSeq(node) ? (node.items as Node[]) : [node]
-  const said = (item: Node): string => (isScalar(item) ? String(item.value) : String(item))
-  const words = given.map(said)
-  if (kind === 'add')
-    list.items = [...items, ...given.filter((item) => !items.map(said).includes(said(item)))]
-  else {
-    const missing = words.find((word) => !items.map(said).includes(word))
-    if (missing !== undefined)
-      return refuse(
-        `does not contain ${missing}`,
-        items.length === 0 ? 'the list is empty' : `it contains ${items.map(said).join(', ')}`,
-      )
-    list.items = items.filter((item) => !words.includes(said(item)))
-  }
-  return list
 }

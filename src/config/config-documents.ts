@@ -1,9 +1,11 @@
 import { basename } from 'node:path'
 import { distance } from 'fastest-levenshtein'
+import { writtenLater } from './cloud-init.ts'
 import { type ConfigFault, KEYS_TOLD, keyText, NOWHERE } from './config-error.ts'
 import { type ConfigFile, defaultFiles, defaultPlaces, readConfigFile } from './config-files.ts'
 import { ConfigDocument, mentions } from './document.ts'
 import { KAIROS_BLOCKS } from './kairos.ts'
+import { MANIFEST_BYTES_MAX } from './manifest/read-manifest.ts'
 import { inManual } from './manual.ts'
 import { oldToken, overlookedFiles } from './overlooked.ts'
 
@@ -25,10 +27,15 @@ export function readDocuments(
   const explicit = named.length > 0 ? named : fromVariable
   const before = faults.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
-  const sources = places.flatMap(({ file, isFound }) => readConfigFile(file, isFound, faults) ?? [])
+  // A manifest beside the configuration may be larger than it.
+  const sources = places.flatMap(
+    ({ file, isFound }) =>
+      readConfigFile(file, isFound, faults, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??
+      [],
+  )
   for (const { file, text } of sources) texts.set(file, text)
   const documents = sources
-    .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !isLeftManifest(source)))
+    .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !hasOnlyObjects(source)))
     .flatMap((source) => ConfigDocument.parse(source, OURS, faults) ?? [])
   for (const document of documents) checkTopKeys(document, faults)
   const ours = documents.filter((document) => document.topKeys().some((key) => OURS.includes(key)))
@@ -57,8 +64,13 @@ const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boo
   all.some((other) => other.file !== file && other.text.includes(basename(file)))
 
 /** A manifest stays in /etc/muster after its entry was taken out, and must not keep muster from starting. */
-const isLeftManifest = ({ text }: ConfigFile): boolean =>
+const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
   mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, OURS)
+
+function holdsManifest(file: string): boolean {
+  const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
+  return source !== null && hasOnlyObjects(source)
+}
 
 interface Place {
   readonly file: string
@@ -99,8 +111,8 @@ export function checkTopKeys(document: ConfigDocument, faults: ConfigFault[]): v
 const isMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2
 
 function withoutBlock(document: ConfigDocument): ConfigFault {
-  const old = oldToken(document)
-  if (old !== null) return old
+  const elsewhere = oldToken(document) ?? writtenLater(document)
+  if (elsewhere !== null) return elsewhere
   const meant = document.topKeys().find(isMuster)
   return {
     ...document.place(meant === undefined ? [] : [meant]),

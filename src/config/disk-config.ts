@@ -4,6 +4,8 @@ import { type NodeConfig, readConfig } from '../config.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../host/kairos/other-provider.ts'
 import { ConfigError, type ConfigFault, NOWHERE } from './config-error.ts'
 import { readConfigFile } from './config-files.ts'
+import { takeManifests } from './disk-manifests.ts'
+import { manifestEntry } from './distribution.ts'
 import { ConfigDocument } from './document.ts'
 import { proxiesIn } from './host-settings.ts'
 import { KAIROS_BLOCKS } from './kairos.ts'
@@ -15,6 +17,12 @@ interface ForDisk {
   readonly others: readonly string[]
   /** To be read on each machine. */
   readonly files: readonly string[]
+  /** Those of `files` that are manifests. */
+  readonly manifests: readonly string[]
+  /** Throws their faults, once they were read from the system. */
+  checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
+  /** Manifests that lay beside the cloud-config, by their paths below /oem. */
+  readonly oemFiles: ReadonlyMap<string, string>
 }
 
 /** Also refuses what several machines cannot share. */
@@ -28,14 +36,18 @@ export function readDiskConfig(
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
   const named = filesIn(document?.block('muster', faults), ['muster'])
   // The files are looked for once the operating system is unpacked.
-  const config = readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true })
+  const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
+    readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
+  const config = readWith(new Map())
   if (source === null || document === null) throw new ConfigError(faults)
   const { file, isCloudConfig } = document
   if (!isCloudConfig) {
     const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
     faults.push({ ...NOWHERE, file, line: 1, message, hint: 'write #cloud-config as its first line' })
   }
-  for (const { at, file } of named) {
+  const { text, files: oemFiles, taken } = takeManifests(source.text, config.manifests)
+  const others = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
+  for (const { at, file } of others) {
     const isToken = isTokenFile(at)
     if (!isToken && isAbsolute(file)) continue
     faults.push({
@@ -43,8 +55,8 @@ export function readDiskConfig(
       message: 'names a file that the machines will not have',
       hint: isToken
         ? 'write the token itself: `token: muster1…`'
-        : at.includes('manifests')
-          ? 'write its text here instead: `content: |`, with the text on the lines below'
+        : isManifest(at)
+          ? 'write the entry out in the list itself, without a YAML alias'
           : 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password',
     })
   }
@@ -58,14 +70,22 @@ export function readDiskConfig(
   const ours = ['muster', ...KAIROS_BLOCKS]
   return {
     config,
-    text: source.text,
+    text,
+    oemFiles,
     blocks: Object.fromEntries(CLUSTER_BLOCKS.map((key) => [key, document.block(key, [])])),
     others: document.topKeys().filter((key) => !ours.includes(key)),
-    files: named.map(({ file }) => file),
+    files: others.map(({ file }) => file),
+    manifests: others.filter(({ at }) => isManifest(at)).map(({ file }) => file),
+    checkManifests: (inImage) =>
+      readWith(inImage).advice.filter(({ message }) =>
+        config.advice.every((told) => told.message !== message),
+      ),
   }
 }
 
 const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'token_file'
+
+const isManifest = (at: readonly PropertyKey[]): boolean => at[2] === 'manifests'
 
 interface NamedFile {
   readonly at: readonly PropertyKey[]
@@ -74,10 +94,12 @@ interface NamedFile {
 
 /** Such as `password_file`; a manifest's is `file`. */
 function filesIn(value: unknown, at: readonly PropertyKey[]): readonly NamedFile[] {
-  if (typeof value !== 'object' || value === null) return []
+  // The names of variables and labels are people's own.
+  if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
   return keys.flatMap((key): readonly NamedFile[] => {
-    const inside: unknown = Reflect.get(value, key)
+    const given: unknown = Reflect.get(value, key)
+    const inside = at.at(-1) === 'manifests' ? manifestEntry(given) : given
     const path = [...at, key]
     if (typeof inside === 'string' && /(^|_)file$/.test(String(key))) return [{ at: path, file: inside }]
     return filesIn(inside, path)

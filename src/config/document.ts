@@ -11,6 +11,7 @@ import {
   visit,
   type YAMLError,
 } from 'yaml'
+import { isTemplate, otherForm } from './cloud-init.ts'
 import { type ConfigFault, type ConfigLocation, keyText } from './config-error.ts'
 import { type ConfigFile, otherEncoding } from './config-files.ts'
 
@@ -40,6 +41,7 @@ export class ConfigDocument {
   readonly file: string
   readonly isCloudConfig: boolean
   readonly isPublic: boolean
+  readonly isTemplate: boolean
   readonly almostHeader: number | null
   readonly #document: Document
   readonly #lines: LineCounter
@@ -48,6 +50,7 @@ export class ConfigDocument {
     this.file = source.file
     this.isCloudConfig = isCloudConfig
     this.isPublic = source.isPublic
+    this.isTemplate = isTemplate(source.text)
     const almost = isCloudConfig ? -1 : source.text.split('\n').findIndex((line) => ALMOST_HEADER.test(line))
     this.almostHeader = almost === -1 ? null : almost + 1
     this.#document = document
@@ -83,6 +86,8 @@ export class ConfigDocument {
     const error = document.errors[0]
     if (error !== undefined) {
       const line = lines.linePos(error.pos[0]).line
+      const form = error.code === 'MULTIPLE_DOCS' ? null : otherForm(text)
+      if (form !== null) return refuse(null, ...form)
       if (error.code === 'MULTIPLE_DOCS') {
         const first = text.slice(0, error.pos[0])
         const isIdle = saysNothing(text.slice(error.pos[0]), isCloudConfig ? ours : null)
@@ -199,7 +204,7 @@ function offsetOf(node: unknown): number | undefined {
   return isMap(node) || isSeq(node) || isScalar(node) || isAlias(node) ? node.range?.[0] : undefined
 }
 
-function repeated(node: unknown, path: readonly PropertyKey[], depth: number): PropertyKey[][] {
+export function repeated(node: unknown, path: readonly PropertyKey[], depth: number): PropertyKey[][] {
   if (depth === 0) return []
   if (isSeq(node)) return node.items.flatMap((item, index) => repeated(item, [...path, index], depth - 1))
   if (!isMap(node)) return []

@@ -14,7 +14,7 @@ import { parseAddress, portOf } from '../host/network/addresses/addresses.ts'
 import { listenFault } from './addresses.ts'
 import { type ArgumentLocations, flagValue, secretWarnings, startFaults } from './argument-checks.ts'
 import { fileNameOf, readChecksum } from './checksums.ts'
-import { type ConfigFault, type ConfigLocation, NOWHERE, shown } from './config-error.ts'
+import { type ConfigFault, type ConfigLocation, keyText, NOWHERE, shown } from './config-error.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import type { KairosArguments } from './kairos.ts'
 import type { KairosReading } from './kairos-blocks.ts'
@@ -33,6 +33,8 @@ export interface KubernetesInputs {
   readonly advice: HostProblem[]
   /** Their texts are in the configuration, or in files that it names. */
   readonly brought: LocalManifest[]
+  /** If set, a manifest with an absolute path is not looked for on this computer. */
+  readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
 }
 
 type Arch = KubernetesSettings['artefacts'][number]['arch']
@@ -118,6 +120,13 @@ export function checkArguments(
 }
 
 /** @param before the number of faults so far */
+/** `server.env.X` is `distribution.env.X` to people. */
+function keyInPlan(path: readonly PropertyKey[]): string {
+  const [first, ...rest] = path.map(String)
+  const own = first === 'server' ? rest : path.map(String)
+  return ['distribution', ...(first === 'artefacts' ? ['download'] : own)].join('.')
+}
+
 export function checkedKubernetes(
   { muster, faults, foundingFaults }: KubernetesInputs,
   kind: KubernetesKind,
@@ -143,11 +152,16 @@ export function checkedKubernetes(
   const parsed = kubernetesSettingsSchema.safeParse(settings)
   if (parsed.success) return parsed.data
   const [issue] = parsed.error.issues
+  const key = keyInPlan(issue?.path ?? [])
+  const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
   faults.push({
-    ...muster.place('distribution'),
-    key: 'muster.distribution',
-    message: issue?.message ?? 'does not fit into the cluster’s plan',
-    hint: 'every member stores these settings: shorten arguments, rules and URLs',
+    ...muster.place(key),
+    key: keyText(['muster', ...key.split('.')]),
+    message:
+      issue?.code === 'too_big'
+        ? `has more than ${issue.maximum} ${unit}`
+        : (issue?.message ?? 'does not fit into the cluster’s plan'),
+    hint: 'every member stores these settings: shorten arguments, variables, rules and URLs',
   })
   return null
 }

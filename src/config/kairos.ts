@@ -49,7 +49,7 @@ export interface KairosDraft {
   /** The file enables Kairos' DHT, which connects machines of several sites. */
   wantsInternet: boolean
   names: boolean | null
-  serverPreference: 'prefer' | 'avoid' | null
+  serverPreference: 'prefer' | null
   isAgent: boolean
   readonly k3s: KairosK3s
   /** What Kairos would start. */
@@ -200,13 +200,14 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     'master, worker or none',
     z.enum(['master', 'worker', 'none', '']),
     (value, draft, warn) => {
-      if (value === undefined || value === '') return
+      // To Kairos, none means that the machine has no fixed role.
+      if (value === undefined || value === '' || value === 'none') return
       if (value === 'worker') {
         draft.isAgent = true
         return
       }
-      draft.serverPreference = value === 'master' ? 'prefer' : 'avoid'
-      if (value === 'master' && draft.expect?.isFrom === 'default') {
+      draft.serverPreference = 'prefer'
+      if (draft.expect?.isFrom === 'default') {
         warn(
           'config.role',
           'in Kairos, a machine with this role does not wait for others; in muster, it waits for a second one',

@@ -1,9 +1,9 @@
 /** The manifests under `muster.distribution:`. Other machines get the texts of local files from this one. */
 import { createHash } from 'node:crypto'
-import { basename } from 'node:path'
+import { basename, isAbsolute } from 'node:path'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { fileNameOf, readChecksum } from './checksums.ts'
-import { type ConfigFault, type ConfigLocation, shown } from './config-error.ts'
+import { type ConfigLocation, shown } from './config-error.ts'
 import { besideFile, readBytes } from './config-files.ts'
 import type { KubernetesInputs } from './k3s.ts'
 import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from './manifest/read-manifest.ts'
@@ -46,7 +46,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     // Only prevents a founding: a member follows the plan, even if the file is gone.
     const own =
       content === undefined
-        ? fromFile(file ?? '', place, foundingFaults)
+        ? fromFile(file ?? '', place, inputs)
         : { bytes: Buffer.from(content), source: `the content of ${kept}` }
     if (own === null) return []
     const reading = readManifest(own.bytes, own.source)
@@ -94,7 +94,15 @@ export const manifestName = (name: string): string =>
     .slice(0, NAME_MAX)
     .replace(/^-+|-+$/g, '')
 
-function fromFile(file: string, place: ConfigLocation, faults: ConfigFault[]): Given | null {
+function fromFile(
+  file: string,
+  place: ConfigLocation,
+  { foundingFaults: faults, inImage }: KubernetesInputs,
+): Given | null {
+  if (inImage !== undefined && isAbsolute(file)) {
+    const bytes = inImage.get(file)
+    return bytes === undefined ? null : { bytes, source: `${file} of the system` }
+  }
   const source = besideFile(place.file, file)
   const read = readBytes(source, faults, place, MANIFEST_BYTES_MAX, TOO_LARGE)
   return read === null ? null : { bytes: read.bytes, source }

@@ -9,7 +9,7 @@ import { type EdgevpnToken, networkLabel, readEdgevpnToken } from './edgevpn.ts'
 import type { KairosReading } from './kairos-blocks.ts'
 import type { MusterBlock } from './muster-block.ts'
 import { withoutComments } from './pasted-text.ts'
-import { bareToken } from './pasted-token.ts'
+import { bareToken, tokenAsWritten } from './pasted-token.ts'
 import { holdsToken } from './secrecy.ts'
 
 /** Kairos' networks may have no name. */
@@ -26,8 +26,11 @@ export interface TokenText {
 export interface ConfiguredToken {
   readonly token: Token
   readonly isForeign: boolean
-  /** 0536c11 read only the first line of an EdgeVPN token, and founded clusters with the result. */
-  readonly former: Token | null
+  /**
+   * Earlier releases founded clusters with a part of a wrapped EdgeVPN token: 0536c11 with its first line,
+   * 3613af61 without the end of one that a mail program had encoded.
+   */
+  readonly former: readonly Token[]
 }
 
 /** Their secret is the hash of this. */
@@ -106,7 +109,7 @@ export function readToken(
       const token = parseToken(text)
       if (isExample(token))
         warn('config.weak-token', 'this is the token from the examples, which everyone knows', HOW)
-      return { token, isForeign: false, former: null }
+      return { token, isForeign: false, former: [] }
     } catch (error) {
       if (!(error instanceof TokenError)) throw error
       if (LONG_BASE64.test(text)) {
@@ -147,7 +150,8 @@ export function readToken(
   // Two networks' names may become the same label.
   const more = networkId === null || network === networkId ? [] : [networkId]
   const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
-  const first = readEdgevpnToken(written.split('\n')[0]?.trim() ?? '')
-  const former = first === null || isDeepStrictEqual(first.material, foreign.material) ? null : tokenOf(first)
-  return { token: tokenOf(foreign), isForeign: true, former }
+  const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]
+    .flatMap((part) => readEdgevpnToken(part) ?? [])
+    .filter(({ material }) => !isDeepStrictEqual(material, foreign.material))
+  return { token: tokenOf(foreign), isForeign: true, former: former.map(tokenOf) }
 }

@@ -9,6 +9,7 @@ import { parseReference, type RegistrySettings } from '../host/slots/images/regi
 import { type HealthSettings, SLOT_KINDS, type SlotsSettings } from '../host/slots/slot-settings.ts'
 import { type ConfigFault, type ConfigLocation, locationText } from './config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
+import { dockerPassword, type Login } from './docker-login.ts'
 import type { MergedConfig } from './merged-config.ts'
 import { secretOf } from './pasted-text.ts'
 import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants } from './values.ts'
@@ -165,7 +166,8 @@ function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings>
         'set both username and password_file, or neither',
       )
     }
-    const password = file === undefined ? null : readPassword(file, place, inputs)
+    const password =
+      file === undefined ? null : readPassword(file, { registry: name, username }, place, inputs)
     if (name === null) continue
     read.set(name, {
       mirror: mirror ?? null,
@@ -194,13 +196,25 @@ export function readCaCertificates(
 
 function readPassword(
   named: string,
+  login: Login,
   place: ConfigLocation,
   { faults, warnings }: OsInputs,
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
   const source = readConfigFile(file, false, faults, place, PASSWORD_BYTES_MAX)
   if (source === null) return null
-  const password = secretOf(source.text)
+  const ofDocker = dockerPassword(source.text, login)
+  // A member with such a file has run before, and must go on starting.
+  if (ofDocker === null) {
+    warnings.push({
+      code: 'config.ignored',
+      severity: 'warning',
+      message: `${file} is Docker’s config.json, and has no password of ${login.username} for ${login.registry}`,
+      hint: 'write only the password into a file, and name that one as password_file',
+    })
+    return null
+  }
+  const password = ofDocker ?? secretOf(source.text)
   if (password === null || password === '') {
     const message =
       password === null ? 'has several lines, but must contain only the password' : 'contains no password'

@@ -35,6 +35,7 @@ const STRAY: readonly (readonly [line: RegExp, is: string])[] = [
   [/^\{\\rtf/, 'the file is formatted text (RTF): save it as plain text'],
   [/^\s*<(!doctype|html|\?xml)\b/i, 'the file is a web page: download the file that the page shows'],
   [/^(<{7}|={7}|>{7})( |$)/, 'this line marks a merge conflict: keep one of the two versions'],
+  [/[:-] +\{\{/, 'this is a template’s placeholder, which muster does not fill in: write the value itself'],
   [/^\s*(EOF$|cat .*<<)/, 'this line belongs to a shell command: remove it'],
   [/^(?!muster1|b3Rw)[A-Za-z0-9+/]{8,}={0,2}$/, 'this line continues the one above: join them'],
   [/^\s*[A-Za-z_][\w-]*:[^\s:/]/, 'a space is missing after the colon'],

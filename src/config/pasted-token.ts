@@ -12,6 +12,20 @@ const TEXT_MAX = 16_384
 const LINES_MAX = 64
 
 export function bareToken(text: string): string {
+  const found = tokenAsWritten(text)
+  if (text.length > TEXT_MAX || readEdgevpnToken(found)?.missing.length === 0) return found
+  // A mail program (quoted-printable) ends each wrapped line with =, and writes a real = as =3D.
+  const decoded = tokenAsWritten(
+    text
+      .replace(/=\s+/g, '')
+      .replaceAll('=3D', '=')
+      .replace(/=(20|0[9AD])/g, ' '),
+  )
+  return readEdgevpnToken(decoded)?.missing.length === 0 ? decoded : found
+}
+
+/** What 3613af61 found. */
+export function tokenAsWritten(text: string): string {
   if (text.length > TEXT_MAX) return text
   const own = [
     ...(text.match(OWN) ?? []),

@@ -1,7 +1,6 @@
 /** The keys under `muster:`. All are optional here: files are merged first. */
 import { isIP } from 'node:net'
 import { peerIdFromString } from '@libp2p/peer-id'
-import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { nodeId } from '../core/ground/ids.ts'
 import type { ServerTarget, VpnMode } from '../core/ground/settings.ts'
@@ -14,6 +13,7 @@ import { distributionKeys } from './distribution.ts'
 import { eventKeys } from './events.ts'
 import { cidrFault } from './mesh-range.ts'
 import { osKeys } from './os.ts'
+import { addressKey } from './shared-address.ts'
 import {
   absolutePath,
   checked,
@@ -96,11 +96,6 @@ function isEd25519(value: string): boolean {
   }
 }
 
-/** For a machine, and reachable by others. */
-const isShareable = (value: string): boolean =>
-  isIP(value) !== 0 &&
-  ['private', 'unicast', 'uniqueLocal', 'carrierGradeNat', 'reserved'].includes(ipaddr.parse(value).range())
-
 const SERVER_TARGETS: readonly ServerTarget[] = ['auto', 1, 3, 5, 7]
 const VPN_MODES: readonly VpnMode[] = ['wireguard', 'none']
 
@@ -155,19 +150,12 @@ function makeKeys() {
     servers: oneOf(SERVER_TARGETS, 'auto, 1, 3, 5 or 7'),
     admission: oneOf(['open', 'approve'], 'open or approve'),
     promote: oneOf(['founders', 'any'], 'founders or any'),
-    replace_after: z.preprocess(
-      (value) => (value === 'never' ? '0s' : value),
-      duration(REPLACE_AFTER_MAX_MS, '720h'),
-    ),
+    replace_after: duration(REPLACE_AFTER_MAX_MS, '720h', 'never'),
     operators: z
       .array(checked('a public key', operatorFault).transform(nodeId), wants('a list of public keys'))
       .max(16, 'has more than 16 items'),
     max_nodes: whole(1, 4_096),
-    address: checked('an IP address', (value) =>
-      isShareable(value)
-        ? null
-        : `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`,
-    ).transform((value) => ipaddr.parse(value).toString()),
+    address: addressKey(),
     vpn: section(vpn),
     distribution: section(distribution.distribution),
     origin: section(origin),

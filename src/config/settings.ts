@@ -13,9 +13,10 @@ import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { readK0s } from './k0s.ts'
 import { type KubernetesInputs, readK3s } from './k3s.ts'
 import { isOfK3s } from './kairos.ts'
-import { isPrivate, kubernetesFault, overlaps } from './mesh-range.ts'
+import { isPrivate, kubernetesFault } from './mesh-range.ts'
 import type { ConfiguredToken, TokenText } from './network-token.ts'
 import { DEFAULTS } from './schema.ts'
+import { readSharedAddress } from './shared-address.ts'
 
 const FREE_RANGE = 'use a private range that none of your networks uses, such as 10.86.0.0/16'
 
@@ -104,24 +105,8 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     promote: values.promote ?? MEMBERSHIP_DEFAULTS.promote,
     replaceAfterMs: values.replace_after ?? MEMBERSHIP_DEFAULTS.replaceAfterMs,
     operators: values.operators ?? MEMBERSHIP_DEFAULTS.operators,
-    ...sharedAddress(inputs, vpnCidr),
+    ...readSharedAddress(inputs, { kind, vpnCidr, k3s }),
   }
-}
-
-/** Kairos' files ask kube-vip for such an address; muster moves it without kube-vip. */
-function sharedAddress({ muster, kairos, faults }: KubernetesInputs, vpnCidr: string): { address?: string } {
-  const { values } = muster
-  const { eip, enabled } = kairos.draft.k3s.kubevip
-  const theirs = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
-  const address = values.address ?? theirs
-  if (address === null) return {}
-  if (overlaps(`${address}/32`, vpnCidr))
-    faults.push({
-      ...(values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')),
-      message: `is in ${vpnCidr}, the range of the mesh`,
-      hint: 'use a free address on the network through which people reach the servers',
-    })
-  return { address }
 }
 
 function defaultSettleMs(expect: number, hasRendezvous: boolean): number {

@@ -1,6 +1,7 @@
 /** Types of values for the schema, with messages for people. */
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
+import { durationMs } from '../core/ground/duration.ts'
 import { shown } from './config-error.ts'
 import { holdsToken } from './secrecy.ts'
 
@@ -80,19 +81,15 @@ export const texts = (what: string, nameFault: (name: string) => string | null) 
       }
     })
 
-const DURATION = /^(\d{1,6})(ms|s|m|h)$/
-const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 }
-
-export const duration = (maxMs: number, longest: string) =>
-  checked('a duration such as 10s, 500ms or 2m', (value) =>
-    durationMs(value) > maxMs
-      ? `must be a duration from 0s to ${longest}, such as 10s or 2m, not ${shown(value)}`
-      : null,
-  ).transform(durationMs)
-
-function durationMs(value: string): number {
-  const match = DURATION.exec(value)
-  return match === null ? Number.POSITIVE_INFINITY : Number(match[1]) * (UNIT_MS[match[2] ?? ''] ?? 1)
+/** @param zero a word that stands for 0s, such as `never` */
+export function duration(maxMs: number, longest: string, zero?: string) {
+  const what = `a duration such as 10s, 2m or 1h30m${zero === undefined ? '' : `, or ${zero}`}`
+  const read = (value: string): number | null => (value.toLowerCase() === zero ? 0 : durationMs(value))
+  return checked(what, (value) => {
+    const ms = read(value)
+    if (ms === null) return `must be ${what}, not ${shown(value)}`
+    return ms > maxMs ? `must be a duration from 0s to ${longest}, not ${shown(value)}` : null
+  }).transform((value) => read(value) ?? 0)
 }
 
 const RATE = /^(\d{1,6})([kMG])B\/s$/

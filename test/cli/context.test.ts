@@ -327,13 +327,43 @@ describe('contexts.yaml', () => {
   it.each([
     ['contexts: [', /line 1: this is not valid YAML/],
     ['contexts: {shop: {key: me.pem}}', /contexts\.shop\.addresses/],
-    ['contexts: {"../shop": {addresses: [a], key: b}}', /contexts/],
+    ['contexts: {"../shop": {addresses: [a], key: b}}', /contexts\.\.\.\/shop: a name has/],
+    ['contexts: {my shop: {addresses: [a], key: b}}', /contexts\.my shop: .* no spaces/],
+    [
+      'contexts:\n- shop: {addresses: [a], key: b}',
+      /line 1: contexts: must be a map with the clusters’ names/,
+    ],
+    [
+      'contexts: {shop: {addresses: 192.0.2.1, key: b}}',
+      /contexts\.shop\.addresses: must be a list .* in \[ \]/,
+    ],
+    [
+      'contexts:\n  shop: {addresses: [a], key: b}\n  shop: {addresses: [c], key: b}',
+      /line 3: contexts\.shop: appears twice/,
+    ],
   ])('that is wrong is named with the place: %s', async (text, message) => {
     const { type, contexts } = laptop(lab().directory)
     writeFileSync(contexts, text, { mode: 0o600 })
     const ran = await type(['--cluster', 'shop', 'status'])
     expect([ran.code, ran.stderr]).toEqual([2, expect.stringMatching(message)])
     expect(ran.stderr).toContain(contexts)
+  })
+
+  it('hides no cluster because another one has a mistake, and keeps that one’s lines', async () => {
+    const { type, contexts } = await met()
+    writeFileSync(
+      contexts,
+      readFileSync(contexts, 'utf8').replace('contexts:\n', 'contexts:\n  till: {addresses: a, key: b}\n'),
+    )
+    expect((await type(['--cluster', 'shop', 'status'])).code).toBe(0)
+    const { stdout, stderr } = await type(['context', 'list'])
+    expect([stdout, stderr]).toEqual([
+      expect.stringContaining('shop'),
+      expect.stringContaining('contexts.till.addresses'),
+    ])
+    expect((await type(['context', 'use', 'shop'])).code).toBe(0)
+    expect(readFileSync(contexts, 'utf8')).toContain('till:')
+    expect((await type(['context', 'remove', 'till'])).code).toBe(0)
   })
 
   it('may have been written by hand, with numbers as names and nothing in it', async () => {

@@ -8,12 +8,17 @@ it.each([
   ['1.5s', 1_500],
   ['5m', 300_000],
   ['1h', 3_600_000],
+  ['1h30m', 5_400_000],
+  ['1.5H', 5_400_000],
+  ['30min', 1_800_000],
+  ['1d', 86_400_000],
+  ['2 days 1h', 176_400_000],
   ['168h', 604_800_000],
 ])('reads %s', (text, ms) => {
   expect(parseDuration(text)).toBe(ms)
 })
 
-it.each(['', '5', 's', '5 s', '-5s', '0s', '1d', '1h30m', '169h', '1e3s', 'Infinitys', '５s'])(
+it.each(['', '5', 's', '1M', '-5s', '0s', '8d', '1h30', '169h', '1e3s', 'Infinitys', '５s'])(
   'refuses %j',
   (text) => {
     expect(() => parseDuration(text)).toThrow('is not a duration')

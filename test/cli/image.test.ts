@@ -47,15 +47,6 @@ it.each([
     /write the token itself/,
   ],
   [
-    'a manifest of this computer',
-    () => {
-      writeFileSync(join(directory, 'app.yaml'), 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n')
-      return `#cloud-config\nmuster:\n  token: ${tokenFor(3)}\n  distribution: {manifests: [{file: app.yaml}]}\n`
-    },
-    /shop\.yaml:4: .*file: names a file that the machines will not have/,
-    /write its text here instead/,
-  ],
-  [
     'another file of this computer',
     () => {
       writeFileSync(join(directory, 'password'), 'secret', { mode: 0o600 })

@@ -144,6 +144,13 @@ describe('muster config set', () => {
     expect(ordered()).toBeUndefined()
   })
 
+  it('takes a value that looks like an option, and no option that it does not know', async () => {
+    await config(['set', 'distribution.env.FLAGS', '--verbose', '--yes'])
+    expect(ordered()).toMatchObject({ settings: { k3s: { server: { env: { FLAGS: '--verbose' } } } } })
+    const { code, stderr } = await config(['set', 'servers', '3', '--dryrun', '--yes'])
+    expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '--dryrun'")])
+  })
+
   it('refuses where somebody else changed the settings while the person was asked', async () => {
     class Slow extends Screen {
       override write(text: string): boolean {

@@ -31,7 +31,7 @@ describe('a fault', () => {
       '5 muster.vpn.mode: must be wireguard or none, not "tunnel"',
       '5 muster.vpn.prot: unknown key',
       '6 muster.expect: must be a whole number from 1 to 512, not "none"',
-      '2 muster.settle: must be a duration from 0s to 60m, such as 10s or 2m, not "soon"',
+      '2 muster.settle: must be a duration such as 10s, 2m or 1h30m, not "soon"',
       '3 muster.listne: unknown key',
     ])
   })
@@ -96,11 +96,11 @@ describe('a value', () => {
     ['servers: none', '4 muster.servers: must be auto, 1, 3, 5 or 7, not "none"'],
     ['admission: closed', '4 muster.admission: must be open or approve, not "closed"'],
     ['promote: all', '4 muster.promote: must be founders or any, not "all"'],
-    ['replace_after: 3', '4 muster.replace_after: must be a duration such as 10s, 500ms or 2m, not 3'],
     [
-      'replace_after: 721h',
-      '4 muster.replace_after: must be a duration from 0s to 720h, such as 10s or 2m, not "721h"',
+      'replace_after: 3',
+      '4 muster.replace_after: must be a duration such as 10s, 2m or 1h30m, or never, not 3',
     ],
+    ['replace_after: 721h', '4 muster.replace_after: must be a duration from 0s to 720h, not "721h"'],
     [
       'operators: [me]',
       '4 muster.operators.0: is not an operator’s public key, which begins with 12D3KooW: see `muster operator new`',
@@ -140,8 +140,8 @@ describe('a value', () => {
       'server_preference: always',
       '4 muster.server_preference: must be prefer, neutral or avoid, not "always"',
     ],
-    ['settle: 10', '4 muster.settle: must be a duration such as 10s, 500ms or 2m, not 10'],
-    ['settle: 61m', '4 muster.settle: must be a duration from 0s to 60m, such as 10s or 2m, not "61m"'],
+    ['settle: 10', '4 muster.settle: must be a duration such as 10s, 2m or 1h30m, not 10'],
+    ['settle: 61m', '4 muster.settle: must be a duration from 0s to 60m, not "61m"'],
     ['listen: []', '4 muster.listen: has no address to listen on'],
     ['listen: [node-1]', '4 muster.listen.0: must be an IP address of this machine, not "node-1"'],
     ['state: muster', '4 muster.state: must be an absolute path'],

@@ -69,7 +69,7 @@ const CASES: readonly (readonly [key: string, value: string, effect: Readonly<Re
   ['p2p.minimum_nodes', '3', { expect: 3, warns: 'config.minimum-nodes' }],
   ['p2p.role', 'master', { serverPreference: 'prefer', warns: 'config.role,config.role' }],
   ['p2p.role', 'worker', { serverPreference: 'never' }],
-  ['p2p.role', 'none', { serverPreference: 'avoid', warns: 'config.role' }],
+  ['p2p.role', 'none', {}],
   ['p2p.role', '""', {}],
   ['p2p.disable_dht', 'true', { dht: false }],
   ['p2p.disable_dht', 'yes', { dht: false }],

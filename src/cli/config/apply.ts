@@ -65,7 +65,8 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   // nothing.
   const stays = [...NEVER_RESET, ...(options.allowDowngrade ? [] : PROGRAM)]
   // Downloads of the old version are useless once the file has another version.
-  const isOtherVersion = !unsaid.includes('k3s.version') && settings.cluster.k3s?.version !== current.k3s?.version
+  const isOtherVersion =
+    !unsaid.includes('k3s.version') && settings.cluster.k3s?.version !== current.k3s?.version
   const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
   const kept = keepingCurrent(current, settings.cluster, keepable)
   const wanted = options.keep

@@ -85,7 +85,8 @@ export async function changeSettings(
   refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(wanted).operators, context)
   const effects = await effectLines(current, wanted, options, context)
   const lines = diffLines(changes, about)
-  if (options.dryRun === true) return context.print([...lines, ...removalLines(current, wanted), ...(remark ? [remark] : [])].join('\n'))
+  if (options.dryRun === true)
+    return context.print([...lines, ...removalLines(current, wanted), ...(remark ? [remark] : [])].join('\n'))
   reasonAndKeyOf(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
@@ -157,7 +158,7 @@ function removalLines(current: ClusterSettings, wanted: ClusterSettings): string
 
 /** Such as what Kubernetes will refuse in a manifest. */
 export function remarkAdvice(advice: readonly HostProblem[], context: Context): void {
-  for (const { message, hint } of advice) context.remark(`warning: ${plain(message)}\n  hint: ${plain(hint)}`)
+  for (const { message, hint } of advice) context.remark(`warning: ${message}; ${hint}`)
 }
 
 export const uploadingManifests =

@@ -25,7 +25,8 @@ const SET_HELP = `${COMMAND_HELP}${KEYS}
 To upgrade k3s, set \`distribution.version\`: addresses and checksums follow, if \`distribution.download\` is set. From a
 file, use \`muster k3s upgrade ./k3s\`.
 
-To add an item to a list: \`muster config add distribution.args --disable=traefik\`.
+Lists and maps are written as YAML, such as '[a, b]'; any other value is taken as it is typed. To add an item to a list:
+\`muster config add distribution.args --disable=traefik\`.
 
 Examples:
   muster config set distribution.version v1.36.3+k3s1
@@ -36,10 +37,13 @@ const LIST_HELP = `${COMMAND_HELP}${KEYS}
 
 Examples:
   muster config add distribution.args --disable=traefik
-  muster config remove distribution.args --disable=traefik`
+  muster config remove distribution.args --disable=traefik
+  muster config remove distribution.images shop.tar         images and manifests go by their names`
 
 export function addConfigSet(config: Verb, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('set')))
+    // Values may look like options: --disable=traefik.
+    .allowUnknownOption()
     .usage('[options] <key> <value> [<key> <value> …]')
     .argument('<words...>', 'keys, each with its value')
     .summary('change single settings of the cluster')
@@ -92,6 +96,8 @@ const withoutPrefix = (key: string): string => key.replace(/^muster\./, '')
 function keyValuePairs(words: readonly string[]): SettingEdit[] {
   const [first, ...rest] = words
   if (first === undefined) return []
+  if (first.startsWith('-'))
+    throw new UsageError(`unknown option '${first}'`, '`muster help config set` lists the options')
   const [, key, value] = /^([\w.]+)=([\s\S]*)$/.exec(first) ?? []
   if (key !== undefined && value !== undefined)
     return [{ kind: 'set', key: withoutPrefix(key), value }, ...keyValuePairs(rest)]

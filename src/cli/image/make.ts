@@ -1,6 +1,7 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { readDiskConfig } from '../../config/disk-config.ts'
+import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import type { NodeConfig } from '../../config.ts'
 import { shellWord } from '../../core/ground/shell-quoted.ts'
 import { type MadeDisk, makeDisk } from '../../host/disk-images/make.ts'
@@ -20,6 +21,9 @@ The system is docker://REGISTRY/NAME:TAG, or a path: a file that \`docker save\`
 directory with a root file system, or an image of one. It must contain a kernel, an initrd that mounts slots, and muster:
 use images of Kairos, or those of config/debian/Dockerfile. The machines need the same architecture as this computer:
 x86-64 or arm64.
+
+A manifest that the cloud-config names by a relative path goes into the disk image. Files with absolute paths must be in
+the system.
 
 All machines get the same disk image. It contains the token, so only its owner can read the file. The last partition grows
 to the end of a larger disk at the first boot. It boots with UEFI, without Secure Boot, and with a BIOS.
@@ -53,7 +57,8 @@ export function addImageMake(image: Command, context: Context): void {
 async function make(system: string, file: string, options: Options, context: Context): Promise<void> {
   const { io, remark, end } = context
   const slotBytes = options.slot === undefined ? null : bytesOf(options.slot)
-  const { config, text, blocks, others, files } = readDiskConfig(file, options.oneMachine === true, io.env)
+  const disk = readDiskConfig(file, options.oneMachine === true, io.env)
+  const { config, text, blocks, others, files, oemFiles } = disk
   const { network } = config.settings
   const output = resolve(options.output ?? `${network}.img`)
   const remarks = config.warnings.map(({ message, hint }) => `${message}; ${hint}`)
@@ -61,6 +66,12 @@ async function make(system: string, file: string, options: Options, context: Con
   const made = await makeDisk(system, {
     output,
     cloudConfig: text,
+    oemFiles,
+    async checkSystem(read) {
+      const found = new Map<string, Uint8Array>()
+      for (const path of disk.manifests) found.set(path, await read(path, MANIFEST_BYTES_MAX + 1))
+      remarks.push(...disk.checkManifests(found).map(({ message, hint }) => `${message}; ${hint}`))
+    },
     wanted: { program: programOf(config), blocks, others, files },
     slotBytes,
     registries: config.os.registries,

@@ -90,7 +90,13 @@ async function serve(path: string, options: Options, context: Context): Promise<
 /** Reads it as the machines will. Theirs may be a later release, with keys that this one refuses. */
 export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterOnDisk | null {
   try {
-    const { token, settings } = readConfig({ files: [cloudConfig], env: {}, flags: {}, isForOthers: true })
+    const { token, settings } = readConfig({
+      files: [cloudConfig],
+      env: {},
+      flags: {},
+      isForOthers: true,
+      inImage: new Map(),
+    })
     return { token, address: settings.cluster.address ?? null }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error

@@ -47,8 +47,8 @@ export async function chooseCluster(
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)
   if (asked === undefined && (env.MUSTER_SOCKET || !existsSync(file))) return
   // Most verbs are for this machine.
-  const { readContexts } = await import('./contexts-file.ts')
-  const { all, current } = readContexts(file)
+  const { CONTEXT_NAME, readContexts } = await import('./contexts-file.ts')
+  const { all, current, faulty } = readContexts(file)
   const name = asked ?? current
   if (name === null) return
   if (here === 'never') {
@@ -61,11 +61,17 @@ export async function chooseCluster(
   }
   const site = all.get(name)
   if (site === undefined) {
-    throw new UsageError(
-      `${file} has no cluster ${name}`,
-      all.size === 0
-        ? '`muster context add NAME ADDRESS --key FILE` adds it'
-        : nearest(name, [...all.keys()], 'clusters'),
+    // A name that the file cannot have may be the one that was meant.
+    const [misnamed] = [...faulty].filter(([each]) => !CONTEXT_NAME.test(each))
+    throw (
+      faulty.get(name) ??
+      misnamed?.[1] ??
+      new UsageError(
+        `${file} has no cluster ${name}`,
+        all.size === 0
+          ? '`muster context add NAME ADDRESS --key FILE` adds it'
+          : nearest(name, [...all.keys()], 'clusters'),
+      )
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')

@@ -44,8 +44,9 @@ export function addContext(program: Command, context: Context): Command {
   return group
 }
 
-function list({ json }: JsonOption, { io, terminal, print, printJson }: Context): void {
-  const { current, all } = readContexts(contextsPath(io))
+function list({ json }: JsonOption, { io, terminal, print, printJson, remark }: Context): void {
+  const { current, all, faulty } = readContexts(contextsPath(io))
+  for (const { message } of faulty.values()) remark(plain(message))
   const shown = [...all].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
   if (json) printJson({ apiVersion: 'muster/v1', contexts: shown })
   else if (shown.length === 0) print('none yet: `muster context add NAME ADDRESS --key FILE` adds one')
@@ -83,15 +84,15 @@ async function use(name: string | null, { json }: JsonOption, context: Context):
 
 async function remove(name: string, { json }: JsonOption, context: Context): Promise<void> {
   await changeContexts(contextsPath(context.io), (sites) => {
-    mustBe(name, sites)
+    if (!sites.faulty.has(name)) mustBe(name, sites)
     return { sites: new Map([[name, null]]), ...(sites.current === name ? { current: null } : {}) }
   })
   if (json) context.printJson({ ok: true })
   else context.print(plain(`${name} is no longer in the list`))
 }
 
-function mustBe(name: string, { all }: ClusterContexts): void {
+function mustBe(name: string, { all, faulty }: ClusterContexts): void {
   if (all.has(name)) return
   const hint = all.size === 0 ? 'there are none yet' : nearest(name, [...all.keys()], 'clusters')
-  throw new UsageError(`no cluster is called ${name} here`, hint)
+  throw faulty.get(name) ?? new UsageError(`no cluster is called ${name} here`, hint)
 }

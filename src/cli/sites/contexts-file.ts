@@ -29,7 +29,7 @@ import {
   type YAMLSeq,
 } from 'yaml'
 import * as z from 'zod'
-import { lineAt } from '../../config/document.ts'
+import { lineAt, repeated } from '../../config/document.ts'
 import { errorCode, errorText } from '../../core/ground/error-text.ts'
 import { nodeIdSchema } from '../../core/ground/record.ts'
 import { writeDurablySync } from '../../host/files/durable-file.ts'
@@ -68,15 +68,29 @@ export interface ClusterContext extends Readonly<z.infer<typeof siteSchema>> {
 
 const fileSchema = z.strictObject({
   current: wordSchema.nullable().default(null),
-  contexts: z
-    .record(wordSchema.pipe(z.string().regex(CONTEXT_NAME)), siteSchema)
-    .nullable()
-    .default({}),
+  contexts: z.record(z.string(), z.unknown()).nullable().default({}),
 })
+
+/** What to write, by the key; the last two are for a cluster's entry and for the whole file. */
+const FORMS: Readonly<Record<string, string>> = {
+  current: 'the name of a cluster',
+  contexts:
+    'a map with the clusters’ names as keys, such as `shop: {addresses: [192.0.2.1], key: me.pem}`, without a - before them',
+  addresses: `a list of 1 to ${ADDRESSES_MAX} addresses in [ ], such as [192.0.2.1]`,
+  key: 'the path of the file with your private key',
+  network: 'the name of the network, or be left out',
+  members: 'a map from node IDs to `{name: NAME, server: true}`; `muster context add` writes it anew',
+  reached: 'an address, or be left out',
+  seen: 'a time, or be left out',
+  entry: 'a map such as `{addresses: [192.0.2.1], key: me.pem}`',
+  file: 'a map that begins with `contexts:`',
+}
 
 export interface ClusterContexts {
   readonly current: string | null
   readonly all: ReadonlyMap<string, ClusterContext>
+  /** Entries with a mistake, which are not in `all`. They keep nobody from the other clusters. */
+  readonly faulty: ReadonlyMap<string, UsageError>
 }
 
 /** Null removes a cluster; other keys stay. */
@@ -95,17 +109,19 @@ export const readContexts = (path: string): ClusterContexts => sitesIn(parsed(pa
 
 interface ParsedFile {
   readonly document: Document
-  readonly value: z.infer<typeof fileSchema>
+  readonly current: string | null
+  readonly sites: ReadonlyMap<string, z.infer<typeof siteSchema>>
+  readonly faulty: ClusterContexts['faulty']
 }
 
-function sitesIn({ document, value }: ParsedFile): ClusterContexts {
+function sitesIn({ document, current, sites, faulty }: ParsedFile): ClusterContexts {
   const entries = entriesOf(document)
-  const all = Object.entries(value.contexts ?? {}).map(([name, site]) => {
+  const all = [...sites].map(([name, site]) => {
     const at = sharedIndexIn(addressListOf(entries.get(name), document))
     const addresses = site.addresses.filter((_, index) => index !== at)
     return [name, { ...site, addresses, shared: site.addresses[at] ?? null }] as const
   })
-  return { current: value.current, all: new Map(all) }
+  return { current, all: new Map(all), faulty }
 }
 
 function addressListOf(entry: YAMLMap | undefined, document: Document): YAMLSeq | null {
@@ -134,7 +150,9 @@ function parsed(path: string): ParsedFile {
   const text = textOf(path)
   const lines = new LineCounter()
   const document =
-    text === null || text.trim() === '' ? new Document({}) : parseDocument(text, { lineCounter: lines })
+    text === null || text.trim() === ''
+      ? new Document({})
+      : parseDocument(text, { lineCounter: lines, uniqueKeys: false })
   keepNamesAsWritten(document)
   const [fault] = document.errors
   if (fault !== undefined) {
@@ -144,28 +162,48 @@ function parsed(path: string): ParsedFile {
       `${line === undefined ? '' : `line ${line}: `}this is not valid YAML (${fault.code})`,
     )
   }
-  const value = fileSchema.safeParse(dataIn(document, path))
-  if (value.success) return { document, value: value.data }
-  // With `address: …` the key is unknown and `addresses` is missing. The unknown key is the more helpful error.
-  const { issues } = value.error
-  const issue = issues.find(({ code }) => code === 'unrecognized_keys') ?? issues[0]
-  const place = [
-    ...(issue?.path ?? []),
-    ...(issue?.code === 'unrecognized_keys' ? issue.keys.slice(0, 1) : []),
-  ]
-  const line = lineAt(document, lines, place)
-  const what =
-    issue?.code === 'unrecognized_keys'
-      ? `unknown key; ${nearest(issue.keys[0] ?? '', keysAt(issue.path), 'keys here')}`
-      : (issue?.message ?? 'it does not have the expected form')
-  throw unusableFile(
-    path,
-    `${line === null ? '' : `line ${line}: `}${place.join('.') || 'the file'}: ${what}`,
-  )
+  const faultAt = (place: readonly PropertyKey[], what: string): UsageError => {
+    const line = lineAt(document, lines, place)
+    return unusableFile(
+      path,
+      `${line === null ? '' : `line ${line}: `}${place.join('.') || 'the file'}: ${what}`,
+    )
+  }
+  const file = fileSchema.safeParse(dataIn(document, path))
+  if (!file.success) throw faultAt(...mistakeIn(file.error, []))
+  const faulty = new Map<string, UsageError>()
+  for (const place of repeated(document.contents, [], DEPTH)) {
+    const twice = faultAt(place, 'appears twice; keep one of the two')
+    if (place.length === 1) throw twice
+    faulty.set(String(place[1]), twice)
+  }
+  const sites = new Map<string, z.infer<typeof siteSchema>>()
+  for (const [name, entry] of Object.entries(file.data.contexts ?? {})) {
+    const site = siteSchema.safeParse(entry)
+    if (!CONTEXT_NAME.test(name)) faulty.set(name, faultAt(['contexts', name], NAME_RULE))
+    else if (!site.success) faulty.set(name, faultAt(...mistakeIn(site.error, ['contexts', name])))
+    else if (!faulty.has(name)) sites.set(name, site.data)
+  }
+  return { document, current: file.data.current, sites, faulty }
 }
 
-const keysAt = (path: readonly PropertyKey[]): string[] =>
-  Object.keys(path.length === 0 ? fileSchema.shape : siteSchema.shape)
+/** Down to the keys of a member. */
+const DEPTH = 5
+const NAME_RULE = 'a name has up to 64 letters, digits, dots, _ and -, and no spaces, such as shop-12'
+
+/** @param under empty for the file, else the place of a cluster's entry */
+function mistakeIn({ issues }: z.ZodError, under: readonly string[]): [place: PropertyKey[], what: string] {
+  const isFile = under.length === 0
+  // With `address: …` the key is unknown and `addresses` is missing. The unknown key is the more helpful error.
+  const unknown = issues.find(({ code, path }) => code === 'unrecognized_keys' && path.length === 0)
+  if (unknown?.code === 'unrecognized_keys') {
+    const [key = ''] = unknown.keys
+    const known = Object.keys((isFile ? fileSchema : siteSchema).shape)
+    return [[...under, key], `unknown key; ${nearest(key, known, 'keys here')}`]
+  }
+  const path = issues[0]?.path.slice(0, 1) ?? []
+  return [[...under, ...path], `must be ${FORMS[String(path[0] ?? (isFile ? 'file' : 'entry'))]}`]
+}
 
 /** YAML reads the names `12` and `012` as the same number. */
 function keepNamesAsWritten(document: Document): void {

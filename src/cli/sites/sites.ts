@@ -75,12 +75,13 @@ async function sites({ json, watch }: Options, context: Context): Promise<void> 
 
 /** Worst first. */
 export async function summarizeSites(path: string, leaving: AbortSignal): Promise<SiteSummary[]> {
-  const { all } = readContexts(path)
+  const { all, faulty } = readContexts(path)
   const learnt = new Map<string, ClusterContext>()
   const queue = [...all]
   /** By file. Most people have one key for all, and its certificate takes milliseconds. */
   const keys = new Map<string, OperatorKey>()
-  const seen: SiteSummary[] = []
+  const unknown = { network: null, members: {}, seen: null }
+  const seen = [...faulty].map(([name, { message }]) => silent(name, unknown, message))
   const work = async (): Promise<void> => {
     for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
       const [name, site] = next
@@ -139,7 +140,11 @@ function ofStatus(name: string, status: StatusDocument, { seen: seenAt }: Cluste
   }
 }
 
-const silent = (name: string, { network, members, seen }: ClusterContext, fault: string): SiteSummary => ({
+const silent = (
+  name: string,
+  { network, members, seen }: Pick<ClusterContext, 'network' | 'members' | 'seen'>,
+  fault: string,
+): SiteSummary => ({
   name,
   answers: false,
   network,

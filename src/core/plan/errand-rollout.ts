@@ -16,7 +16,7 @@ export const errandSchema = z.strictObject({
   words: z
     .array(z.string())
     .min(1)
-    .max(256)
+    .max(256, { error: 'the command has more than 256 words' })
     .refine((words) => words.join(' ').length <= WORDS_MAX, {
       error: `the command has more than ${WORDS_MAX} characters`,
     })

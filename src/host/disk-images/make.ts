@@ -7,7 +7,9 @@ import { LABELS, layoutOf } from '../slots/engines/kairos/layout.ts'
 import { EMPTY_RECORD, formatRecord } from '../slots/engines/kairos/record.ts'
 import { seal } from '../slots/engines/kairos/slot-disk.ts'
 import { readSuperblock, uuidOfDigest } from '../slots/engines/kairos/superblock.ts'
+import { findInode } from '../slots/images/debugfs.ts'
 import { checkRoom } from '../slots/images/file-system.ts'
+import { headOf } from '../slots/images/inspect-image.ts'
 import { prepareImage } from '../slots/images/prepare-image.ts'
 import type { RegistrySettings } from '../slots/images/registry/reference.ts'
 import { type PreparedImage, SlotError } from '../slots/slot-engine.ts'
@@ -36,7 +38,11 @@ const PERSISTENT_MIB = 256
 export interface MakeDiskOptions {
   readonly output: string
   readonly cloudConfig: string
+  /** Further files beside the cloud-config, by their paths below /oem. */
+  readonly oemFiles: ReadonlyMap<string, string>
   readonly wanted: SystemRequirements
+  /** Throws if a file of `wanted` has a content that machines would refuse. */
+  checkSystem(read: (path: string, bytesMax: number) => Promise<Uint8Array>): Promise<void>
   /** For each operating system; null: 1.5 times this one. */
   readonly slotBytes: number | null
   readonly registries: ReadonlyMap<string, RegistrySettings>
@@ -73,13 +79,16 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     onStep('unpacking the operating system')
     const image = await prepared(source, join(work, 'system'), options)
     for (const remark of await refuseUnfitSystem(image.path, options.wanted)) options.onRemark(remark)
-    const sizes = sizesFor(image.size, options.slotBytes)
+    await options.checkSystem(async (path, bytesMax) =>
+      headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
+    )
+    const sizes = sizesFor(image.size, options)
     // For the recovery copy and the disk with both; and for a copy of somebody else's image.
     const isOurs = !source.startsWith('file:')
     await checkRoom(work, (isOurs ? 3 : 4) * image.size)
     onStep('writing the disk')
     const trees = await makePartitionTrees(work)
-    await fill(trees, image, isOurs, options.cloudConfig)
+    await fill(trees, image, isOurs, options)
     const disk = join(work, 'disk.img')
     await writeDiskImage(disk, { trees, sizes, arch, work, signal })
     // Another run may have finished first.
@@ -127,7 +136,7 @@ async function prepared(source: string, directory: string, options: MakeDiskOpti
   return prepareImage(wanted, { directory, keys: [], registries, env, signal, ensure })
 }
 
-function sizesFor(bytes: number, slotBytes: number | null): PartitionSizes {
+function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
   if (slotBytes !== null && slotBytes < bytes)
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
@@ -136,15 +145,17 @@ function sizesFor(bytes: number, slotBytes: number | null): PartitionSizes {
     )
   const slot = (slotBytes ?? bytes * GROWTH) / MIB
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
+  const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
+  const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
   // State holds the running, the previous and the next system during an upgrade, and recovery briefly two.
-  return { state: holding(3), recovery: holding(2), oem: OEM_MIB, persistent: PERSISTENT_MIB }
+  return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
 }
 
 async function fill(
   trees: PartitionTrees,
   { path, digest, version }: PreparedImage,
   isOurs: boolean,
-  cloudConfig: string,
+  { cloudConfig, oemFiles }: MakeDiskOptions,
 ): Promise<void> {
   const layout = layoutOf(trees)
   const uuid = uuidOfDigest(digest)
@@ -158,6 +169,11 @@ async function fill(
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
+  for (const [name, text] of oemFiles) {
+    await mkdir(dirname(join(trees.oem, name)), { recursive: true })
+    // Manifests may hold Secrets.
+    await writeFile(join(trees.oem, name), text, { mode: 0o600 })
+  }
 }
 
 /** Hints about images end with a remark about slots, which do not exist here yet. */

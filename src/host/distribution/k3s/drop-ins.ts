@@ -16,6 +16,12 @@ export async function checkDropIns(config: string): Promise<void> {
     try {
       keys = Object.keys(schema.parse(parse((await readIfExists(path)) ?? '')) ?? {})
     } catch (error) {
+      if (error instanceof z.ZodError)
+        throw unreadableConfiguration(
+          'k3s',
+          path,
+          'it must be a map with a line for each flag, such as `disable: traefik`',
+        )
       throw unreadableConfiguration(
         'k3s',
         path,

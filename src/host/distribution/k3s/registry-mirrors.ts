@@ -2,7 +2,7 @@
  * Lets nodes pull images from each other, by k3s' own registry. It shares only images of registries that
  * `registries.yaml` lists as mirrors.
  */
-import { stringify } from 'yaml'
+import { isAlias, isMap, parseDocument, stringify } from 'yaml'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
 import { readIfExists, removeManagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
@@ -26,7 +26,11 @@ export async function writeMirrors(
 
 export async function mirrorsMissing(registries: string): Promise<HostProblem | null> {
   const text = await readIfExists(registries)
-  return text === null || /^mirrors:\s*(?:#.*)?$|^mirrors: *\{ *[^ }]/m.test(text)
-    ? null
-    : noMirrors('k3s', registries)
+  if (text === null) return null
+  const document = parseDocument(text, { uniqueKeys: false })
+  // k3s says itself what is wrong with a file that is no YAML.
+  if (document.errors.length > 0) return null
+  const found = document.get('mirrors', true)
+  const mirrors = isAlias(found) ? found.resolve(document) : found
+  return isMap(mirrors) && mirrors.items.length > 0 ? null : noMirrors('k3s', registries)
 }

@@ -127,14 +127,14 @@ async function resolve(image: string, path: string): Promise<string | null> {
 const HEAD_BYTES = 4_096
 
 /** @param file with symlinks resolved */
-export async function headOf(path: string, file: string): Promise<Uint8Array> {
+export async function headOf(path: string, file: string, bytes: number = HEAD_BYTES): Promise<Uint8Array> {
   const directory = await mkdtemp(join(dirname(path), 'kernel-'))
   try {
     const to = join(directory, 'kernel')
     await debugfs(path, `dump "${file}" ${to}`)
     const dumped = await open(to, 'r')
     try {
-      const { buffer, bytesRead } = await dumped.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)
+      const { buffer, bytesRead } = await dumped.read(Buffer.alloc(bytes), 0, bytes, 0)
       return buffer.subarray(0, bytesRead)
     } finally {
       await dumped.close()

@@ -210,6 +210,8 @@ describe('before anything is started', () => {
     await expect(check()).rejects.toMatchObject(code('reserved-argument'))
     put(join(`${paths.config}.d`, 'old.yaml'), '[nonsense\n')
     await expect(check()).rejects.toMatchObject(code('unreadable-config'))
+    put(join(`${paths.config}.d`, 'old.yaml'), '--disable=traefik\n')
+    await expect(check()).rejects.toThrow('it must be a map with a line for each flag')
   })
 
   it('what is missing is told', async () => {

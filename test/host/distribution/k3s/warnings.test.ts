@@ -49,7 +49,10 @@ describe('the registry within k3s', () => {
   it.each([
     ['configs: {}\n', ['k3s.no-mirrors']],
     ['mirrors: {}\n', ['k3s.no-mirrors']],
+    ['mirrors:\nconfigs: {}\n', ['k3s.no-mirrors']],
     ['mirrors:\n  docker.io:\n', []],
+    ['\ufeffmirrors:\r\n  docker.io:\r\n', []],
+    ['{"mirrors": {"docker.io": {}}}', []],
     ['mirrors: {"*": {}}\n', []],
   ])('leaves a person’s own file as it is: %j is told %j', async (text, codes) => {
     put(paths.registries, text)

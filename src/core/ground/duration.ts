@@ -1,0 +1,25 @@
+/** Durations as people and Go programs write them: 90s, 1.5h, 1h30m, 2 days. */
+
+const UNITS: readonly (readonly [name: RegExp, ms: number])[] = [
+  [/^ms$/i, 1],
+  [/^(s|secs?|seconds?)$/i, 1_000],
+  // A capital M alone means months to some programs.
+  [/^m$/, 60_000],
+  [/^(mins?|minutes?)$/i, 60_000],
+  [/^(h|hrs?|hours?)$/i, 3_600_000],
+  [/^(d|days?)$/i, 86_400_000],
+  [/^(w|weeks?)$/i, 604_800_000],
+]
+const PART = /(\d{1,9}(?:\.\d{1,3})?) ?([a-z]{1,7}) ?/gi
+
+/** @returns milliseconds, or null if the text is no duration. Only a written zero gives 0. */
+export function durationMs(text: string): number | null {
+  if (text === '' || text.replace(PART, '') !== '') return null
+  let sum = 0
+  for (const [, count, name = ''] of text.matchAll(PART)) {
+    const unit = UNITS.find(([pattern]) => pattern.test(name))
+    if (unit === undefined) return null
+    sum += Number(count) * unit[1]
+  }
+  return sum === 0 ? 0 : Math.max(1, Math.round(sum))
+}
