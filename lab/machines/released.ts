@@ -9,13 +9,8 @@ import { installProgram, type MusterProgram } from './program.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/**
- * The oldest release in one cluster with this one. Code only for it is marked “the release before
- * (b34da5e0)”: when this constant changes, test/house lists all that can go.
- */
-export const RELEASE_BEFORE = 'b34da5e0'
-/** The latest release. */
-export const RELEASE_BETWEEN = 'cdb368ca'
+/** The latest release: a cluster must run on it and on this one together, machine by machine. */
+export const RELEASE_BEFORE = '3613af61'
 /** Its clusters must be updated all at once. Later releases open its state. */
 export const FIRST_RELEASE = '0536c11'
 
@@ -57,7 +52,8 @@ async function bringPackages(source: string): Promise<void> {
     })
 }
 
-export function bringRelease(lab: Lab, { program }: Released, name = 'released'): MusterProgram {
-  mkdirSync(join(lab.directory, 'shared', name))
-  return installProgram(program, join(lab.directory, 'shared', name), `${SHARED_PATH}/${name}`)
+export function bringRelease(lab: Lab, { program }: Released): MusterProgram {
+  const directory = join(lab.directory, 'shared/released')
+  mkdirSync(directory)
+  return installProgram(program, directory, `${SHARED_PATH}/released`)
 }

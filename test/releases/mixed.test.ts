@@ -1,15 +1,10 @@
-/** The two releases before, and this one. */
+/** The previous release and this one, in one cluster. */
 import { rmSync } from 'node:fs'
-import { afterAll, beforeAll, expect, it, type TestContext } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
-import {
-  bringRelease,
-  RELEASE_BEFORE,
-  RELEASE_BETWEEN,
-  type Released,
-  release,
-} from '../../lab/machines/released.ts'
+import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
+import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
 import {
   type Cluster,
   counted,
@@ -19,43 +14,27 @@ import {
   startAll,
   theProgram,
   untilReady,
+  untilSeen,
 } from '../lab/cluster.ts'
 
 let made: Released
-let later: Released
 
 beforeAll(async () => {
   made = await release(RELEASE_BEFORE)
-  later = await release(RELEASE_BETWEEN)
 })
-afterAll(() => {
-  for (const { directory } of [made, later]) rmSync(directory, { recursive: true })
-})
-
-/** Three machines, and the releases before where all see them. */
-async function machines(
-  name: string,
-  onTestFinished: TestContext['onTestFinished'],
-): Promise<{ readonly cluster: Cluster; readonly before: MusterProgram; readonly between: MusterProgram }> {
-  const cluster = await createCluster({ name, hosts: 3, distribution: 'etcd' })
-  onTestFinished(() => cluster.lab.destroy())
-  return {
-    cluster,
-    before: bringRelease(cluster.lab, made),
-    between: bringRelease(cluster.lab, later, 'between'),
-  }
-}
+afterAll(() => rmSync(made.directory, { recursive: true }))
 
 async function expectUnderstood(hosts: readonly LabHost[]): Promise<void> {
   for (const host of hosts) expect(await counted(host, 'message.refused'), host.name).toBe(0)
 }
 
-it('forms with an old release, goes over to this one machine by machine and back, and takes in an old one', async ({
+it('forms with the previous release, goes over to this one machine by machine and back, and takes in an old one', async ({
   onTestFinished,
 }) => {
-  const { cluster, before, between } = await machines('mixed', onTestFinished)
-  const { hosts } = cluster.lab
-  const current = await theProgram()
+  const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
+  onTestFinished(() => lab.destroy())
+  const { hosts } = lab
+  const [before, current] = [bringRelease(lab, made), await theProgram()]
   for (const host of hosts) host.install(before)
   await startAll(hosts)
   const genesis = genesisOf(await untilReady(hosts))
@@ -69,24 +48,26 @@ it('forms with an old release, goes over to this one machine by machine and back
     await expectUnderstood(hosts)
   }
   for (const host of hosts) await change(host, current)
-  for (const host of hosts) await change(host, host === hosts[0] ? before : between)
+  for (const host of hosts) await change(host, before)
 
   const [first] = hosts
   if (first === undefined) throw new Error('no hosts')
   await change(first, current)
-  const late = await cluster.lab.addHost()
+  const late = await lab.addHost()
   late.install(before)
   await late.startDaemon()
-  expect(genesisOf(await untilReady(cluster.lab.hosts))).toBe(genesis)
-  await expectUnderstood(cluster.lab.hosts)
+  expect(genesisOf(await untilReady(hosts))).toBe(genesis)
+  await expectUnderstood(hosts)
 })
 
-it.for([{ old: ['before', 'before'] }, { old: ['before', 'between'] }] as const)(
-  'is founded by machines of older releases and one of this: $old',
-  async ({ old }, { onTestFinished }) => {
-    const { cluster, ...releases } = await machines(`founded-${old.join('-')}`, onTestFinished)
-    const { hosts } = cluster.lab
-    for (const [i, name] of old.entries()) hosts[i]?.install(releases[name])
+it.for([1, 2])(
+  'is founded by three machines, %i of them with the previous release',
+  async (old, { onTestFinished }) => {
+    const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
+    onTestFinished(() => lab.destroy())
+    const { hosts } = lab
+    const before = bringRelease(lab, made)
+    for (const host of hosts.slice(0, old)) host.install(before)
     await startAll(hosts)
     const view = await untilReady(hosts)
     genesisOf(view)
@@ -95,3 +76,87 @@ it.for([{ old: ['before', 'before'] }, { old: ['before', 'between'] }] as const)
     await expectUnderstood(hosts)
   },
 )
+
+/** Below `distribution:`, with one manifest: a config map that holds the motto. */
+const withShop = (motto: string) => ({
+  manifests: [
+    {
+      name: 'shop',
+      content: `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: shop, namespace: default}\ndata: {motto: ${motto}}\n`,
+    },
+  ],
+})
+
+/** `muster config apply` of the cluster's first file, with this motto in its manifest. */
+function applyShop(cluster: Cluster, host: LabHost, motto: string) {
+  const up = cluster.upWith(motto, { settings: settings(withShop(motto)) })
+  return host.muster(['config', 'apply', '--yes', up[1] ?? ''])
+}
+
+const untilMotto = (cluster: Cluster, motto: string) =>
+  untilSeen(cluster.lab.hosts, `Kubernetes has the motto ${motto}`, async () => {
+    const text = await machineOf(cluster, cluster.host(1)).raw('/api/v1/namespaces/default/configmaps/shop')
+    return text?.includes(`"motto":"${motto}"`)
+  })
+
+it('applies changed manifests while its machines go over to this release, whichever release is asked', async ({
+  onTestFinished,
+}) => {
+  const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })
+  onTestFinished(() => cluster.lab.destroy())
+  const { hosts } = cluster.lab
+  const before = bringRelease(cluster.lab, made)
+  for (const host of hosts) host.install(before)
+  await startAll(hosts)
+  await untilReady(hosts)
+  await untilMotto(cluster, 'founded')
+  // The first change is typed at this release, the second at the previous one, the third when none has that.
+  for (const [updated, asked] of [
+    [1, 1],
+    [2, 3],
+    [3, 2],
+  ] as const) {
+    const host = cluster.host(updated)
+    await host.stop()
+    host.install(await theProgram())
+    await host.startDaemon()
+    await untilReady(hosts)
+    const { exitCode, stderr } = await applyShop(cluster, cluster.host(asked), `updated-${updated}`)
+    expect(exitCode, stderr).toBe(0)
+    await untilMotto(cluster, `updated-${updated}`)
+    await untilReady(hosts)
+    await expectUnderstood(hosts)
+  }
+})
+
+const FAILED = /core\.failed|bug in muster/
+
+it('recovers, with its manifest applied, where 3613af61 failed at every start because no file named one', async ({
+  onTestFinished,
+}) => {
+  const cluster = await createK3sCluster({ name: 'crash-loop', hosts: 3 })
+  onTestFinished(() => cluster.lab.destroy())
+  const { hosts } = cluster.lab
+  const before = bringRelease(cluster.lab, made)
+  for (const host of hosts) host.install(before)
+  await startAll(hosts)
+  const genesis = genesisOf(await untilReady(hosts))
+  /** A failed daemon of that release may never exit by itself. @returns who has failed since */
+  const restartAll = async (program: MusterProgram): Promise<() => LabHost[]> => {
+    for (const host of hosts) await host.kill9()
+    const lengths = hosts.map((host) => host.log().length)
+    for (const host of hosts) host.install(program)
+    await startAll(hosts)
+    return () => hosts.filter((host, i) => FAILED.test(host.log().slice(lengths[i])))
+  }
+  // The daemon may fail before it answers. The leader fails before it has stored the plan, the others after.
+  await applyShop(cluster, cluster.host(1), 'recovered')
+  await untilSeen(hosts, 'most daemons fail', () => hosts.filter((host) => FAILED.test(host.log())).length >= 2)
+  const failedAgain = await restartAll(before)
+  await untilSeen(hosts, 'a daemon fails at its start', () => failedAgain().length > 0)
+
+  const failedSince = await restartAll(await theProgram())
+  expect(genesisOf(await untilReady(hosts))).toBe(genesis)
+  await untilMotto(cluster, 'recovered')
+  expect(failedSince().map(({ name }) => name)).toEqual([])
+})

@@ -45,22 +45,30 @@ function keysOf(value: unknown, path = ''): string[] {
 
 describe.each([
   {
-    ...{ release: '0536c11', name: 'node-1', role: 'server', index: 12, last: 'ran' },
+    ...{ release: '0536c11', name: 'node-1', role: 'server', term: 2, index: 12, last: 'ran' },
     id: '12D3KooWMXdAP28BjXFyVsHJFjgwWjpHcp61dwpLeMDEUw5VFMDb',
   },
   {
-    ...{ release: '0536c11', name: 'node-4', role: 'agent', index: 12, last: 'ran' },
+    ...{ release: '0536c11', name: 'node-4', role: 'agent', term: 2, index: 12, last: 'ran' },
     id: '12D3KooWRvsTFVMfwH24Ah7Vb4RxuDQPq36Rr1URQ5duxKeh13jg',
   },
   {
-    ...{ release: 'b34da5e0', name: 'node-1', role: 'server', index: 40, last: 'rolled' },
+    ...{ release: 'b34da5e0', name: 'node-1', role: 'server', term: 2, index: 40, last: 'rolled' },
     id: '12D3KooWRFGSo4tK2W6c5oTh86gxsreJu5uBD2xJNYmBPU6AGfah',
   },
   {
-    ...{ release: 'b34da5e0', name: 'node-4', role: 'agent', index: 40, last: 'rolled' },
+    ...{ release: 'b34da5e0', name: 'node-4', role: 'agent', term: 2, index: 40, last: 'rolled' },
     id: '12D3KooWS8avhiAjydEkVE9m4PeeuZvpDXQnyu51MkZyRGbDufDn',
   },
-])('the state that $release left on $name', ({ release, name, id, role, index, last }) => {
+  {
+    ...{ release: '3613af61', name: 'node-1', role: 'server', term: 1, index: 18, last: 'rolled' },
+    id: '12D3KooWN3SKzbGLRKe4v9moZAqBssEygnTqAEqDjc5HG8nKEQaq',
+  },
+  {
+    ...{ release: '3613af61', name: 'node-4', role: 'agent', term: 1, index: 18, last: 'rolled' },
+    id: '12D3KooWFh5eW3LFh4agGvwSnFpKqQBpfsg931G8f51EfRPGYBti',
+  },
+])('the state that $release left on $name', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
   let directory = ''
   beforeEach(() => {
@@ -81,7 +89,7 @@ describe.each([
     const { store, durable, identity, crypto } = await open()
     await store.close()
     expect(identity.id).toBe(id)
-    expect(durable.voting.term).toBe(2)
+    expect(durable.voting.term).toBe(term)
     const { certified, genesis } = durable
     if (certified === null || genesis === null) throw new Error('it holds no plan')
     expect(certified.index).toBe(index)
@@ -177,5 +185,14 @@ describe('what b34da5e0 left beside the state', () => {
     const opened = await openBackup(join(written, 'etcd.backup'), [token], join(directory, 'open'), 'it')
     expect(readFileSync(opened.path)).toHaveLength(20_512)
     rmSync(directory, { recursive: true })
+  })
+})
+
+describe('what 3613af61 left beside the state', () => {
+  const server = join(FIXTURES, '3613af61/node-1')
+  const first = 'fe760fdfa31192bc8a7f2ffc96c0faa0fd8d01867ad5855fb72822972cd8fc93'
+
+  it('is what k3s was started with', () => {
+    expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', artefacts: [first] })
   })
 })
