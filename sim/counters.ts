@@ -74,6 +74,7 @@ const HAPPENINGS = [
   'bytes over narrow links',
   'statuses read',
   'statuses without a quorum',
+  'statuses where the file lacks a key of the plan',
   'seeds with real cryptography',
   'seeds with real encoding',
   'seeds excused',

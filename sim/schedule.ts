@@ -10,6 +10,7 @@ import type { NetworkPlan } from './network.ts'
 import { CLUSTER } from './ordinary.ts'
 import { type Random, randomFrom } from './random.ts'
 import { withCommandsForAll } from './seeds/commands-for-all.ts'
+import { type OwnFile, withDifferingFiles } from './seeds/differing-files.ts'
 import { drawFaults } from './seeds/faults.ts'
 import { drawHunts, type Focus } from './seeds/hunts.ts'
 import { withNewImages } from './seeds/new-images.ts'
@@ -32,6 +33,8 @@ export interface MachinePlan {
   readonly driftPpm: number
   readonly wallOffsetMs: number
   readonly diskMs: readonly number[]
+  /** Absent if the machine has the first day's file, which is the schedule's `cluster`. */
+  readonly file?: OwnFile
 }
 
 export interface Schedule {
@@ -73,6 +76,7 @@ const SUBJECTS: readonly Subject[] = [
   withRuin,
   withCommandsForAll,
   withSharedAddress,
+  withDifferingFiles,
 ]
 
 export function drawSchedule(seed: number): Schedule {

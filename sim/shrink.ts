@@ -153,6 +153,7 @@ const PLAIN = {
 
 const MACHINE_CHANGES: readonly ((machine: MachinePlan, index: number) => MachinePlan)[] = [
   (machine) => ({ ...machine, ...PLAIN }),
+  ({ file: _, ...machine }) => machine,
   (machine) => ({ ...machine, startAt: 0 }),
   (machine) => ({ ...machine, startAt: Math.floor(machine.startAt / 2) }),
   (machine) => ({ ...machine, diskMs: PLAIN.diskMs }),

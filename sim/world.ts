@@ -2,7 +2,7 @@
 
 import type { Event } from '../src/core/events.ts'
 import { digest } from '../src/core/ground/ids.ts'
-import type { Settings } from '../src/core/ground/settings.ts'
+import type { ClusterSettings, Settings } from '../src/core/ground/settings.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { type Keys, realKeymaker, sha256, symbolicKeymaker } from './crypto.ts'
 import type { Datastore } from './datastore.ts'
@@ -19,6 +19,7 @@ import { createOracles, type Oracles } from './oracles.ts'
 import { createQueue } from './queue.ts'
 import { type Random, randomFrom } from './random.ts'
 import type { Schedule } from './schedule.ts'
+import type { OwnFile } from './seeds/differing-files.ts'
 import type { Trace } from './trace.ts'
 
 export interface World {
@@ -319,6 +320,7 @@ function codeOf(event: Event): number {
 
 function settingsOf(schedule: Schedule, index: number, operator: Keys | null): Settings {
   const plan = schedule.machines[index]
+  const cluster = plan?.file === undefined ? schedule.cluster : withFile(schedule.cluster, plan.file)
   return {
     network: 'sim',
     networkId: digest(sha256(new TextEncoder().encode(`network ${schedule.seed}`))),
@@ -328,6 +330,11 @@ function settingsOf(schedule: Schedule, index: number, operator: Keys | null): S
     founders: null,
     serverPreference: plan?.preference ?? 'neutral',
     allowEphemeral: false,
-    cluster: operator === null ? schedule.cluster : { ...schedule.cluster, operators: [operator.id] },
+    cluster: operator === null ? cluster : { ...cluster, operators: [operator.id] },
   }
 }
+
+const withFile = (
+  { distribution, vpnMode, vpnCidr, operators }: ClusterSettings,
+  file: OwnFile,
+): ClusterSettings => ({ ...file, distribution, vpnMode, vpnCidr, operators })

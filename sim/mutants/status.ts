@@ -51,6 +51,12 @@ export const statusMutants: readonly Mutant[] = [
     to: '',
   },
   {
+    name: 'status: a key that the machine’s file lacks is encoded',
+    file: 'kubernetes/settings.ts',
+    from: 'encode(here[key] ?? null)',
+    to: 'encode(here[key])',
+  },
+  {
     name: 'status: who was heard once is alive for ever',
     file: 'consensus/heartbeats.ts',
     from: 'return now - heard < silentAfterMs(state, id) ||',

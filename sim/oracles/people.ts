@@ -96,9 +96,9 @@ export function createPeople(violate: Violate, world: () => World): People {
           )
       }
     },
-    received: ({ index, settings }, from) => {
+    received: ({ index, disk }, from) => {
       // Where dead servers are not replaced, nobody asks which machine heard them.
-      if (settings.cluster.replaceAfterMs === 0) return
+      if (disk.durable?.certified?.plan.settings.replaceAfterMs === 0) return
       const { now } = world()
       const of = heard.get(index) ?? new Map<NodeId, number[]>()
       heard.set(index, of)

@@ -3,6 +3,7 @@
  * missing, and what a person can do.
  */
 import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { ClusterSettings } from '../../src/core/ground/settings.ts'
 import { memberOf, type Plan } from '../../src/core/plan/plan.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
@@ -31,6 +32,10 @@ const SIGNS_MS = 10_000
 
 /** Written down once more, because an oracle asks the core nothing. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
+
+const lacksKey = (file: ClusterSettings, plan: ClusterSettings): boolean =>
+  Object.keys(plan).some((key) => !(key in file)) ||
+  Object.keys(plan.k3s ?? {}).some((key) => !(key in (file.k3s ?? {})))
 
 /** Without a quorum, in one life of a machine. */
 interface Loneliness {
@@ -76,6 +81,8 @@ export function createStatusOracle(
       violate(5, `${id}'s status says that it has ${self.address}, and the plan ${own?.address}`)
     }
     checkHost(machine, status)
+    if (certified !== null && lacksKey(machine.settings.cluster, certified.plan.settings))
+      world().counters.add('statuses where the file lacks a key of the plan')
     const mute = problems.find(({ message, hint, since }) => !(message && hint && Date.parse(since) > 0))
     if (mute !== undefined) violate(11, `${id}'s status says ${mute.code} without words, time or hint`)
     if (self.stage !== 'ready' && problems.length + waitingFor.length === 0 && certified === null) {

@@ -1,0 +1,95 @@
+/**
+ * Seeds whose machines have different configuration files, as in every cluster that has lived for a while:
+ * the first day's file, one with only the token, or a later one. Any of them may be the founder's.
+ */
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/ground/settings.ts'
+import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import type { Fault } from '../faults/list.ts'
+import { CLUSTER } from '../ordinary.ts'
+import type { Random } from '../random.ts'
+import type { Subject } from '../schedule.ts'
+
+/** What may differ. All files agree on what is fixed at the founding, and on the operator's key. */
+export type OwnFile = Omit<ClusterSettings, 'distribution' | 'vpnMode' | 'vpnCidr' | 'operators'>
+
+/** Values for every key, so that the compiler asks for those of a new one, optional or not. */
+type Choices<T> = { readonly [Key in keyof T]-?: readonly Exclude<T[Key], undefined>[] }
+
+const file = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
+const ARGUMENTS = { args: ['--later'], env: { LATER: '1' }, replaceArgs: false, replaceEnv: false }
+
+const OF_CLUSTER: Choices<Omit<OwnFile, 'k3s'>> = {
+  servers: ['auto', 3],
+  admission: ['open'],
+  promote: ['any', 'founders'],
+  replaceAfterMs: [0, 30_000],
+  maxNodes: [32],
+  address: ['192.0.2.10', '192.0.2.11'],
+}
+
+const OF_KUBERNETES: Choices<KubernetesSettings> = {
+  version: ['v1.30.4+k3s1'],
+  artefacts: [[{ arch: 'amd64', url: null, sha256: '1'.repeat(64) }]],
+  images: [[file('images.tar', '2')]],
+  manifests: [[file('shop', '3')], [file('shop', '4'), file('till', '5')]],
+  server: [ARGUMENTS],
+  agent: [ARGUMENTS],
+  flannel: ['host-gw'],
+  registry: [true],
+  // The simulator has no external datastore.
+  external: [false],
+  kubevip: [{ eip: '192.0.2.12', interface: null, mode: 'manifest', version: 'v1.2.3', image: 'kube-vip' }],
+  rules: [[{ match: { names: ['host-*'], role: null }, labels: { later: 'true' }, taints: [] }]],
+}
+
+export const withDifferingFiles: Subject = (schedule, random) => {
+  const { cluster, machines, calmAt } = schedule
+  if (machines.length > 9 || !random.perMille(cluster.k3s === null ? 200 : 500)) return schedule
+  const { manifests } = OF_KUBERNETES
+  const k3s =
+    cluster.k3s !== null && random.perMille(500)
+      ? { ...cluster.k3s, manifests: random.pick(manifests) }
+      : cluster.k3s
+  const firstDay = { ...cluster, k3s }
+  // A person adds an app, so that the plan comes to have a key that no file has.
+  const apps = Array.from(
+    { length: k3s === null ? 0 : random.below(3) },
+    (): Fault => ({
+      kind: 'configure',
+      at: random.below(calmAt),
+      machine: random.below(machines.length),
+      k3s: { manifests: random.pick(manifests) },
+      acceptDowntime: random.perMille(500),
+    }),
+  )
+  return {
+    ...schedule,
+    cluster: firstDay,
+    machines: machines.map((machine) => {
+      const draw = random.pick([null, tokenOnly, later])
+      return draw === null ? machine : { ...machine, file: draw(firstDay, random) }
+    }),
+    faults: [...schedule.faults, ...apps],
+  }
+}
+
+function tokenOnly({ k3s }: ClusterSettings): OwnFile {
+  const { servers, admission, maxNodes } = CLUSTER
+  const { promote, replaceAfterMs } = MEMBERSHIP_DEFAULTS
+  return { servers, admission, maxNodes, promote, replaceAfterMs, k3s: k3s && plainKubernetes() }
+}
+
+/** Each key is as on the first day, or has another value, or was taken out of the file. */
+function later(firstDay: ClusterSettings, random: Random): OwnFile {
+  const edited = <T extends object>(first: T, defaults: T, choices: Choices<T>): T => {
+    const entries = (Object.keys(choices) as (keyof T)[]).map((key) => [
+      key,
+      [first[key], defaults[key], random.pick(choices[key])][random.below(3)],
+    ])
+    return Object.fromEntries(entries.filter(([, value]) => value !== undefined))
+  }
+  return {
+    ...edited<Omit<OwnFile, 'k3s'>>(firstDay, tokenOnly(firstDay), OF_CLUSTER),
+    k3s: firstDay.k3s && edited(firstDay.k3s, plainKubernetes(), OF_KUBERNETES),
+  }
+}
