@@ -151,7 +151,11 @@ it('recovers, with its manifest applied, where 3613af61 failed at every start be
   }
   // The daemon may fail before it answers. The leader fails before it has stored the plan, the others after.
   await applyShop(cluster, cluster.host(1), 'recovered')
-  await untilSeen(hosts, 'most daemons fail', () => hosts.filter((host) => FAILED.test(host.log())).length >= 2)
+  await untilSeen(
+    hosts,
+    'most daemons fail',
+    () => hosts.filter((host) => FAILED.test(host.log())).length >= 2,
+  )
   const failedAgain = await restartAll(before)
   await untilSeen(hosts, 'a daemon fails at its start', () => failedAgain().length > 0)
 

@@ -1,0 +1,180 @@
+/**
+ * What the random operator can type: the files that it has at hand, and values by what they are asked for.
+ * Every address is one of the lab, every path is on a lab machine's own disk or in its read-only share, and
+ * every command changes nothing.
+ */
+import { createHash } from 'node:crypto'
+import { stringify } from 'yaml'
+import { DISK_PATH, SHARED_PATH } from '../machines/lab-machine.ts'
+
+export const MACHINES = 4
+/** The web server comes after the machines. It serves {@link FILES}, and takes webhooks. */
+export const ORIGIN = `10.77.0.${MACHINES + 1}:8000`
+export const SHARED_ADDRESS = '10.77.0.100'
+
+export const FOLDER = `${SHARED_PATH}/origin`
+/** Where commands are typed, and write. */
+export const HOME = `${DISK_PATH}/home`
+export const OWN_FILE = '/etc/muster/muster.yaml'
+export const OPERATOR_KEY = `${HOME}/operator.key`
+export const CONTEXT = 'lab'
+/** Made before the first step. */
+export const BACKUP = 'first'
+/** Of the doubles `k3s` and `k3s-next` in {@link FOLDER}, whose checksums are in `sha256sum.txt` there. */
+export const VERSIONS = { k3s: 'v1.33.10+k3s1', 'k3s-next': 'v1.34.1+k3s1' } as const
+
+const configMap = (name: string, motto: string): string =>
+  stringify({
+    apiVersion: 'v1',
+    kind: 'ConfigMap',
+    metadata: { name, namespace: 'default' },
+    data: { motto },
+  })
+
+export const FILES = {
+  'shop.yaml': configMap('shop', 'first'),
+  'till.yaml': `${configMap('till', 'first')}---\n${configMap('drawer', 'first')}`,
+  'images.tar': '\0'.repeat(1_024),
+  'secret.txt': 'a secret that is long enough\n',
+  's3-keys': 'aws_access_key_id = lab\naws_secret_access_key = secret\n',
+  'empty.txt': '',
+  hook: 'ok\n',
+} as const
+
+const path = (name: string): string => `${FOLDER}/${name}`
+const url = (name: string): string => `http://${ORIGIN}/${name}`
+const checksum = (name: keyof typeof FILES): string => createHash('sha256').update(FILES[name]).digest('hex')
+const published = (name: keyof typeof FILES) => ({ url: url(name), checksum: checksum(name) })
+
+/** Whole configurations, which the lab writes with its token. */
+export const CONFIGURATIONS = {
+  'token-only.yaml': {},
+  'first-day.yaml': {
+    address: SHARED_ADDRESS,
+    remote: {},
+    distribution: { args: ['--disable=traefik'] },
+  },
+  'with-app.yaml': {
+    address: SHARED_ADDRESS,
+    distribution: { args: ['--disable=traefik'], manifests: [{ file: path('shop.yaml') }] },
+  },
+} as const
+
+/** Nobody has their private halves. */
+const PUBLIC_KEYS = [
+  '12D3KooWMXdAP28BjXFyVsHJFjgwWjpHcp61dwpLeMDEUw5VFMDb',
+  '12D3KooWRvsTFVMfwH24Ah7Vb4RxuDQPq36Rr1URQ5duxKeh13jg',
+]
+const MINISIGN_KEY = Buffer.concat([Buffer.from('Ed'), Buffer.alloc(40, 1)]).toString('base64')
+const NODES = Array.from({ length: MACHINES }, (_, i) => `node-${i + 1}`)
+const DOWNLOAD = { url: url('k3s'), checksum: path('sha256sum.txt') }
+const ARCHITECTURE = process.arch === 'x64' ? 'amd64' : process.arch
+
+type Row<Value> = readonly [about: RegExp, values: readonly Value[]]
+
+/**
+ * For keys, by their path below `muster`; `[]` stands for an item of a list. The first row that fits counts.
+ * A key needs a row only if neither its type nor config/reference.yaml gives a value that is safe here.
+ */
+export const FOR_KEYS: readonly Row<unknown>[] = [
+  [
+    /\.manifests\[\]$/,
+    [
+      published('shop.yaml'),
+      { file: path('till.yaml') },
+      { name: 'inline', content: configMap('inline', 'second') },
+    ],
+  ],
+  [/\.images\[\]$/, [published('images.tar')]],
+  [/\.download$/, [{ [ARCHITECTURE]: DOWNLOAD }]],
+  [/\.download\.\w+$/, [DOWNLOAD]],
+  [/^distribution\.version$/, Object.values(VERSIONS)],
+  [/\.args\[\]$/, ['--node-label=drawn=true', '--debug']],
+  [/\.env$/, [{ GREETING: 'good day' }, { NO_PROXY: '10.77.0.0/16' }]],
+  [/\.kubevip$/, [{ eip: '10.77.0.101', image: `${ORIGIN}/kube-vip` }]],
+  [/\.labels$/, [{ drawn: 'true' }]],
+  [/\.taints\[\]$/, ['drawn=true:PreferNoSchedule']],
+  [/\.names\[\]$/, ['node-*', 'node-2']],
+  [/^(operators|founders)\[\]$/, [...PUBLIC_KEYS, `reader:${PUBLIC_KEYS[0]}`]],
+  [/^os\.keys\[\]$/, [MINISIGN_KEY]],
+  [/(hooks\.\w+|health)\[\]$/, ['true', 'echo drawn']],
+  [/listen\[\]$/, ['0.0.0.0']],
+  [/peers\[\]$/, ['10.77.0.1', '10.77.0.2:7946']],
+  [/rendezvous\[\]$/, [`/ip4/10.77.0.1/tcp/7950/p2p/${PUBLIC_KEYS[0]}`]],
+  [/protocol$/, ['/drawn/kad/1.0.0']],
+  [/external_db$/, [`postgres://user:password@${ORIGIN}/k3s`]],
+  [/cidr$/, ['10.86.0.0/16', '10.87.0.0/16']],
+  [/(address|ip|_node)$/, [SHARED_ADDRESS, '10.77.0.102']],
+  [/(host|mirror)$/, [ORIGIN]],
+  [/image$/, [`${ORIGIN}/kube-vip`]],
+  [/s3$/, [url('bucket/prefix')]],
+  [/(url|webhook)$/, [url('hook'), url('missing')]],
+  [/checksum$/, [checksum('hook')]],
+  [/credentials_file$/, [path('s3-keys')]],
+  [/(file|bin|exec)$/, [path('secret.txt'), `${HOME}/missing`]],
+  [/(dir|folder|state|socket)$/, [`${HOME}/folder`]],
+]
+
+/** For arguments and flags, by `VERB <PLACEHOLDER> DESCRIPTION`, where a flag comes before its placeholder. */
+export const FOR_VERBS: readonly Row<string>[] = [
+  [/--socket </, ['/run/muster.sock']],
+  [/--key </, [OPERATOR_KEY]],
+  [/--output <|<stick>|> (a new file|the file to write)/, ['made', `${HOME}/made.out`]],
+  [/^bundle \w+ <file>/, ['made', `${HOME}/made.out`]],
+  [/^operator \w+ <file>/, [OPERATOR_KEY]],
+  [/<(key|id)>/, PUBLIC_KEYS],
+  [/<(node|old|new|machine)>/, NODES],
+  [/<cluster>|^context \w+ <name>/, [CONTEXT, 'other']],
+  [/--listen </, ['127.0.0.1:7950']],
+  [/--protocol </, ['/drawn/kad/1.0.0']],
+  [/--interface </, ['eth0']],
+  [/<address>/, ['10.77.0.1', '10.77.0.3:7948']],
+  [/<where>/, ['lan', 'mesh', 'vip']],
+  [/<command>/, ['true', 'true', 'false']],
+  [/<(duration|time)>/, ['2s', '90s', '10m']],
+  [/<hours>/, ['00:00-23:59']],
+  [/--port </, ['7951']],
+  [/<(n|number)>/, ['1', '3']],
+  [/<size>/, ['1G']],
+  [/<arch>/, [ARCHITECTURE]],
+  [/<stage>/, ['meshing', 'ready']],
+  [/<verb>/, ['status', 'config']],
+  [/<text>/, ['because', 'naïve "quoted" $words']],
+  [/^image (serve|stick) <image>/, ['made', `${HOME}/made.out`]],
+  [/<(system|image)>/, [`docker://${ORIGIN}/system:1`, `${url('hook')}@sha256:${checksum('hook')}`]],
+  [/<(directory|folder)>/, [`${HOME}/folder`]],
+  [/<backup>/, [BACKUP]],
+  [/<(name|version)>/, ['shop', 'till', 'inline']],
+  [/binary/, [path('k3s-next'), path('k3s'), VERSIONS['k3s-next']]],
+  [/^token .*> (the|file with the) token|--token-file </, [path('token'), '-']],
+  [/manifest|^app /, [path('shop.yaml'), path('till.yaml'), url('shop.yaml')]],
+  [/config/, [OWN_FILE, ...Object.keys(CONFIGURATIONS).map(path)]],
+  [/file/, [path('secret.txt')]],
+]
+
+/** For what no row knows. */
+export const ANY_WORDS: readonly string[] = ['Drawn', '1', '10s', `${HOME}/folder`, url('hook')]
+
+/** Mistakes. None is the name of a host, an image or a program, so none leads anywhere. */
+export const WRONG_WORDS: readonly string[] = [
+  '',
+  '-1',
+  '1E99',
+  'Two Words',
+  'Two\nLines',
+  'Ünïcode…',
+  'X'.repeat(300),
+  'NULL',
+  '[]',
+  '{',
+  '[[A]]',
+  '{A: B}',
+  '*A',
+  HOME,
+  `${HOME}/missing/file`,
+  path('empty.txt'),
+  path('images.tar'),
+]
+
+export const samplesFor = <Value>(rows: readonly Row<Value>[], text: string): readonly Value[] | null =>
+  rows.find(([about]) => about.test(text))?.[1] ?? null

@@ -1,0 +1,112 @@
+/**
+ * The machines that the random operator works on: real daemons with the double of k3s, at their usual paths.
+ * They have no route out of the lab and no name server, and this computer's root is read-only for them.
+ */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { stringify } from 'yaml'
+import { installK3s } from '../k3s/install.ts'
+import { newToken } from '../machines/configuration.ts'
+import type { ExecResult, LabHost } from '../machines/host.ts'
+import { createLab, type Lab } from '../machines/lab.ts'
+import { SHARED_PATH } from '../machines/lab-machine.ts'
+import { OriginServer } from '../machines/origin.ts'
+import type { MusterProgram } from '../machines/program.ts'
+import { CONFIGURATIONS, FILES, FOLDER, HOME, MACHINES, OWN_FILE, VERSIONS } from './samples.ts'
+import { FOUNDERS } from './steps.ts'
+
+/** The share has `muster`, and the folder in it `k3s`. */
+const ENVIRONMENT = {
+  PATH: `${SHARED_PATH}:${FOLDER}:/usr/sbin:/usr/bin:/sbin:/bin`,
+  HOME,
+  TMPDIR: `${HOME}/tmp`,
+  NODE_COMPILE_CACHE: `${HOME}/cache`,
+  EDITOR: 'true',
+  BROWSER: 'true',
+}
+
+/** `bind` limits the change to this machine's own mount of the root. */
+const CONFINE = `
+set -e
+mkdir -p ${HOME}/tmp ${HOME}/folder /etc/muster
+rm -f /etc/resolv.conf
+echo 'nameserver 127.0.0.1' >/etc/resolv.conf
+mount -o remount,bind,ro /`
+
+export class OperatorSite {
+  readonly lab: Lab
+  /** Without the web server. */
+  readonly hosts: readonly LabHost[]
+
+  private constructor(lab: Lab) {
+    this.lab = lab
+    this.hosts = lab.hosts.slice(0, MACHINES)
+  }
+
+  /** Powered on, without daemons. The caller destroys `lab`. */
+  static async create(program: MusterProgram): Promise<OperatorSite> {
+    const ownDirectories = ['/etc', '/var/lib']
+    const lab = await createLab({ name: 'operator', hosts: MACHINES, config: '', program, ownDirectories })
+    try {
+      await stock(lab, await newToken(program, FOUNDERS))
+      const site = new OperatorSite(lab)
+      for (const host of site.hosts) await site.shell(host, CONFINE)
+      return site
+    } catch (error) {
+      await lab.destroy()
+      throw error
+    }
+  }
+
+  host(machine: number): LabHost {
+    const host = this.hosts[machine - 1]
+    if (host === undefined) throw new Error(`there is no machine ${machine}`)
+    return host
+  }
+
+  /** In the home directory. After the time-out the command is interrupted. */
+  muster(host: LabHost, words: readonly string[], timeoutMs = 120_000): Promise<ExecResult> {
+    return host.exec(['env', `--chdir=${HOME}`, 'muster', ...words], { env: ENVIRONMENT, timeoutMs })
+  }
+
+  /** @returns its output @throws if it fails */
+  async shell(host: LabHost, script: string, input = ''): Promise<string> {
+    const { exitCode, stdout, stderr } = await host.exec(['sh', '-c', script], { env: ENVIRONMENT, input })
+    if (exitCode !== 0) throw new Error(`${host.name}: ${script}: ${stderr}`)
+    return stdout
+  }
+
+  async write(host: LabHost, path: string, text: string): Promise<void> {
+    await this.shell(host, `umask 077; cat >${path}`, text)
+  }
+
+  async giveFile(host: LabHost, name: keyof typeof CONFIGURATIONS): Promise<void> {
+    await this.shell(host, `cp ${FOLDER}/${name} ${OWN_FILE}`)
+  }
+
+  start(host: LabHost): Promise<void> {
+    return host.startDaemon({ upArguments: [], env: ENVIRONMENT })
+  }
+
+  async cutPower(host: LabHost): Promise<void> {
+    await this.lab.powerOff(host)
+    await this.lab.powerOn(host)
+    await this.shell(host, CONFINE)
+  }
+}
+
+async function stock(lab: Lab, token: string): Promise<void> {
+  const origin = await OriginServer.start(lab)
+  const put = (name: string, text: string): void =>
+    writeFileSync(join(lab.directory, 'shared/origin', name), text, { mode: 0o600 })
+  for (const [name, text] of Object.entries(FILES)) put(name, text)
+  for (const [name, keys] of Object.entries(CONFIGURATIONS))
+    put(name, stringify({ muster: { token, ...keys } }))
+  put('token', token)
+  const sums: string[] = []
+  for (const [name, version] of Object.entries(VERSIONS)) {
+    const { checksum } = await origin.publish(await installK3s(join(lab.directory, name), { version }), name)
+    sums.push(`${checksum}  ${name}\n`)
+  }
+  put('sha256sum.txt', sums.join(''))
+}

@@ -1,0 +1,92 @@
+/**
+ * What a seed means. Steps are dealt like cards, so that one round has every verb, sets every key of the
+ * cluster, and writes every key into some machine's file. They depend on the seed alone, never on an answer.
+ */
+import { type Random, randomFrom } from '../../sim/random.ts'
+import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
+import { MACHINES } from './samples.ts'
+import { allVerbs, drawLine, type Manner, NOT_DRAWN, type Verb } from './verbs.ts'
+
+export type Step =
+  | { readonly kind: 'type'; readonly machine: number; readonly words: readonly string[] }
+  /** Keys that `muster config check` refuses are taken out again before the daemon starts. */
+  | {
+      readonly kind: 'restart'
+      readonly machine: number
+      readonly how: 'stop' | 'kill' | 'power cut'
+      readonly edits: Readonly<Record<string, unknown>>
+    }
+  /** The last machine, with the token of `muster token pin` and nothing else. */
+  | { readonly kind: 'join'; readonly machine: number }
+
+export const FOUNDERS = MACHINES - 1
+/** Machine 1 keeps the first day's file, and machine 2 the one with only the token. */
+const EDITED = [3, MACHINES]
+
+/** In one round. */
+const EDITS = 4
+const RESTARTS = 3
+const CARELESS_CHANGES = 16
+
+/** A step for a cluster of so many machines. */
+type Card = (machines: number) => Step
+
+export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
+  const random = randomFrom(seed, 'operator')
+  const verbs = (await allVerbs()).filter(({ name }) => !(name in NOT_DRAWN))
+  const cards = Array.from({ length: rounds }, () => random.shuffled(round(verbs, random))).flat()
+  const joinsAt = random.below(cards.length / rounds / 2)
+  const steps = cards.map((card, at) => card(at < joinsAt ? FOUNDERS : MACHINES))
+  return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
+}
+
+function round(verbs: readonly Verb[], random: Random): Card[] {
+  const typed =
+    (verb: Verb, manner: Manner, key?: string): Card =>
+    (machines) => ({
+      kind: 'type',
+      // An agent refuses most commands, and a careful person knows that.
+      machine: random.between(1, manner === 'careful' ? FOUNDERS : machines),
+      words: drawLine(verb, manner, random, key),
+    })
+  const restart = (machine: number, keys: readonly string[]): Step => ({
+    kind: 'restart',
+    machine,
+    how: random.pick(['stop', 'kill', 'power cut']),
+    edits: Object.fromEntries(keys.map((key) => [key, rightValue(key, random)])),
+  })
+  const changing = verbs.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
+  const set = changing.filter(({ name }) => name === 'config set')
+  const keys = random.shuffled(keysForFiles())
+  const times = (count: number, card: (index: number) => Card): Card[] =>
+    Array.from({ length: count }, (_, index) => card(index))
+  return [
+    ...verbs.map((verb) => typed(verb, 'careful')),
+    ...verbs.filter(() => random.perMille(400)).map((verb) => typed(verb, 'careless')),
+    ...set.flatMap((verb) => clusterKeys().map((key) => typed(verb, 'careful', key))),
+    ...times(CARELESS_CHANGES, () => typed(random.pick(changing), 'careless')),
+    ...times(RESTARTS, () => (machines) => restart(random.between(1, machines), [])),
+    ...times(EDITS, (index) => (machines) => {
+      const share = keys.filter((_key, at) => at % EDITS === index)
+      return restart(random.pick(EDITED.filter((machine) => machine <= machines)), share)
+    }),
+  ]
+}
+
+/** For people, who may paste a command into a shell. */
+export function stepText(step: Step): string {
+  const at = `node-${step.machine}`
+  switch (step.kind) {
+    case 'type':
+      return `${at}$ muster ${step.words.map(quoted).join(' ')}`
+    case 'restart': {
+      const isEdited = Object.keys(step.edits).length > 0
+      return `${at}: ${step.how} and start${isEdited ? `, with ${JSON.stringify(step.edits)} in its file` : ''}`
+    }
+    case 'join':
+      return `${at}: joins with the pinned token`
+  }
+}
+
+const quoted = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`

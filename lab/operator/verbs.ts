@@ -1,0 +1,106 @@
+/** Command lines, drawn from the verbs, arguments and flags that the command itself declares. */
+import type { Argument, Command, Option } from 'commander'
+import type { Random } from '../../sim/random.ts'
+import { wholeCommand } from '../../src/cli/command.ts'
+import { processIo } from '../../src/cli/terminal/io.ts'
+import { musterKeys } from '../../src/config/schema.ts'
+import { clusterKeys, isList, rightValue } from './keys.ts'
+import { ANY_WORDS, CONTEXT, FOR_VERBS, samplesFor, WRONG_WORDS } from './samples.ts'
+
+/** With the reason. Verbs that never end are drawn: the operator interrupts them. */
+export const NOT_DRAWN: Readonly<Record<string, string>> = {
+  up: 'it is the daemon, which the lab starts and stops',
+  reset: 'it makes a member a new machine, on purpose',
+  'node remove': 'it takes a machine out of the cluster for good',
+  'node revoke': 'it shuts a machine out for good',
+  'kairos-provider': 'only kairos-agent calls it, and it installs a service',
+}
+
+export interface Verb {
+  /** Such as `config set`. */
+  readonly name: string
+  readonly command: Command
+}
+
+/** Made once, because each `processIo` adds listeners to the standard streams. */
+let whole: Promise<Command> | undefined
+
+export async function allVerbs(): Promise<Verb[]> {
+  const below = (group: Command, words: readonly string[]): Verb[] =>
+    group.commands.flatMap((command) => {
+      const path = [...words, command.name()]
+      // `events` is a verb, and has one below it.
+      const isVerb = command.commands.length === 0 || command.options.length > 0
+      return [...(isVerb ? [{ name: path.join(' '), command }] : []), ...below(command, path)]
+    })
+  whole ??= wholeCommand('drawn', processIo())
+  return below(await whole, [])
+}
+
+/**
+ * A careful person types right values, and means it. A careless one types more flags, wrong values, and too
+ * few or too many arguments.
+ */
+export type Manner = 'careful' | 'careless'
+
+/** The words after `muster`. @param key for the verbs that take one; by default any */
+export function drawLine(verb: Verb, manner: Manner, random: Random, key?: string): string[] {
+  const isCareless = manner === 'careless'
+  const orWrong = (word: string): string =>
+    isCareless && random.perMille(400) ? random.pick(WRONG_WORDS) : word
+  const wordFor = ({ argChoices, description }: Argument | Option, placeholder: string): string =>
+    random.pick(
+      argChoices ?? samplesFor(FOR_VERBS, `${verb.name} ${placeholder} ${description}`) ?? ANY_WORDS,
+    )
+
+  const flags = verb.command.options.flatMap((option) => {
+    if (option.long === undefined || !random.perMille(chanceOf(option, manner))) return []
+    const placeholder = /[<[]([\w-]+)/.exec(option.flags)?.[1]
+    if (placeholder === undefined) return [option.long]
+    return [`${option.long}=${orWrong(wordFor(option, `${option.long} <${placeholder}>`))}`]
+  })
+  const right =
+    keyArguments(verb, manner, random, key) ??
+    verb.command.registeredArguments
+      .filter(({ required }) => required || random.perMille(700))
+      .map((argument) => wordFor(argument, `<${argument.name()}>`))
+  const words = right.map(orWrong)
+  if (isCareless && random.perMille(100)) words.pop()
+  if (isCareless && random.perMille(100)) words.push(random.pick(WRONG_WORDS))
+  const asksDaemon = verb.command.options.some(({ long }) => long === '--socket')
+  const mayBeAfar = isCareless || (asksDaemon && !flags.some((flag) => flag.startsWith('--socket')))
+  const afar = mayBeAfar && random.perMille(150) ? ['--cluster', CONTEXT] : []
+  const dashes = words.some((word) => word.startsWith('-')) ? ['--'] : []
+  return [...afar, ...verb.name.split(' '), ...flags, ...dashes, ...words]
+}
+
+/** Per mille. */
+function chanceOf({ long, mandatory }: Option, manner: Manner): number {
+  const isNeeded = mandatory || long === '--yes'
+  if (manner === 'careless') return isNeeded ? 850 : 300
+  if (isNeeded) return 1_000
+  return long === '--dry-run' ? 0 : 200
+}
+
+/** Null unless the verb takes keys of the configuration. */
+function keyArguments({ name }: Verb, manner: Manner, random: Random, given?: string): string[] | null {
+  const keyOf = (fits: (key: string) => boolean): string =>
+    given ??
+    random.pick(manner === 'careless' && random.perMille(300) ? musterKeys() : clusterKeys().filter(fits))
+  const textOf = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
+  switch (name) {
+    case 'config unset':
+      return [keyOf(() => true)]
+    case 'config set': {
+      const key = keyOf(() => true)
+      return [key, textOf(rightValue(key, random))]
+    }
+    case 'config add':
+    case 'config remove': {
+      const key = keyOf(isList)
+      return [key, ...[rightValue(key, random)].flat().map(textOf)]
+    }
+    default:
+      return null
+  }
+}
