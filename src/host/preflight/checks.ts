@@ -23,6 +23,7 @@ import { ownArchitecture } from '../distribution/kubernetes/program/elf.ts'
 import { freeBytes } from '../files/free-space.ts'
 import {
   MeshError,
+  noTun,
   noWireguard,
   portTaken,
   rangeOverlap,
@@ -31,7 +32,7 @@ import {
 } from '../mesh/mesh-problems.ts'
 import { conflictingRoute, linkNamed, overlappingRoute, surveyNetwork } from '../mesh/network-survey.ts'
 import { readKernelRoutes } from '../mesh/pod-routes.ts'
-import { lacksKernelModule } from './kernel-module.ts'
+import { lacksKernelModule, lacksKernelWireguard } from './kernel-module.ts'
 import { existingKubernetes } from './kubernetes-program.ts'
 
 export interface PreflightConfig {
@@ -87,8 +88,9 @@ async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]
   const missing: HostProblem[] = []
   for (const tool of ['ip', 'wg'] as const)
     if (!(await isInPath(tool))) missing.push(toolMissing(tool).problem)
-  if (!(await isInPath('wireguard-go')) && (await lacksKernelModule('wireguard')))
-    missing.push(noWireguard().problem)
+  const hasUserspace = await isInPath('wireguard-go')
+  if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard()))
+    missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
   return missing
 }
 

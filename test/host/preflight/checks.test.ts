@@ -1,8 +1,11 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
+import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { createServer } from 'node:net'
-import { networkInterfaces } from 'node:os'
-import { afterEach, describe, expect, it } from 'vitest'
+import { networkInterfaces, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterEach, describe, expect, it, vi } from 'vitest'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../src/core/ground/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { type CheckName, type PreflightConfig, runCheck } from '../../../src/host/preflight/checks.ts'
@@ -49,6 +52,18 @@ async function takenUdpPort(): Promise<number> {
 }
 
 describe('before there is a cluster, a machine says', () => {
+  it('that it has no WireGuard, if this kernel has none and wireguard-go is missing', async ({ skip }) => {
+    const add = ['--map-root-user', '--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
+    const tried = await execa('unshare', add, { reject: false })
+    skip(tried.failed && !tried.stderr.includes('Unknown device type'), 'no namespaces here')
+    const bin = mkdtempSync(join(tmpdir(), 'muster-checks-'))
+    closing.push(() => rmSync(bin, { recursive: true }), vi.unstubAllEnvs)
+    for (const tool of ['ip', 'unshare'])
+      symlinkSync((await execa('sh', ['-c', `command -v ${tool}`])).stdout, join(bin, tool))
+    vi.stubEnv('PATH', bin)
+    expect((await codesOf('programs', prospect({}))).includes('mesh.no-wireguard')).toBe(tried.failed)
+  })
+
   it('that the port of the mesh is taken', async () => {
     const meshPort = await takenUdpPort()
     expect(await codesOf('ports', prospect({}, { meshPort }))).toEqual(['mesh.port-taken'])
