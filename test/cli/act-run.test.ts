@@ -262,3 +262,10 @@ describe('muster act list', () => {
     )
   })
 })
+
+it('has the weekly update of the manual as its example, word for word', async () => {
+  const manual = readFileSync(join(import.meta.dirname, '../../docs/upgrades.md'), 'utf8')
+  const [, example = ''] = /```sh\n(muster act run --all [^`]+)\n```/.exec(manual) ?? []
+  expect(example).toMatch(/--with-new-pkgs.*--force-confold/)
+  expect((await run(['act', 'run', '--help'])).stdout).toContain(example.replace(/^/gm, '  '))
+})

@@ -61,7 +61,10 @@ stderr. With --all: 0 accepted, 1 refused; {"ok": true, "message"}.
 Examples:
   muster act run -- systemctl reboot          for kured: --reboot-command="muster act run -- systemctl reboot"
   muster act run --timeout 2h --why "new firmware" -- ./update-firmware
-  muster act run --all -- sh -c 'apt-get update && apt-get -y upgrade && { [ ! -e /run/reboot-required ] || reboot; }'`
+  muster act run --all --timeout 2h --why "weekly updates" -- sh -c '
+    apt-get update &&
+    apt-get -y --with-new-pkgs -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=600 upgrade &&
+    { [ ! -e /run/reboot-required ] || reboot; }'`
 
 export function addActRun(act: Verb, context: Context): void {
   withCommandOptions(act.command('run'))

@@ -138,7 +138,6 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     const { attempt } = order
     const log = new OutputLog(pathOf(attempt, 'log'))
     while (!stopped.signal.aborted) {
-      log.rotate()
       // Check this first: a process that has ended has written its exit code.
       const isGone = !isProcessAlive(process)
       const code = codeOf(attempt)
@@ -147,6 +146,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
         if (!stopped.signal.aborted) options.onVerdict(attempt, fault)
         return
       }
+      log.rotate()
       await pause(pollMs, stopped.signal)
     }
   }
@@ -186,10 +186,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
       code === null
         ? 'the command did not finish: the machine lost power or crashed, or something killed the command'
         : `the command exited with code ${code}`
-    const said = options
-      .withoutSecrets(stripVTControlCharacters(log.tail(0)))
-      .replace(/\s+/g, ' ')
-      .trim()
+    const said = options.withoutSecrets(stripVTControlCharacters(log.lastWords())).replace(/\s+/g, ' ').trim()
     return said === '' ? how : `${how}: ${said.length > WORDS_MAX ? '…' : ''}${said.slice(-WORDS_MAX)}`
   }
 

@@ -62,12 +62,19 @@ export function startErrandWatch(options: ErrandWatchOptions): ErrandWatch {
   }
 }
 
-/** Or about to: asks systemd, OpenRC and scheduled shutdowns. */
+const LOGIND = ['org.freedesktop.login1', '/org/freedesktop/login1', 'org.freedesktop.login1.Manager']
+
+/** Or about to: asks logind, systemd, OpenRC and scheduled shutdowns. */
 export async function isShuttingDown(root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'run/systemd/shutdown/scheduled'))) return true
   if (existsSync(join(root, 'run/openrc/rc.stopping'))) return true
   if (!existsSync(join(root, 'run/systemd/system'))) return false
-  // Exits with 0 only for `running`.
-  const said = await execa('systemctl', ['is-system-running'], { timeout: ASK_MS, reject: false })
-  return said.stdout.trim() === 'stopping'
+  const asking = { timeout: ASK_MS, reject: false } as const
+  // `reboot` returns once logind has the order. logind hands it to systemd only when programs have released
+  // their delay locks, which may take half a minute or more. So logind is asked first.
+  const ordered = await execa('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
+  if (ordered.stdout.trim() === 'b true') return true
+  // Exits with 0 only for `running`. Without an answer it may well be shutting down, and is asked again.
+  const said = await execa('systemctl', ['is-system-running'], asking)
+  return said.timedOut || said.stdout.trim() === 'stopping'
 }

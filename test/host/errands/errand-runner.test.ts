@@ -11,6 +11,7 @@ import {
   startErrandRunner,
 } from '../../../src/host/errands/errand-runner.ts'
 import { startHealthChecks } from '../../../src/host/slots/turn/health-checks.ts'
+import { eventually } from '../../eventually.ts'
 
 const YES: CommandAnswer = { ok: true, message: 'go', hint: null, later: false }
 const NOT_YET: CommandAnswer = { ok: false, message: 'not yet', hint: null, later: true }
@@ -75,6 +76,17 @@ it('tells how a command failed and what it said last, without colours and secret
   part.apply(order(`printf '\\033[31mE: lock\\033[0m\\nkey hunter2 ${'x'.repeat(20)}'; exit 100`))
   await expect.poll(() => verdicts).toHaveLength(1)
   expect(verdicts[0]?.[1]).toBe(`the command exited with code 100: E: lock key [secret] ${'x'.repeat(20)}`)
+})
+
+it.each([
+  ['with its last words', ''],
+  ['before it ends', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
+])('tells what a command said last whose output was rotated %s', async (_when, wait) => {
+  const { part, verdicts } = start()
+  const script = `head -c 4194300 /dev/zero | tr '\\0' x; echo ' E: disk full'; ${wait} exit 1`
+  part.apply(order('', { words: ['/bin/sh', '-c', script, join(directory, 'errand/7.log')] }))
+  await eventually(() => expect(verdicts).toHaveLength(1))
+  expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
 })
 
 it('does not begin before it may, and never once its turn is over', async () => {

@@ -2,8 +2,8 @@ import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { type ErrandWatch, startErrandWatch } from '../../../src/host/errands/errand-watch.ts'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { type ErrandWatch, isShuttingDown, startErrandWatch } from '../../../src/host/errands/errand-watch.ts'
 import { isProcessAlive, processIdentity } from '../../../src/host/errands/process-identity.ts'
 import { bootId } from '../../../src/host/identity/fingerprint.ts'
 import { eventually } from '../../eventually.ts'
@@ -96,6 +96,25 @@ describe('the process of a command under an act', () => {
       await eventually(() => expect(over).toHaveLength(1))
     },
   )
+
+  it('waits while logind has the order to reboot, and systemd does not know of it yet', async () => {
+    const answer = (program: string, text: string): void =>
+      writeFileSync(join(root, 'bin', program), `#!/bin/sh\necho ${text}\n`, { mode: 0o755 })
+    for (const directory of ['bin', 'run/systemd/system'])
+      mkdirSync(join(root, directory), { recursive: true })
+    vi.stubEnv('PATH', join(root, 'bin'))
+    onTestFinished(() => void vi.unstubAllEnvs())
+    answer('systemctl', 'running')
+    answer('busctl', 'b true')
+    expect(await isShuttingDown(root)).toBe(true)
+    answer('busctl', 'b false')
+    expect(await isShuttingDown(root)).toBe(false)
+    // A machine without logind's tools has only systemd's word.
+    rmSync(join(root, 'bin/busctl'))
+    expect(await isShuttingDown(root)).toBe(false)
+    answer('systemctl', 'stopping')
+    expect(await isShuttingDown(root)).toBe(true)
+  })
 
   it('of this very machine is known by its number and start, as long as it lives', async () => {
     const child = spawn('sleep', ['60'])

@@ -1,5 +1,6 @@
 /** A detached process's output, in a file that the daemon rotates and reads. */
 import {
+  appendFileSync,
   closeSync,
   constants,
   fstatSync,
@@ -40,7 +41,14 @@ export class OutputLog {
     try {
       // Frees the space first.
       rmSync(before, { force: true })
-      writeFileSync(before, this.#bytesFrom(size - LOG_MAX_BYTES), { mode: 0o600 })
+      const start = Math.max(0, size - LOG_MAX_BYTES)
+      const end = this.#bytesFrom(start)
+      writeFileSync(before, end, { mode: 0o600 })
+      // The child has gone on meanwhile, perhaps with its last words.
+      const more = this.#bytesFrom(start + end.length)
+      truncateSync(this.path)
+      appendFileSync(before, more)
+      return
     } catch {
       // The disk is full, perhaps because of this log: truncate it anyway.
     }
@@ -51,6 +59,11 @@ export class OutputLog {
     const size = this.size()
     const start = Math.max(offset <= size ? offset : 0, size - LOG_TAIL_BYTES)
     return this.#bytesFrom(start).toString('utf8')
+  }
+
+  /** The end of all output, also just after a rotation. */
+  lastWords(): string {
+    return `${new OutputLog(`${this.path}.1`).tail(0)}${this.tail(0)}`.slice(-LOG_TAIL_BYTES)
   }
 
   #bytesFrom(offset: number): Buffer {
