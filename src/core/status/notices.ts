@@ -3,6 +3,7 @@
  * drop duplicates; a minute in it may be one off.
  */
 import * as z from 'zod'
+import { majorityOf } from '../plan/quorum.ts'
 import {
   type HistoryEntry,
   rolloutKind,
@@ -113,13 +114,15 @@ export function noticesOf(
   )
   const last = Math.max(0, ...history.map(({ index }) => index))
   const from = isFirst ? last : told.era === era ? told.index : beginOf(history, told.index)
-  const passed = history.filter(({ index }) => index > from).flatMap((entry) => ofHistory(entry, status, at))
+  const before = told?.standing ?? []
+  const passed = history
+    .filter(({ index }) => index > from)
+    .flatMap((entry) => ofHistory(entry, { status, history, before }, at))
   const known = isFirst ? through.map(({ key }) => key) : told.rollouts
   const done = through
     .filter(({ key }) => !known.includes(key))
     .map(({ key, rollout }) => isThrough(rollout, `${era}:rollout:${key}`, at))
 
-  const before = told?.standing ?? []
   const lasting = lastingNow(status, wallMs)
   const begun = withRoom(
     before,
@@ -157,6 +160,7 @@ export function noticesOf(
           .map((standing) => ({ ...standing, notice: isOver(standing, at) })),
         'are back',
       ),
+      ...past.filter(({ key }) => hasLeft(key, status)).map((standing) => isGone(standing, status, at)),
     ].map(fitting),
     mistaken: past
       .filter(({ isDoubtful, since }) => isDoubtful && !wasLeaderless(since, history))
@@ -253,16 +257,53 @@ const HALTS: ReadonlySet<string> = new Set([
   'errand-halt',
 ])
 
-function ofHistory({ index, cause, text }: HistoryEntry, status: StatusDocument, at: string): Notice[] {
+interface Known {
+  readonly status: StatusDocument
+  readonly history: readonly HistoryEntry[]
+  readonly before: readonly Standing[]
+}
+
+function ofHistory(entry: HistoryEntry, known: Known, at: string): Notice[] {
+  const { index, cause, text } = entry
+  const { status } = known
   const common = { id: `${status.cluster.era}:plan:${index}`, at, isShared: true }
   if (cause === 'replace-dead')
     return [{ ...common, event: 'server.replaced', severity: 'warning', message: text, hint: '' }]
+  if (isSuccession(entry, known))
+    return [{ ...common, event: 'server.replaced', severity: 'info', message: text, hint: '' }]
+  if (endsBlackout(entry, known))
+    return [{ ...common, event: 'quorum.regained', severity: 'warning', message: BLACKOUT, hint: '' }]
   if (!HALTS.has(cause)) return []
   const halted = [status.rollout, status.beside].find((rollout) => rollout?.state === 'halted')
   const why = halted?.reason == null ? '' : ` (${halted.reason})`
   const hint =
     '`muster rollout status` says why; `muster rollout resume` continues it, `muster rollout abort` ends it'
   return [{ ...common, event: 'rollout.halted', severity: 'error', message: `${text}${why}`, hint }]
+}
+
+const PROMOTIONS = ['promote', 'promoted']
+
+/** A person has put a server in another's place. Where muster does that, `replace-dead` has told of it. */
+function isSuccession({ index, cause }: HistoryEntry, { history, before }: Known): boolean {
+  if (!PROMOTIONS.includes(cause)) return false
+  const changes = ['remove', 'replace-dead', ...PROMOTIONS]
+  const last = history.findLast((entry) => entry.index < index && changes.includes(entry.cause))?.cause
+  return last === 'remove' || (last !== 'replace-dead' && before.some(({ key }) => key.startsWith('server ')))
+}
+
+const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
+
+/**
+ * While all servers are off, nobody can tell of it. Afterwards a majority of them report an unannounced boot
+ * as soon as they have elected a leader. The entry that completes this majority is the event.
+ */
+function endsBlackout({ index, term, cause, at }: HistoryEntry, { status, history, before }: Known): boolean {
+  if (cause !== 'unguarded' || at === null || before.some(({ key }) => key === 'quorum')) return false
+  const inTerm = history.filter((entry) => entry.term === term && entry.index <= index)
+  const ledAt = inTerm.find((entry) => entry.cause === 'lead')?.at ?? null
+  if (ledAt === null || timeOf(at) - timeOf(ledAt) > QUORUM_PATIENCE_MS) return false
+  const servers = status.nodes.filter(({ role }) => role === 'server').length
+  return inTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(servers)
 }
 
 const isThrough = ({ kind, target, command }: StatusRollout, id: string, at: string): Notice => ({
@@ -368,6 +409,16 @@ const noticeOf = (
   id: string,
   isShared: boolean,
 ): Omit<Notice, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
+
+/** Ends the event of a silent machine that will not be back in its role. */
+function isGone(standing: Standing, { nodes }: StatusDocument, at: string): Notice {
+  const [role, id] = standing.key.split(' ')
+  const what = nodes.some((node) => node.id === id)
+    ? `is no longer ${role === 'server' ? 'a server' : 'an agent'}`
+    : 'has left the cluster'
+  const message = `${standing.about.replace(IS_BACK, '')} ${what}`
+  return { ...isOver(standing, at), event: 'problem.gone', message }
+}
 
 function isOver({ key, id, about }: Standing, at: string): Notice {
   const event =

@@ -37,6 +37,11 @@ const PATIENCE: DeliveryTimings = {
 /** A receiver's update takes a minute. */
 const FAILURES_SHOWN = 4
 
+/** A receiver that keeps refusing one text gets the event without it, or all later events would wait. */
+const SHORT_AFTER = 2
+const OF_CONTENT = [400, 413, 422]
+const SHORT = { message: 'the receiver refused this event’s text', hint: '`muster events` shows it' } as const
+
 const REFUSED = 'check the address in `muster.events`, and whether `format` is what the receiver expects'
 
 export interface NoticesOptions {
@@ -107,7 +112,10 @@ export function startNotices(options: NoticesOptions): Notices {
   const send = async (hook: Webhook, { number, notice }: OutboxEntry): Promise<boolean> => {
     const { isShared: _, ...event } = notice
     try {
-      const refusal = refusalOfWebhook(await postEvent(hook, documentOf(event), ending.signal))
+      let answer = await postEvent(hook, documentOf(event), ending.signal)
+      if (failures >= SHORT_AFTER && OF_CONTENT.includes(answer.status))
+        answer = await postEvent(hook, documentOf({ ...event, ...SHORT }), ending.signal)
+      const refusal = refusalOfWebhook(answer)
       if (refusal !== null) throw new Error(refusal)
     } catch (error) {
       failures += 1

@@ -25,6 +25,8 @@ export interface WebhookPayload {
 
 /** Longer messages become attachments (docs.ntfy.sh/publish, limitations). */
 const NTFY_BYTES_MAX = 4_096
+/** Discord refuses more characters. */
+const CHAT_MAX = 2_000
 
 export function webhookPayload(format: EventFormat, event: EventDocument): WebhookPayload {
   switch (format) {
@@ -78,15 +80,20 @@ function ofNtfy(event: EventDocument): WebhookPayload {
  */
 function ofSlack(event: EventDocument): WebhookPayload {
   const text = `${titleOf(event)}\n${textOf(event)}`
-    .replaceAll('&', '&amp;')
+    // Only where it would be read as an escape: in backticks Mattermost shows `&amp;&amp;` as it is.
+    .replace(/&(?=#?\w+;)/g, '&amp;')
     .replaceAll('<', '&lt;')
     .replaceAll('>', '&gt;')
     .replace(/@(?=all|channel|here|everyone)/gi, '@\u200b')
   return {
     headers: { 'content-type': 'application/json; charset=utf-8' },
-    body: JSON.stringify({ text }),
+    body: JSON.stringify({ text: withinChat(text) }),
   }
 }
+
+/** Cuts neither an escape nor a character in two. */
+const withinChat = (text: string): string =>
+  text.length <= CHAT_MAX ? text : `${text.slice(0, CHAT_MAX - 1).replace(/(?:&\w{0,3}|\p{Cs})$/u, '')}…`
 
 const textOf = ({ message, hint }: EventDocument): string => (hint === '' ? message : `${message}\n${hint}`)
 

@@ -241,7 +241,54 @@ describe('a person is told', () => {
     watcher.enter('replace-dead', 'rack-2 is dead: another node takes its place')
     expect(watcher.events()).toEqual(['server.replaced'])
     watcher.change({ nodes: [node(0), node(2)], problems: [] })
+    watcher.enter('promote', 'rack-4 is a server now')
+    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
+  })
+
+  it('of the end of a silent server that a person removed, and of its successor', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
+    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
+    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
+    const [lost] = watcher.look(SILENCE_PATIENCE_MS)
+    watcher.enter('remove', 'rack-2 is leaving the cluster')
+    watcher.change({ nodes: [node(0), node(2)], problems: [] })
+    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', id: `${lost?.id}:over` }])
+    watcher.enter('promote', 'rack-4 is a server now')
+    expect(watcher.look()).toMatchObject([{ event: 'server.replaced', message: 'rack-4 is a server now' }])
+  })
+
+  it('once that the cluster is back after a power cut of all, and not of servers rebooted in turn', () => {
+    const watcher = new Watcher()
+    const elect = (): void => {
+      const { cluster } = watcher.status
+      watcher.change({ cluster: { ...cluster, term: cluster.term + 1 } })
+      watcher.enter('lead', 'leads')
+    }
+    watcher.look()
+    elect()
+    for (let booted = 0; booted < 3; booted++) {
+      watcher.enter('unguarded', 'has booted')
+      expect(watcher.events(2 * QUORUM_PATIENCE_MS)).toEqual([])
+    }
+    elect()
+    for (let booted = 0; booted < 3; booted++) watcher.enter('unguarded', 'has booted')
+    expect(watcher.look()).toMatchObject([
+      { event: 'quorum.regained', message: expect.stringContaining('power cut') },
+    ])
+  })
+
+  it('not that a problem is over which a bug only hides', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
+    expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared'])
+    watcher.change({ problems: [problem({ code: 'bug.status.problems.host', severity: 'warning' })] })
+    expect(watcher.events()).toEqual([])
+    watcher.change({ problems: [] })
+    expect(watcher.events()).toEqual(['problem.gone'])
   })
 
   it('of a machine that needs a person, by that machine alone', () => {

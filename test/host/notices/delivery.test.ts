@@ -122,6 +122,18 @@ describe('the receiver', () => {
     await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
   })
 
+  it('that keeps refusing one text is told that event without it, and then the next', async () => {
+    const cluster = new Cluster()
+    const notices = start(cluster)
+    await hasLooked(notices, cluster, 'rack-1')
+    await eventually(() => expect(told).toHaveLength(notices.recent().length))
+    answers.push(400, 400, 400)
+    cluster.halt('rack-2')
+    cluster.halt('rack-3')
+    await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
+    expect(messages().at(-2)).toBe('the receiver refused this event’s text')
+  })
+
   it('is told each event in order, signed, through its failures', async () => {
     const cluster = new Cluster()
     answers.push(500, 503, 302)

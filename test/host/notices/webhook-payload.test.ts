@@ -150,6 +150,17 @@ describe('a test event', () => {
 })
 
 describe('what people and programs said', () => {
+  it('fits into every chat, and keeps the commands of its hint readable', () => {
+    const textOf = (changes: Partial<EventDocument>): string =>
+      JSON.parse(webhookPayload('slack', event(changes)).body).text
+    expect(textOf({ message: '&lt;', hint: '`a && b`' })).toContain('&amp;lt;\n`a && b`')
+    for (const piece of ['x', '<', '𝄞']) {
+      const text = textOf({ message: piece.repeat(2_048) })
+      expect(text.length).toBeLessThanOrEqual(2_000)
+      expect(text).toMatch(/(?:x|&lt;|𝄞)…$/u)
+    }
+  })
+
   it('is no header, and may be of any language and length', () => {
     const { headers, body } = webhookPayload(
       'ntfy',
@@ -166,7 +177,7 @@ describe('what people and programs said', () => {
   it('makes no link and no mention in a chat', () => {
     const { text } = JSON.parse(webhookPayload('slack', event()).body)
     expect(text).toBe(
-      'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a &amp; b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',
+      'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',
     )
   })
 })
