@@ -30,7 +30,7 @@ import {
   type OrderedCommand,
   yes,
 } from './plan/commands.ts'
-import { commandText, ERRANDS_SINCE } from './plan/errand-rollout.ts'
+import { ERRANDS_SINCE, shownCommand } from './plan/errand-rollout.ts'
 import { COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import { MANIFESTS_AT_ONCE_SINCE, releaseFor } from './plan/settings-release.ts'
 import type { MessageOf } from './protocol.ts'
@@ -124,7 +124,7 @@ function whyOf(command: Command, why: string | null): string | null {
   // The command line already names them by their configuration keys.
   const isSaid = why?.startsWith('changed: ') === true
   const unsaid = isSaid ? [] : changed.filter((key) => why?.includes(key) !== true)
-  const run = command.verb === 'run-all' ? shortened(commandText(command.words)) : []
+  const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
   const manifest = command.verb === 'manifest' ? `${command.file ? 'set' : 'removed'} ${command.name}` : []
   const said = [unsaid.length === 0 ? [] : `changed: ${unsaid.join(', ')}`, run, manifest, why ?? []].flat()
   return said.length === 0 ? null : said.join('; ').slice(0, 256)

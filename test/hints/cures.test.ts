@@ -14,6 +14,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
   'test/core/eras/enter-era.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
+  'test/core/rollouts/errand-rollout.test.ts': ['act.no-reboot'],
   'test/core/status/hints.test.ts': [
     'datastore.orphan',
     'founding.datastore-found',
@@ -22,6 +23,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
     'leader.none',
     'node.pending',
     'secrets.exposed',
+    'server.no-spare',
     'state.other-machine',
   ],
   'test/host/backups/backups.test.ts': ['backup.not-copied.*'],
@@ -188,13 +190,11 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'rendezvous.unmet',
     'rendezvous.unreached',
     'rollout.paused',
-    'server.no-spare',
     'server.not-replaced',
     'token.former',
     'token.former-there',
     'token.refused',
   ],
-  'it takes a bug: test/host/process/core-driver.test.ts plants one': ['bug.*'],
   'a person has to find out first which machine is right: its hint says how, and no command is right for all':
     [
       'datastore.backup-missing',

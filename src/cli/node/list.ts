@@ -1,4 +1,5 @@
 import type { Command as Verb } from 'commander'
+import { stageWord } from '../../core/plan/plan.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import {
   type Context,
@@ -38,7 +39,7 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
 const row = ({ name, role, stage, address, alive, id }: StatusNode): string[] => [
   name,
   role,
-  stage ?? '-',
+  stage === null ? '-' : stageWord(stage),
   address ?? '-',
   alive ? 'yes' : 'no',
   id,

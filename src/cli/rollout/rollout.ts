@@ -153,6 +153,12 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
 function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   const { rollout } = last === null ? { rollout: null } : withOsRollout(last, isOs)
   if (rollout?.state !== 'halted' && rollout?.state !== 'aborted') return
+  if (rollout.state === 'aborted' && rollout.command !== undefined)
+    throw new VerbError(
+      'MUSTER_E_NOT_REACHED',
+      'the rollout is aborted',
+      '`muster act run --all` begins a new one',
+    )
   const flag = isOs ? ' --os' : ''
   const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`
   const end = rollout.command === undefined ? back : 'rollout abort'

@@ -3,12 +3,10 @@
  * quote command lines with tokens.
  */
 import { stripVTControlCharacters } from 'node:util'
-import { mapTexts, printableText, REDACTED } from '../../core/ground/redact.ts'
-
-const TOKEN = /muster1[1-9A-HJ-NP-Za-km-z]{20,}/g
+import { mapTexts, plainText } from '../../core/ground/redact.ts'
 
 export function plain(text: string): string {
-  return printableText(stripVTControlCharacters(text.toWellFormed())).replace(TOKEN, REDACTED)
+  return plainText(stripVTControlCharacters(text.toWellFormed()))
 }
 
 export const plainly = <T>(value: T): T => mapTexts(value, plain)

@@ -277,7 +277,7 @@ function usageOf({ health }: TopData, id: string): [string, string][] {
   const machine = health?.machines.find((one) => one.id === id)
   if (machine === undefined) return []
   return [
-    ['processor', percent(machine.load)],
+    ['load', `${percent(machine.load)} of its cores`],
     ['memory', percent(machine.memory)],
     ...machine.disks.map(({ path, used }): [string, string] => ['disk', `${percent(used)} of ${path}`]),
   ]

@@ -22,6 +22,7 @@ import { hasMoved, newestSettings, revisionFor, revisionsInUse, settingsUnderWay
 import { isDistributionHeldBack, snapshotToTake } from '../plan/rollback-restore.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { type JoinSettings, joinSettingsOf } from '../plan/settings-to-join.ts'
+import { isSpaceAlarm } from '../plan/space-alarm.ts'
 import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
@@ -192,7 +193,8 @@ export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
   const plan = planOf(state)
   if (plan === null || !isKubernetes(plan.settings.distribution)) return null
   const { version, revision, prepared, ready, problems } = state.distribution
-  const error = problems.find(({ severity }) => severity === 'error')
+  // The alarm says nothing about new settings, and must not halt the rollout that raises the quota.
+  const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
   return { version, revision, prepared, ready, problem: error?.message.slice(0, 400) ?? null }
 }
 

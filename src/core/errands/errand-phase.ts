@@ -12,6 +12,8 @@ export interface ErrandState {
   wanted: { readonly attempt: number; readonly at: Millis } | null
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   over: number | null
+  /** The process of a command that reboots is gone, and the machine is not going down. */
+  ended: { readonly attempt: number; readonly at: Millis } | null
   wellSince: Millis | null
   verdict: { readonly attempt: number; readonly fault: string | null } | null
 }
@@ -21,6 +23,7 @@ export const startErrand = (): ErrandState => ({
   wanted: null,
   waitsSince: null,
   over: null,
+  ended: null,
   wellSince: null,
   verdict: null,
 })

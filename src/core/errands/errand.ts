@@ -62,11 +62,13 @@ export function cancelErrand(step: Step, { attempt }: Extract<Event, { kind: 'er
 }
 
 /** A command that reboots the machine is over only with the next boot, unless it failed. */
-export function noteErrandExit({ state }: Step, ended: Extract<Event, { kind: 'errand.over' }>): void {
+export function noteErrandExit({ state, now }: Step, ended: Extract<Event, { kind: 'errand.over' }>): void {
   const { errand } = state.durable
   if (errand === null || errand.process !== ended.process) return
   const isFailed = ended.code !== null && ended.code !== 0
   if (!errand.reboots || isFailed) state.errand.over = errand.attempt
+  else if (state.errand.ended?.attempt !== errand.attempt)
+    state.errand.ended = { attempt: errand.attempt, at: now }
 }
 
 function answer(step: Step, request: string, said: CommandAnswer): void {

@@ -2,9 +2,11 @@
 
 export const REDACTED = '[secret]'
 
+const TOKEN = /()muster1[1-9A-HJ-NP-Za-km-z]{20,}/g
+
 /** Group 1 is kept. Bound repeats that could start at many places: anyone with a pod can write log lines. */
 const SECRET_PATTERNS: readonly RegExp[] = [
-  /()muster1[1-9A-HJ-NP-Za-km-z]{20,}/g,
+  TOKEN,
   /()\/key\/swarm\/psk\S*[\s\S]*/g,
   /()-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----[\s\S]*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|$)/g,
   // The same in base64, as in kubeconfigs. Certificates begin alike.
@@ -30,6 +32,9 @@ const UNSEEN = /[\p{Cc}\p{Cf}]/gu
 /** One line of printable characters. */
 export const printableText = (text: string): string =>
   text.toWellFormed().replace(SPACE, ' ').replace(UNSEEN, '')
+
+/** For muster's own sentences, which {@link redactSecrets} would garble: “with this token: …”. */
+export const plainText = (text: string): string => printableText(text).replace(TOKEN, REDACTED)
 
 /** For commands' reasons, which everyone can read. */
 export const redactedText = (text: string): string => redactSecrets(printableText(text))

@@ -62,13 +62,12 @@ function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
     ]
   }
   if (hasSpare(state, plan, now)) return waitedFor(plan, names)
-  return [
-    problem(
-      'server.no-spare',
-      `there is no spare to replace ${names}`,
-      'bring it back, or make another node a spare: `muster node approve NODE --server`',
-    ),
-  ]
+  const agent = plan.members.find(({ id, role }) => role === 'agent' && isAlive(state, id, now))
+  const spare =
+    agent === undefined
+      ? 'add a machine that can take its place'
+      : `make another node a spare: \`muster node approve ${agent.name} --server\``
+  return [problem('server.no-spare', `there is no spare to replace ${names}`, `bring it back, or ${spare}`)]
 }
 
 /** Explains why the wait exceeds `replace_after`. */

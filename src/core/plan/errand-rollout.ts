@@ -1,6 +1,8 @@
 /** `muster act run --all` in the plan. Absent while there is none: releases before 13 do not know the key. */
+
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../ground/record.ts'
+import { redactedText } from '../ground/redact.ts'
 import { shellWord } from '../ground/shell-quoted.ts'
 
 export const ERRANDS_SINCE = 13
@@ -60,3 +62,6 @@ export interface ErrandOrder {
 }
 
 export const commandText = (words: readonly string[]): string => words.map(shellWord).join(' ')
+
+/** For people: whoever typed the command may have put a token into it. */
+export const shownCommand = (words: readonly string[]): string => redactedText(commandText(words))

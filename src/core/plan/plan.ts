@@ -73,6 +73,10 @@ export type RemoveAct = Extract<Act, { kind: 'remove' }>
 export const actWord = (kind: string): string =>
   kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
 
+/** For people. The status document and `--wait` keep the stage's own name. */
+export const stageWord = (stage: z.infer<typeof stageSchema>): string =>
+  stage === 'distributing' ? 'starting' : stage
+
 export type OwnAct = Exclude<Act, RemoveAct>
 
 /** Revoked nodes are never dropped. */

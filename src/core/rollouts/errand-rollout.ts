@@ -11,7 +11,7 @@ import { errandFault } from '../plan/changes/errand.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
-import { isAwaited, isReady, nodeReport, type StateAt } from './node-reports.ts'
+import { isAwaited, isReady, type StateAt, stageText } from './node-reports.ts'
 import { nextOf, type RolloutStrategy } from './turns.ts'
 
 export function nextErrand(step: Step, plan: Plan): string | null {
@@ -55,8 +55,7 @@ export function errandStrategy(look: StateAt, plan: Plan, rollout: Rollout): Rol
 
 function lackOf(look: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(look.state, id, look.now)) return 'is away, and follows once it is back'
-  if (!isReady(look, plan, id))
-    return `is not ready: ${nodeReport(look, plan, id)?.stage ?? 'it has just begun'}`
+  if (!isReady(look, plan, id)) return `is not ready: ${stageText(look, plan, id)}`
   // turns.ts already names the act's holder.
   const free = { ...plan, act: null }
   return errandFault(free, { node: id, origin: id, acceptDowntime })?.fault ?? null

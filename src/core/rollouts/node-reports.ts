@@ -9,7 +9,7 @@ import type { Step } from '../ground/step.ts'
 import { datastoreSeen, hasReported } from '../locks/reboot-preview.ts'
 import { osReport } from '../os/os-report.ts'
 import type { OsReport } from '../plan/os.ts'
-import type { Plan } from '../plan/plan.ts'
+import { type Plan, stageWord } from '../plan/plan.ts'
 import type { NodeFacts } from '../protocol.ts'
 import { stageOf } from './node-stage.ts'
 
@@ -29,6 +29,11 @@ export function nodeReport(look: StateAt, plan: Plan, id: NodeId): NodeReport | 
   if (told === undefined || !hasReported(state, id)) return undefined
   const { stage, os } = told
   return { stage, datastore, os: os && { ...os, healthy: stage === 'ready', fallback: null } }
+}
+
+export function stageText(look: StateAt, plan: Plan, id: NodeId): string {
+  const stage = nodeReport(look, plan, id)?.stage
+  return stage === undefined ? 'it has just begun' : stageWord(stage)
 }
 
 /** It may have its turn soon, even if it has not reported yet. */

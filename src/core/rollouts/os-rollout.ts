@@ -17,7 +17,7 @@ import { bootsWantedImage, isToRollBack, type OsRollout, osTurnOf, type RolloutP
 import { actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
-import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt } from './node-reports.ts'
+import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './turns.ts'
 
 /** The leader's last priority: nothing waits for it. */
@@ -135,7 +135,7 @@ function lacksFor(look: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
     if (told === null) return 'has not reported which image it runs'
     // In a rollback a node need not be healthy: the image that is given up may be the cause.
     if (!isBack && told.trial === null && !isReady(look, plan, id))
-      return `is not ready: ${nodeReport(look, plan, id)?.stage}`
+      return `is not ready: ${stageText(look, plan, id)}`
     if (!told.open)
       return policy.window === null
         ? 'has just started'

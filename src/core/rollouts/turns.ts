@@ -3,8 +3,10 @@
  * others are a healthy majority (rule 6). Then the agents; but canaries for an image may be agents, and go
  * first.
  */
+
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
+import { awaitsReboot } from '../errands/awaited-reboot.ts'
 import type { Millis, NodeId } from '../ground/ids.ts'
 import { log, type Step } from '../ground/step.ts'
 import { UPGRADE_FAULT_MS } from '../ground/timing.ts'
@@ -113,13 +115,17 @@ function haltIfFailed(step: Step, plan: Plan, course: RolloutStrategy, id: NodeI
   if (haltIfFaulty(step, plan, course, id)) return true
   if (now - began < patienceMs) return false
   const minutes = Math.round(patienceMs / 60_000)
-  if (!isAlive(state, id, now))
-    return halt(step, plan, course, id, `silent for ${minutes} minutes in its turn`)
-  const why =
-    rollout.kind === 'command'
-      ? `not finished after ${minutes} minutes: the command is still running, or the machine is not healthy`
-      : `not healthy for ${minutes} minutes in its turn`
-  return halt(step, plan, course, id, why)
+  const time = minutes === 1 ? 'a minute' : `${minutes} minutes`
+  if (!isAlive(state, id, now)) return halt(step, plan, course, id, `silent for ${time} in its turn`)
+  if (rollout.kind !== 'command') return halt(step, plan, course, id, `not healthy for ${time} in its turn`)
+  return halt(step, plan, course, id, `not finished after ${time}: ${unfinishedText(step, plan, id)}`)
+}
+
+function unfinishedText(look: StateAt, plan: Plan, id: NodeId): string {
+  if (awaitsReboot(look.state, plan, id, look.now))
+    return `the command has ended, but ${nameOf(plan, id)} has not rebooted`
+  const reboot = plan.errand?.reboots === true ? 'has not rebooted, or ' : ''
+  return `the command is still running, or the machine ${reboot}is not healthy`
 }
 
 /** A machine that cannot even prepare halts the rollout before any machine changes. */

@@ -4,7 +4,7 @@ import type { SignedRecord } from '../ground/record.ts'
 import { changedManifests } from '../plan/backup.ts'
 import { isCounted } from '../plan/changes/membership.ts'
 import type { Command } from '../plan/commands.ts'
-import { commandText } from '../plan/errand-rollout.ts'
+import { shownCommand } from '../plan/errand-rollout.ts'
 import { memberOf, nameOf, type Plan } from '../plan/plan.ts'
 
 const STEERED = {
@@ -44,9 +44,10 @@ export function doneText(
   const slowly = isLeavingSlowly ? ': it first leaves the datastore, then the servers' : ''
   switch (command.verb) {
     case 'approve':
-      return command.as === 'server'
-        ? `${id} is a member now, and may become a server`
-        : `${id} is a member now`
+      if (command.as !== 'server') return `${id} is a member now`
+      return targets[0] !== undefined && memberOf(plan, targets[0]) !== undefined
+        ? `${id} may become a server now, whenever the cluster needs one`
+        : `${id} is a member now, and may become a server`
     case 'revoke':
       return `${id} is revoked${slowly}; from now on, new nodes wait for approval`
     case 'remove':
@@ -62,7 +63,7 @@ export function doneText(
     case 'act-run':
       return `${id} holds act ${plan.acts + 1}`
     case 'run-all':
-      return `every machine runs it, one after another: ${commandText(command.words)}`
+      return `every machine runs it, one after another: ${shownCommand(command.words)}`
     case 'config': {
       const { distribution, k3s } = plan.settings
       const version = command.settings.k3s?.version ?? null

@@ -3,7 +3,7 @@ import type { NodeId } from '../ground/ids.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osTurnOf } from '../plan/os.ts'
-import { nameOf, type Plan } from '../plan/plan.ts'
+import { nameOf, type Plan, stageWord } from '../plan/plan.ts'
 import { nodeReport, type StateAt } from '../rollouts/node-reports.ts'
 
 export function imageTurn(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
@@ -16,8 +16,8 @@ export function imageTurn(look: StateAt, plan: Plan, os: OsRollout, id: NodeId):
   if (seen.trial !== null && isLeftover(os, osTurnOf(plan, id)?.attempt ?? 0, seen))
     return 'gives up the image that an earlier turn left on trial, then reboots'
   if (seen.trial !== null)
-    return `${osTargetText(os)} is on trial, ${stage}: it has to stay healthy, or falls back ${deadline}`
-  if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stage}`
+    return `${osTargetText(os)} is on trial, ${stageWord(stage)}: it has to stay healthy, or falls back ${deadline}`
+  if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage)}`
   const said = `${nameOf(plan, id)}: `
   if (os.state === 'halted' && os.reason?.startsWith(said)) return os.reason.slice(said.length)
   const { window } = os.policy

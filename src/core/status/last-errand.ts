@@ -1,35 +1,52 @@
-/** The last command for all machines. The plan drops it when done, the history does not. */
+/** The last command for all machines. The plan drops it when it is done or aborted, the history does not. */
 import { sortedBy } from '../ground/codec.ts'
+import type { NodeId } from '../ground/ids.ts'
+import { redactedText } from '../ground/redact.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { StatusRollout } from './status.ts'
 
+type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
+
 /** Null if another rollout came later. */
 export function lastErrand({ history, members }: Plan): StatusRollout | null {
-  const end = history.findLastIndex(({ cause }) => ROLLOUTS.has(cause))
-  const begin = history.findLastIndex(({ cause }, at) => at < end && cause === 'run-all')
+  const begin = history.findLastIndex(({ cause }) => cause === 'run-all')
   const order = history[begin]
-  if (history[end]?.cause !== 'errand-done' || order === undefined) return null
-  const ran = history.slice(begin, end).filter(({ cause }) => cause === 'ran')
-  const command = order.by?.why ?? ''
-  return {
-    ...{
-      kind: 'os',
-      number: order.index,
-      state: 'done',
-      reason: null,
-      target: command,
-      command,
-      isBack: false,
-    },
-    nodes: sortedBy(members, ({ name }) => name)
-      .filter(({ id }) => ran.some(({ node }) => node === id))
-      .map(({ name, role }) => ({ name, role, state: 'done', detail: null })),
+  if (order === undefined) return null
+  const since = history.slice(begin)
+  const done = since.findIndex(({ cause }) => cause === 'errand-done')
+  const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
+  if (end < 0 || since.slice(end).some(({ cause }) => ROLLOUTS.has(cause))) return null
+  // A machine that was running the command at the abort ends its turn afterwards.
+  const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
+  const turns = since.slice(0, next < 0 ? undefined : next)
+  const machineOf = (id: NodeId): Machine | null => {
+    const last = turns.findLast(({ cause, node }) => node === id && Object.hasOwn(ENDS, cause))
+    return ENDS[last?.cause ?? ''] ?? (done >= 0 ? null : NOT_RUN)
   }
+  const command = redactedText(order.by?.why ?? '')
+  return {
+    ...{ kind: 'os', number: order.index, reason: null, target: command, command, isBack: false },
+    state: done >= 0 ? 'done' : 'aborted',
+    nodes: sortedBy(members, ({ name }) => name).flatMap(({ id, name, role }) => {
+      const machine = machineOf(id)
+      return machine === null ? [] : [{ name, role, ...machine }]
+    }),
+  }
+}
+
+const NOT_RUN: Machine = { state: 'waiting', detail: 'stays as it is' }
+
+/** By a machine's last entry in the history. */
+const ENDS: Readonly<Record<string, Machine>> = {
+  run: { state: 'changing', detail: 'had begun before the abort' },
+  ran: { state: 'done', detail: null },
+  'run-failed': { state: 'failed', detail: null },
+  'act-broken': { state: 'failed', detail: 'a person ended its turn' },
+  returned: NOT_RUN,
 }
 
 /** People mean the last of these. */
 const ROLLOUTS: ReadonlySet<string> = new Set([
-  'errand-done',
   'upgrade-begun',
   'rollback-begun',
   'resumed',

@@ -4,6 +4,7 @@ import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import { distributionProblems, waitingForDistribution } from '../datastore/distribution-problems.ts'
 import { eraProblems } from '../eras/era-problems.ts'
+import { awaitedReboot, awaitsReboot } from '../errands/awaited-reboot.ts'
 import { eligibleFounders } from '../founding/founding.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../founding/joining.ts'
 import { cloneProblems } from '../gossip/clones.ts'
@@ -58,6 +59,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
     const plan = planOf(state)
     return plan === null ? [] : rolloutProblems({ state, now }, plan)
   },
+  reboot: ofMember(awaitedReboot),
   os: osProblems,
   host: ({ mesh, distribution }) => [...mesh.problems, ...distribution.problems],
   address: addressProblems,
@@ -345,9 +347,18 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
     items.push({ key: 'paths', text: `mesh paths to ${names.join(', ')}` })
   }
   if (plan.settings.distribution !== 'none' || plan.act !== null)
-    items.push(...waitingForDistribution(state, plan, now))
+    items.push(...waitingForDistribution(state, plan, now).map((item) => withReboot(state, plan, now, item)))
   items.push(...waitingForRollouts({ state, now }, plan))
   return items
+}
+
+type Wait = ReturnType<typeof waitingFor>[number]
+
+function withReboot(state: NodeState, plan: Plan, now: Millis, item: Wait): Wait {
+  const { act } = plan
+  if (act === null || item.key !== `act.${act.attempt}` || !awaitsReboot(state, plan, act.node, now))
+    return item
+  return { ...item, text: `${memberOf(plan, act.node)?.name} to reboot: its command has ended` }
 }
 
 function waitingToFound(state: NodeState, now: Millis): { key: string; text: string } {

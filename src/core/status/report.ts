@@ -8,6 +8,7 @@ import { versionInReason } from '../kubernetes/version-change.ts'
 import { actLine, actSince, turnAgeMs } from '../membership/membership-problems.ts'
 import { type HostProblem, RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
+import { isSpaceAlarm } from '../plan/space-alarm.ts'
 import { stageOf } from '../rollouts/node-stage.ts'
 import { addressHolder } from '../shared-address/lease.ts'
 import type { NodeState } from '../state.ts'
@@ -77,7 +78,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     nodes:
       part('nodes', () => (plan === null ? strangers(state, now) : members(state, plan, now)), null) ??
       bareMembers(state, plan),
-    distribution: part('datastore', () => datastore(state, plan, kind), { kind, ...NO_DATASTORE }),
+    distribution: part('datastore', () => datastore(state, plan, kind, problems), { kind, ...NO_DATASTORE }),
     act: part('act', () => actOf(state, plan, now), null),
     turns: part('turns', () => (plan === null ? [] : turnsOf(state, plan, now)), []),
     ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
@@ -230,7 +231,12 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
 }
 
 /** An agent has the leader's facts. */
-function datastore(state: NodeState, plan: Plan | null, kind: string): StatusDocument['distribution'] {
+function datastore(
+  state: NodeState,
+  plan: Plan | null,
+  kind: string,
+  problems: readonly HostProblem[],
+): StatusDocument['distribution'] {
   const facts = state.distribution
   const isOwn = facts.running && (plan === null || isServer(plan, state.id))
   const own = isOwn ? facts : state.heartbeats.view.datastore
@@ -238,7 +244,7 @@ function datastore(state: NodeState, plan: Plan | null, kind: string): StatusDoc
   return {
     kind,
     version: facts.version ?? own?.version ?? null,
-    healthy: own?.healthy ?? false,
+    healthy: own?.healthy === true && !problems.some(isSpaceAlarm),
     members: own?.members ?? [],
   }
 }
@@ -294,14 +300,14 @@ const TEXTS: Readonly<Record<string, string>> = {
   'os-moved': 'is healthy with its new image',
   'os-failed': 'fell back to its previous image: the rollout is halted',
   'os-halt': 'failed in its turn: the rollout is halted',
-  run: 'was given the act for a command',
+  run: 'has its turn to run a command',
   ran: 'is healthy after its command',
-  returned: 'gave its act back: the command never began',
+  returned: 'gave its turn back: the command never began',
   'run-all': 'runs a command on every machine',
   'run-failed': 'failed at the command: no other machine runs it',
   'errand-halt': 'did not finish the command in time: no other machine runs it',
   'errand-done': 'has run the command on every machine',
-  unguarded: 'was rebooted without an act',
+  unguarded: 'has booted unannounced: after a power cut, a crash, or a reboot by hand',
   aborted: 'aborted the rollout',
   limited: 'has new limits for its rollout',
   promote: 'is a server now',
@@ -318,7 +324,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   left: 'is no longer a server',
   stay: 'stays a server: too few others are there',
   rename: 'has its old name back',
-  'act-broken': 'lost its act: a person ended it',
+  'act-broken': 'lost its turn: a person ended it',
   configured: 'has new settings',
   manifest: 'changed a manifest',
   paused: 'paused the rollout',

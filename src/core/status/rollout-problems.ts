@@ -1,7 +1,7 @@
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
+import { awaitsReboot, rebootHint } from '../errands/awaited-reboot.ts'
 import type { NodeId } from '../ground/ids.ts'
 import { lostText, osTargetText, savedText, steerText } from '../os/os-problems.ts'
-import { commandText } from '../plan/errand-rollout.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
@@ -11,7 +11,7 @@ export const rolloutProblems = (look: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
     const left = rollout === null ? [] : leftIn(look, rollout)
-    if (rollout?.state === 'halted') return [halted(plan, rollout, left.length)]
+    if (rollout?.state === 'halted') return [halted(look, plan, rollout, left.length)]
     return rollout?.state === 'paused' && left.length > 0 ? [paused(plan, rollout, left.length)] : []
   })
 
@@ -19,12 +19,17 @@ export const rolloutProblems = (look: StateAt, plan: Plan): HostProblem[] =>
 const leftIn = ({ state }: StateAt, { kind, left }: Rollout): NodeId[] =>
   left.filter((id) => kind !== 'image' || !isSlotless(state, id))
 
-function halted(plan: Plan, { kind, reason }: Rollout, left: number): HostProblem {
+function halted({ state, now }: StateAt, plan: Plan, { kind, reason }: Rollout, left: number): HostProblem {
+  const { act } = plan
+  const mend =
+    kind === 'command' && act !== null && awaitsReboot(state, plan, act.node, now)
+      ? `${rebootHint(nameOf(plan, act.node), act.attempt)}; then run`
+      : 'fix that node and run'
   return {
     code: kind === 'settings' ? 'rollout.halted' : kind === 'image' ? 'os.halted' : 'errand.halted',
     severity: 'error',
     message: `the rollout of ${contentText(plan, kind)} is halted, and ${left} nodes were not changed: ${reason ?? ''}`,
-    hint: `fix that node and run ${wayOn(plan, kind)}, or ${wayOut(plan, kind)}`,
+    hint: `${mend} ${wayOn(plan, kind)}, or ${wayOut(plan, kind)}`,
   }
 }
 
@@ -50,8 +55,9 @@ function wayOut(plan: Plan, kind: RolloutKind): string {
     : `${lostText(plan)}roll all machines back with ${steerText(plan, 'rollback')}${savedText(plan, os)}`
 }
 
-function contentText({ settings, rollout, os, errand }: Plan, kind: RolloutKind): string {
-  if (kind === 'command') return commandText(errand?.words ?? [])
+function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string {
+  // Its words are only in the status' `rollout`, where the open page leaves them out (public-view.ts).
+  if (kind === 'command') return 'the command'
   if (kind === 'image') return os === null ? '' : osTargetText(os)
   return `${settings.k3s?.version ?? `${settings.distribution}’ settings`} (revision ${rollout?.number ?? 0})`
 }

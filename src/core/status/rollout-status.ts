@@ -1,12 +1,14 @@
 /** What each machine of a rollout does, or waits for. */
+
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
+import { awaitsReboot } from '../errands/awaited-reboot.ts'
 import { sortedBy } from '../ground/codec.ts'
 import type { NodeId } from '../ground/ids.ts'
 import { osTargetText, steerText } from '../os/os-problems.ts'
-import { commandText } from '../plan/errand-rollout.ts'
+import { shownCommand } from '../plan/errand-rollout.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
-import { isReady, nodeReport, type StateAt } from '../rollouts/node-reports.ts'
+import { isReady, type StateAt, stageText } from '../rollouts/node-reports.ts'
 import { strategyOf } from '../rollouts/strategies.ts'
 import { nextOf, type RolloutStrategy, waitsFor } from '../rollouts/turns.ts'
 import { imagePreparation, imageTurn } from './image-progress.ts'
@@ -49,7 +51,7 @@ function contentOf(
     return { kind: 'distribution', target: settings.k3s?.version ?? null, isBack: false }
   if (kind === 'image')
     return { kind: 'os', target: os === null ? null : osTargetText(os), isBack: os?.isBack === true }
-  const command = commandText(errand?.words ?? [])
+  const command = shownCommand(errand?.words ?? [])
   return { kind: 'os', target: command, command, isBack: false }
 }
 
@@ -70,10 +72,12 @@ function turnText(look: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): str
   if (kind === 'image' && plan.os !== null) return imageTurn(look, plan, plan.os, id)
   if (!isAlive(look.state, id, look.now))
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is silent'
+  if (kind === 'command' && awaitsReboot(look.state, plan, id, look.now))
+    return 'has ended the command, and has to reboot'
   const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
   return isReady(look, plan, id)
     ? `${does}, and has to be healthy afterwards`
-    : `${does}, or is not healthy yet: ${nodeReport(look, plan, id)?.stage ?? 'it has just begun'}`
+    : `${does}, or is not healthy yet: ${stageText(look, plan, id)}`
 }
 
 function waitText(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId): string {

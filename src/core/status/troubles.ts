@@ -1,5 +1,7 @@
 /** Shows what blocks one machine in everyone's status. Nothing is decided by it. */
+
 import { planOf } from '../consensus/voters.ts'
+import { awaitedReboot } from '../errands/awaited-reboot.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { setBounded } from '../ground/bounded-map.ts'
 import type { Millis, NodeId } from '../ground/ids.ts'
@@ -25,11 +27,15 @@ export const startTroubles = (now: Millis): TroubleState => ({ others: new Map()
 const OTHERS_MAX = 64
 const TEXT_MAX = 400
 
-function ownTrouble({ blocked, mesh, distribution }: NodeState): Trouble | null {
+function ownTrouble(state: NodeState, now: Millis): Trouble | null {
+  const { blocked, mesh, distribution } = state
+  const plan = planOf(state)
   // Others ignore removed nodes.
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
   const found =
-    blocked ?? [...distribution.problems, ...mesh.problems].find(({ severity }) => severity === 'error')
+    blocked ??
+    [...distribution.problems, ...mesh.problems].find(({ severity }) => severity === 'error') ??
+    (plan === null ? undefined : awaitedReboot(state, plan, now)[0])
   if (found === undefined) return null
   const { code, message, hint } = found
   return { code: code.slice(0, 64), message: message.slice(0, TEXT_MAX), hint: hint.slice(0, TEXT_MAX) }
@@ -38,7 +44,7 @@ function ownTrouble({ blocked, mesh, distribution }: NodeState): Trouble | null 
 export function tickTroubles(step: Step): void {
   const { state, now } = step
   const { troubles } = state
-  const problem = ownTrouble(state)
+  const problem = ownTrouble(state, now)
   const text = problem === null ? '' : JSON.stringify(problem)
   const isDue = text !== '' && now >= troubles.tellAt
   if (text === troubles.told && !isDue) return

@@ -38,6 +38,7 @@
  *
  * An answer with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
  */
+import { mapTexts, plainText } from '../../core/ground/redact.ts'
 import { type CommandAnswer, commandSchema, yes } from '../../core/plan/commands.ts'
 import { METRICS_CONTENT_TYPE } from '../metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
@@ -79,13 +80,17 @@ export interface RouteOptions {
   readonly onFailure?: (error: unknown) => void
 }
 
+export type OpenView = Pick<DaemonView, 'status' | 'history' | 'metrics'>
+
 export function openRoutes(
-  { view, onFailure = () => undefined }: RouteOptions,
+  { view, onFailure = () => undefined }: Omit<RouteOptions, 'view'> & { readonly view: OpenView },
   ...guards: readonly RouteMiddleware[]
 ): Routes {
   const routes = newRoutes(onFailure, ...guards)
-  routes.get('/v1/status', () => json(view.status()))
-  routes.get('/v1/history', () => json({ apiVersion: 'muster/v1', history: view.history() }))
+  routes.get('/v1/status', () => json(mapTexts(view.status(), plainText)))
+  routes.get('/v1/history', () =>
+    json({ apiVersion: 'muster/v1', history: mapTexts(view.history(), plainText) }),
+  )
   routes.get('/metrics', async (asked) =>
     asked.body(await view.metrics(), 200, { 'content-type': METRICS_CONTENT_TYPE }),
   )

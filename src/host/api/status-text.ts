@@ -1,5 +1,7 @@
 /** Parts of the status document as text for terminals and browsers. */
+
 import { compareText } from '../../core/ground/ids.ts'
+import { stageWord } from '../../core/plan/plan.ts'
 import { appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 
@@ -78,7 +80,7 @@ export function ageText(since: string, now: Date): string {
 
 /** A silent machine's last known stage may be outdated. */
 export const stageText = ({ alive, stage }: StatusNode): string =>
-  alive || stage === null ? (stage ?? '') : 'silent'
+  stage === null ? '' : alive ? stageWord(stage) : 'silent'
 
 /** Such as `direct, 2 ms` or `via rack-2, 34 ms, UDP blocked`. */
 export function pathText({ alive, path, rttMs, relay }: StatusNode): string {

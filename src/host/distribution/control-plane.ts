@@ -1,7 +1,9 @@
 /** Whether muster may use this server's own Kubernetes API now, and with which credentials. */
+
 import { parse } from 'yaml'
 import * as z from 'zod'
 import { type DistributionKind, isKubernetes } from '../../core/ground/settings.ts'
+import { isSpaceAlarm } from '../../core/plan/space-alarm.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { ClientCredentials } from './kubernetes/api.ts'
 
@@ -24,8 +26,10 @@ export function leadsControlPlane(own: LocalControlPlane): boolean {
 function serving({ distribution: planned, status }: LocalControlPlane): StatusDocument | null {
   if (!isKubernetes(planned()?.kind ?? 'none')) return null
   const seen = status()
-  const { self, distribution } = seen
-  return self.role === 'server' && self.stage === 'ready' && distribution.healthy ? seen : null
+  const { self, distribution, problems } = seen
+  // A full datastore still answers what is read.
+  const isServing = distribution.healthy || problems.some(isSpaceAlarm)
+  return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
 }
 
 const base64 = z.base64().transform((text) => Buffer.from(text, 'base64').toString('utf8'))

@@ -1,7 +1,10 @@
 /** Problems of the datastore on this machine, each with cause and cure. */
+
 import { errorCode, errorText } from '../../core/ground/error-text.ts'
+import type { KubernetesKind } from '../../core/ground/settings.ts'
 import { DATA_DAMAGED } from '../../core/plan/damaged-data.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
+import { SPACE_ALARM } from '../../core/plan/space-alarm.ts'
 import type { CredentialPaths } from './etcd/credentials.ts'
 import type { Marker } from './marker.ts'
 
@@ -163,11 +166,18 @@ export const noSpace = (what: string): DatastoreError =>
     'free some space on the disk; muster keeps trying',
   )
 
-export const spaceAlarm = (): HostProblem => ({
+const MAKE_ROOM =
+  'make room with etcdctl (`apt install etcd-client`), as docs/troubleshooting.md says under “A full datastore”'
+
+/** At its start k3s defragments its member, and disarms that member's alarm. k0s and etcd do neither. */
+export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   code: 'datastore.no-space',
   severity: 'error',
-  message: 'the datastore has reached its quota and refuses writes (alarm NOSPACE)',
-  hint: 'delete keys that nobody needs, then `etcdctl compact`, `etcdctl defrag` and `etcdctl alarm disarm`',
+  message: SPACE_ALARM,
+  hint:
+    kind === 'k3s'
+      ? `raise the quota from 2 GiB to 8: \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete what filled it; or ${MAKE_ROOM}`
+      : MAKE_ROOM,
 })
 
 /** After an error, the kernel makes a disk read-only until a reboot checks it. */

@@ -22,9 +22,10 @@ h1:not(.name)::first-letter { text-transform: uppercase; }
 .verdict span { display: inline-block; max-width: 100%; }
 .verdict.warn { color: var(--warn); } .verdict.bad { color: var(--bad); }
 .facts { list-style: none; display: flex; flex-wrap: wrap; gap: .75rem 2.5rem; padding: 0; margin: 1rem 0; color: var(--faint); }
-.facts strong { display: block; font-size: 1.5rem; line-height: 1.2; color: var(--ink); font-variant-numeric: tabular-nums; }
+.facts strong { display: block; white-space: nowrap; font-size: 1.5rem; line-height: 1.2; color: var(--ink); font-variant-numeric: tabular-nums; }
 .apps { list-style: none; padding: 0; display: grid; grid-template-columns: repeat(auto-fill, minmax(13rem, 1fr)); gap: .25rem 1rem; }
 .apps li::before { content: ""; display: inline-block; width: .6rem; height: .6rem; margin-right: .5rem; border: 1px solid var(--good); border-radius: 50%; background: var(--good); }
+.apps small { white-space: nowrap; }
 .apps li.off::before { background: none; }
 .meter { display: flex; align-items: center; gap: .5rem; white-space: nowrap; }
 .meter progress { width: 3.5rem; height: .5rem; } progress.bad { accent-color: var(--bad); }
@@ -53,6 +54,7 @@ a { color: inherit; }
 button { padding: .5rem 1.2rem; font-weight: bold; }
 form label { display: block; margin: .75rem 0; } form small { display: block; }
 input:not([type=checkbox]) { display: block; font: inherit; width: 100%; max-width: 40rem; padding: .4rem; color: inherit; background: var(--ground); border: 1px solid var(--faint); border-radius: .3rem; }
+code { font-size: .9em; }
 pre { white-space: pre-wrap; margin: .5rem 0; }
 progress { width: 100%; accent-color: var(--good); vertical-align: middle; }
 summary { cursor: pointer; } th summary { color: var(--faint); font-weight: normal; font-size: .85rem; } :focus-visible { outline: 3px solid var(--warn); outline-offset: 2px; }

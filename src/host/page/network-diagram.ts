@@ -29,10 +29,12 @@ export function networkDiagram({ nodes, self }: StatusDocument): Html {
         html`<line class="${node.path}" x1="${middle.x}" y1="${middle.y}" x2="${x}" y2="${y}"/>`,
     )
   const own = nodes.find(({ id }) => id === self.id)
-  const height = Math.max(middle.y, ...placed.map(({ y }) => y)) + MARGIN_Y
+  const rows = [middle.y, ...placed.map(({ y }) => y)]
+  const top = Math.min(...rows) - MARGIN_Y
+  const height = Math.max(...rows) + MARGIN_Y - top
   const machines = own === undefined ? placed : [{ node: own, ...middle }, ...placed]
   const direct = others.filter((node) => node.alive && node.path === 'direct').length
-  return html`<svg viewBox="0 0 ${WIDTH} ${height}" role="img" aria-label="${self.name} has a direct path to ${direct} of ${others.length} other machines">
+  return html`<svg viewBox="0 ${top} ${WIDTH} ${height}" role="img" aria-label="${self.name} has a direct path to ${direct} of ${others.length} other machines">
 ${lines}${machines.map(({ node, x, y }) => machine(node, x, y))}</svg>`
 }
 

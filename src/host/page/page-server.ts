@@ -2,15 +2,17 @@
  * Serves the status page and the other public routes (`openRoutes`), on configured addresses and this
  * machine's mesh address while it has one. Failed listens are retried.
  */
+
 import type { Server } from 'node:http'
 import { isIP } from 'node:net'
 import { getConnInfo } from '@hono/node-server/conninfo'
 import type { LogFields } from '../../core/events.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
+import { publicHistory, publicStatus } from '../../core/status/public-view.ts'
 import type { ErrorDocument } from '../api/answer-schemas.ts'
 import { closeGently, httpServer } from '../api/http.ts'
-import { openRoutes, type RouteOptions } from '../api/routes.ts'
+import { type OpenView, openRoutes, type RouteOptions } from '../api/routes.ts'
 import { errorResponse, json, type RouteMiddleware, type Routes } from '../api/routing.ts'
 import { KeyedRateLimits } from '../network/rate-limit.ts'
 import { SCRIPT, STYLE } from './assets.ts'
@@ -34,6 +36,8 @@ export interface PageServer {
   close(): Promise<void>
 }
 
+type PageView = OpenView & Pick<RouteOptions['view'], 'health'>
+
 const RETRY_MS = 2_000
 /** Per client address. A browser sends at most two a second, after three at once. */
 const REQUESTS_PER_SECOND = 5
@@ -43,8 +47,14 @@ const WILDCARDS = ['0.0.0.0', '::']
 
 export function startPageServer(options: PageOptions): PageServer {
   const { port, listen } = options
-  const routes = openRoutes(options, byAddress, atMost(REQUESTS_PER_SECOND, REQUESTS_BURST))
-  addPage(routes, options)
+  const view: PageView = {
+    status: () => publicStatus(options.view.status()),
+    history: () => publicHistory(options.view.history()),
+    metrics: () => options.view.metrics(),
+    health: () => options.view.health(),
+  }
+  const routes = openRoutes({ ...options, view }, byAddress, atMost(REQUESTS_PER_SECOND, REQUESTS_BURST))
+  addPage(routes, view, options.onBug)
   const servers = new Map<string, Server>()
   const faults = new Map<string, string>()
   let meshAddress: string | null = null
@@ -109,7 +119,7 @@ export function startPageServer(options: PageOptions): PageServer {
   }
 }
 
-function addPage(routes: Routes, { view, onBug = rethrow }: PageOptions): void {
+function addPage(routes: Routes, view: PageView, onBug = rethrow): void {
   for (const { name, type, text } of [STYLE, SCRIPT]) {
     routes.get(`/${name}`, (asked) => asked.body(text, 200, { 'content-type': type }))
   }

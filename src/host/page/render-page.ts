@@ -1,8 +1,8 @@
 /** Renders the status page, complete without a script. `html` escapes what is inserted. */
 import { html } from 'hono/html'
 import { compareText } from '../../core/ground/ids.ts'
-import { mapTexts, printableText } from '../../core/ground/redact.ts'
-import { actWord } from '../../core/plan/plan.ts'
+import { mapTexts, plainText } from '../../core/ground/redact.ts'
+import { actWord, stageWord } from '../../core/plan/plan.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
@@ -73,7 +73,7 @@ export function renderPage(
   now: Date,
   own: PageActions | null = null,
 ): Html {
-  const { status, health, history } = mapTexts(shown, printableText)
+  const { status, health, history } = mapTexts(shown, plainText)
   const { cluster, self } = status
   const actions = own ?? NO_ACTIONS
   const mayName = own !== null
@@ -122,7 +122,7 @@ function headOf(
 <p class="verdict ${tone}" role="status">${text.split(' ').map(whole)}</p>
 <ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader in sight.</strong>` : `${leader.name} is the leader.`}
-Seen from ${self.name}, which is ${self.stage}.</small></p>
+Seen from ${self.name}, which is ${stageWord(self.stage)}.</small></p>
 ${actions.ofCluster(status)}</header>`
 }
 
@@ -154,8 +154,12 @@ const problemOf = (
   now: Date,
   actions: PageActions,
 ): Html => html`<li class="${PROBLEM_TONES[severity]}">
-<p><strong>${severity}</strong> ${message} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
-${hint === '' ? '' : html`<p>${hint}</p>${actions.ofHint(hint)}`}</li>`
+<p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
+${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
+
+/** Messages put commands into backticks, as for a terminal. */
+const withCode = (text: string): Html =>
+  html`${text.split(/`([^`]+)`/).map((piece, at) => (at % 2 === 0 ? piece : html`<code>${piece}</code>`))}`
 
 const problemList = (shown: readonly Html[]): Html =>
   html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${shown.length === 0 ? html` hidden` : ''}>
@@ -175,7 +179,7 @@ function workOf({ act, rollout, beside, waitingFor }: StatusDocument, now: Date,
 <h2 id="work-title">Under way</h2>
 ${act === null ? '' : html`<p>${act.node}: ${actWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofAct(act)}`}
 ${rollouts.map((shown) => rolloutOf(shown, actions))}
-<ul>${waitingFor.map((text) => html`<li>waiting for ${waitingText(text, now)}</li>`)}</ul></section>`
+<ul>${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
 }
 
 function rolloutOf(rollout: StatusRollout, actions: PageActions): Html {
@@ -189,7 +193,8 @@ function rolloutOf(rollout: StatusRollout, actions: PageActions): Html {
 <progress id="rollout-${kind}" max="${Math.max(all, 1)}" value="${done}"></progress>
 ${reason === null ? '' : html`<p class="warn">${reason}</p>`}
 ${actions.ofRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
-    ({ name, state: how, detail }) => html`<li>${name}: ${how}${detail === null ? '' : `, ${detail}`}</li>`,
+    ({ name, state: how, detail }) =>
+      html`<li>${name}: ${how}${detail === null ? '' : withCode(`, ${detail}`)}</li>`,
   )}</ul></details></div>`
 }
 
@@ -255,7 +260,7 @@ ${meters(own, node.alive)}
   })
   return html`<section id="machines" aria-labelledby="machines-title">
 <h2 id="machines-title">Machines</h2>
-<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col">processor</th><th scope="col">memory</th>
+<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="the load average of a minute, per processor core">load</th><th scope="col">memory</th>
 <th scope="col">disk</th><th scope="col">address</th><th scope="col">path</th>${hasVersions ? html`<th scope="col">system</th>` : ''}</tr></thead>
 <tbody>${rows}</tbody></table>
 ${networkDiagram(status)}</section>`
@@ -266,14 +271,14 @@ const marksOf = ({ cluster }: StatusDocument, { id, role }: StatusNode): string 
 
 const stateOf = (node: StatusNode): Html =>
   node.alive
-    ? html`${node.stage ?? 'alive'}`
+    ? html`${node.stage === null ? 'alive' : stageWord(node.stage)}`
     : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `silent for ${durationText(node.lastSeenMs)}`}</strong>`
 
 function meters(machine: MachineHealth | null, isAlive: boolean): Html {
   if (machine === null)
     return html`<td colspan="3" class="unknown">${isAlive ? html`<small>not known</small>` : ''}</td>`
   const disk = machine.disks.toSorted((a, b) => b.used - a.used)[0]
-  return html`${meter('processor', machine.load, isBusy(machine))}${meter('memory', machine.memory, isMemoryNearlyFull(machine))}${
+  return html`${meter('load', machine.load, isBusy(machine))}${meter('memory', machine.memory, isMemoryNearlyFull(machine))}${
     disk === undefined ? html`<td></td>` : meter('disk', disk.used, isDiskNearlyFull(disk), disk.path)
   }`
 }

@@ -421,7 +421,7 @@ describe('a reboot without an act', () => {
     stage.until(() => causes(stage).includes('unguarded'))
     stage.pass(60_000)
     expect(causes(stage).filter((cause) => cause === 'unguarded')).toHaveLength(1)
-    expect(historyOf(leaderOf(stage).state).at(-1)?.text).toBe(`${a.claim.name} was rebooted without an act`)
+    expect(historyOf(leaderOf(stage).state).at(-1)?.text).toContain(`${a.claim.name} has booted unannounced`)
     stage.switchOff(a)
     stage.pass(5_000)
     stage.switchOn(a)

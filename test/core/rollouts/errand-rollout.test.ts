@@ -5,6 +5,7 @@ import type { ErrandOrder } from '../../../src/core/plan/errand-rollout.ts'
 import { ERRANDS_SINCE } from '../../../src/core/plan/errand-rollout.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { noticesOf } from '../../../src/core/status/notices.ts'
+import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, type Cast, type Casting, formed, leaderOf, planIn, statusIn } from '../cast.ts'
 
@@ -194,11 +195,79 @@ describe('a command for all machines', () => {
     let isHeld = true
     const { began, until } = hosts(stage, () => (isHeld ? 'runs' : null))
     until(() => errandIn(stage)?.state === 'halted')
-    expect(errandIn(stage)?.reason).toContain('after 1 minutes')
+    expect(errandIn(stage)?.reason).toContain('after a minute')
     expect(planIn(leaderOf(stage)).plan.act).toMatchObject({ kind: 'run', node: began[0]?.id })
     isHeld = false
     until(() => planIn(leaderOf(stage)).plan.act === null)
     expect(errandIn(stage)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
+  })
+
+  test('whose reboot never comes says so on every machine, also after an abort, until it has come', async () => {
+    const stage = await ready()
+    give(stage, leaderOf(stage), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
+    const { began, until } = hosts(stage)
+    until(() => errandIn(stage)?.state === 'halted')
+    const [one] = began
+    if (one === undefined) throw new Error('nobody began')
+    const { name } = one.claim
+    for (const actor of stage.actors) {
+      const { rollout, problems, waitingFor } = statusIn(stage, actor)
+      expect(rollout?.reason).toContain(`the command has ended, but ${name} has not rebooted`)
+      expect(rollout?.nodes.find((node) => node.name === name)?.detail).toContain('has to reboot')
+      expect(waitingFor.join()).toContain(`${name} to reboot`)
+      expect(problems.find(({ code }) => code === 'errand.halted')?.hint).toContain(`reboot ${name}`)
+    }
+    give(stage, leaderOf(stage), { verb: 'rollout', to: 'abort' })
+    const hints = (actor: Actor): string[] => statusIn(stage, actor).problems.map(({ hint }) => hint)
+    expect(statusIn(stage, one).problems.map(({ code }) => code)).toEqual(['act.no-reboot'])
+    expect(hints(leaderOf(stage))).toEqual([expect.stringContaining('muster act break')])
+    stage.switchOff(one)
+    stage.switchOn(one)
+    stage.until(() => stage.actors.every((actor) => hints(actor).length === 0))
+    stage.until(() => planIn(leaderOf(stage)).plan.act === null)
+  })
+
+  test('that was aborted is shown as aborted, not as the one before it; a finished one cannot be aborted', async () => {
+    const stage = await ready()
+    const abort = { verb: 'rollout', to: 'abort' } as const
+    let fault: string | null = null
+    const { until } = hosts(stage, () => fault)
+    give(stage, leaderOf(stage), RUN_ALL)
+    until(() => errandIn(stage) === undefined)
+    expect(give(stage, leaderOf(stage), abort)).toMatchObject({
+      ok: false,
+      message: 'no rollout is under way',
+    })
+    fault = 'the command exited with code 1'
+    give(stage, leaderOf(stage), { ...RUN_ALL, words: ['false'] })
+    until(() => errandIn(stage)?.state === 'halted')
+    give(stage, leaderOf(stage), abort)
+    const { rollout } = statusIn(stage, leaderOf(stage))
+    expect(rollout).toMatchObject({ state: 'aborted', command: 'false; weekly' })
+    expect(rollout?.nodes.map(({ state }) => state).sort()).toEqual(['failed', 'waiting', 'waiting'])
+  })
+
+  test('shows no token in the status, and neither its words nor its output on the open page', async () => {
+    const stage = await ready()
+    const token = `muster1${'abc'.repeat(20)}`
+    let fault: string | null | 'runs' = 'runs'
+    const { began, until } = hosts(stage, () => fault)
+    const expectHidden = (): void => {
+      const [status, history] = [statusIn(stage, leaderOf(stage)), historyOf(leaderOf(stage).state)]
+      expect(status.rollout?.command).toContain('enrol [secret] hunter2')
+      expect(JSON.stringify([status, history])).not.toMatch(/muster1|\u202e/)
+      expect(JSON.stringify([publicStatus(status), publicHistory(history)])).not.toMatch(/enrol|hunter2/)
+    }
+    give(stage, leaderOf(stage), { ...RUN_ALL, words: ['enrol', token, 'hunter2', '\u202e'] })
+    until(() => began.length === 1)
+    expectHidden()
+    fault = 'the command exited with code 1: hunter2 is wrong'
+    until(() => errandIn(stage)?.state === 'halted')
+    expectHidden()
+    fault = null
+    give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })
+    until(() => errandIn(stage) === undefined)
+    expectHidden()
   })
 
   test('is refused while a member runs a release that would not read the plan, by name', async () => {

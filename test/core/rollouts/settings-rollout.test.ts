@@ -1,6 +1,8 @@
 import { expect, test } from 'vitest'
 import { rolloutFacts } from '../../../src/core/datastore/distribution.ts'
-import { planIn } from '../cast.ts'
+import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
+import { UPGRADE_FAULT_MS } from '../../../src/core/ground/timing.ts'
+import { type Actor, planIn, statusIn } from '../cast.ts'
 import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-stage.ts'
 
 const NEW = 'v1.31.0+k3s1'
@@ -30,4 +32,20 @@ test('what a distribution only warns of halts no rollout', async () => {
     return rolloutFacts(server.state)?.problem ?? null
   }
   expect([said('warning'), said('error')]).toEqual([null, 'something is odd'])
+})
+
+test('a full datastore is not healthy on any machine, and does not halt the rollout that raises its quota', async () => {
+  const stage = await running({ count: 4, cluster: { servers: 3 } })
+  const agents = agentsOf(stage)
+  const isSlow = (actor: Actor): boolean => stage.now < since + 2 * UPGRADE_FAULT_MS && !agents.includes(actor)
+  const full = (actor: Actor) => ({
+    ...(agents.includes(actor) ? {} : { problems: [spaceAlarm('k3s')] }),
+    ...(isSlow(actor) ? { prepared: null } : {}),
+  })
+  const since = stage.now
+  workUntil(stage, () => stage.actors.every((actor) => !statusIn(stage, actor).distribution.healthy), full)
+  configure(stage, { version: NEW })
+  const state = () => planIn(stage.actor(0)).plan.rollout?.state
+  workUntil(stage, () => state() !== 'running', full)
+  expect(state()).toBe('done')
 })

@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/ordinary.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { type Actor, type Cast, cast, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+import { type Actor, type Cast, cast, followersOf, formed, leaderOf, planIn, statusIn } from '../cast.ts'
 
 const found = (stage: Cast, actor: Actor, code: string) =>
   statusIn(stage, actor).problems.find((problem) => problem.code === code)
 
 /** As a person types it on a server. */
-function follow(stage: Cast, hint: string): void {
+function follow(stage: Cast, hint: string): unknown {
   const words = /`muster ([^`]+)`/.exec(hint)?.[1]?.split(' ') ?? []
   const [noun, verb, word = ''] = words
   const commands: Readonly<Record<string, Command>> = {
@@ -23,6 +23,7 @@ function follow(stage: Cast, hint: string): void {
     leader.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
   stage.until(() => answered() !== undefined)
   expect(answered()).toMatchObject({ ok: true })
+  return answered()
 }
 
 const NONE = { distribution: 'none' } as const
@@ -40,6 +41,23 @@ describe('what the hint says ends', () => {
     follow(stage, found(stage, server, 'node.pending')?.hint ?? '')
     stage.until(() => statusIn(stage, newcomer).self.stage === 'ready')
     expect(found(stage, server, 'node.pending')).toBeUndefined()
+  })
+
+  test('the lack of a spare, by a machine that is there, or else by a new one', async () => {
+    const cluster = { ...NONE, promote: 'founders' } as const
+    const stage = await formed({ count: 4, expect: 3, off: (i) => i === 3, cluster })
+    const [lost] = followersOf(stage)
+    if (lost === undefined) throw new Error('nobody follows')
+    const hint = () => found(stage, leaderOf(stage), 'server.no-spare')?.hint
+    stage.switchOff(lost)
+    stage.until(() => hint() !== undefined)
+    expect(hint()).toBe('bring it back, or add a machine that can take its place')
+    stage.switchOn(stage.actor(3))
+    stage.until(() => hint()?.includes('approve host-3') === true)
+    expect(follow(stage, hint() ?? '')).toMatchObject({
+      message: expect.stringMatching(/^host-3 may become a server now/),
+    })
+    stage.until(() => hint() === undefined)
   })
 
   test('the worry about what a revoked server knew', async () => {

@@ -12,8 +12,8 @@ afterEach(async () => {
   for (const close of closing.splice(0)) await close()
 })
 
-function open(port: number, listen: readonly string[] = []) {
-  const page = startPageServer({ view: new FakeDaemon(), port, listen, log: () => undefined })
+function open(port: number, listen: readonly string[] = [], view = new FakeDaemon()) {
+  const page = startPageServer({ view, port, listen, log: () => undefined })
   closing.push(page.close)
   return page
 }
@@ -50,6 +50,31 @@ describe('the page', () => {
     open(port, ['127.0.0.3']).follow('127.0.0.1')
     await opened('127.0.0.3', port)
     await opened('127.0.0.1', port)
+  })
+
+  it('shows no command’s words, and no token that a machine’s problem quotes', async () => {
+    const [port, view] = [await freePort(), new FakeDaemon()]
+    const rollout = {
+      kind: 'os',
+      number: 9,
+      state: 'running',
+      reason: null,
+      isBack: false,
+      nodes: [],
+    } as const
+    const message = `it printed muster1${'abc'.repeat(20)}\u202e`
+    view.current = {
+      ...view.current,
+      rollout: { ...rollout, command: 'enrol hunter2', target: 'enrol hunter2' },
+      problems: [{ code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' }],
+    }
+    open(port, ['127.0.0.1'], view)
+    await opened('127.0.0.1', port)
+    for (const path of ['/', '/v1/status']) {
+      const text = await (await get('127.0.0.1', port, path)).text()
+      expect(text).toContain('it printed [secret]')
+      expect(text).not.toMatch(/hunter2|muster1|\u202e/)
+    }
   })
 
   it('gives status, history and figures, and neither a secret nor an ear for commands', async () => {

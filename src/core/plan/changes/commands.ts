@@ -23,7 +23,7 @@ import {
 import type { Cause, CommandCause } from '../causes.ts'
 import { authorityFault } from '../command-authority.ts'
 import { COMMAND_WINDOW, type Command } from '../commands.ts'
-import { commandText, type ErrandRollout } from '../errand-rollout.ts'
+import { type ErrandRollout, shownCommand } from '../errand-rollout.ts'
 import type { SealedSecret } from '../genesis.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
 import {
@@ -439,7 +439,7 @@ function rollOut(
 
 const errandFirst = ({ words }: ErrandRollout): CommandRefusal =>
   refusal(
-    `a command for all machines has not finished yet: ${commandText(words)}`,
+    `a command for all machines has not finished yet: ${shownCommand(words)}`,
     'let it finish, or cancel it with `muster rollout abort`',
     true,
   )

@@ -2,7 +2,7 @@
 import type { NodeId } from '../../ground/ids.ts'
 import type { ErrandResult } from '../causes.ts'
 import type { Command } from '../commands.ts'
-import { commandText, type ErrandRollout } from '../errand-rollout.ts'
+import { commandText, type ErrandRollout, shownCommand } from '../errand-rollout.ts'
 import type { NextPlan, Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
@@ -18,7 +18,7 @@ export function runAllFault(plan: Plan, { words, acceptDowntime }: RunAll): Erra
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {
-      fault: `${commandText(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
+      fault: `${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
       hint: '`muster rollout status` shows how far it is; `muster rollout abort` cancels it',
       later: errand.state === 'running',
     }

@@ -25,6 +25,8 @@ export function steer(
 ): Partial<Plan> | CommandRefusal {
   const kind = kindMeant(plan, named)
   const asked = withoutUndefined(limits ?? {})
+  if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null)
+    return refuse('no rollout is under way')
   const unknown = kind === 'image' ? null : unknownTo(plan, kind, to, asked)
   if (unknown !== null) return unknown
   const on = kind === 'image' ? withLimits(plan, asked) : plan

@@ -282,12 +282,12 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     observed: ClusterObservation,
     shown: readonly HostProblem[],
   ): HostProblem[] {
-    if (!this.service.isRunning || shown.length > 0) return []
     const { memberState, isFull, hasQuorum, members } = observed
+    const full = isFull ? [spaceAlarm('etcd')] : []
+    if (!this.service.isRunning || shown.length > 0) return full
     if (memberState === 'unknown') return [notAnswering()]
-    if (isFull) return [spaceAlarm()]
-    if (memberState === 'learner' || hasQuorum) return []
-    return [noQuorum(members.filter(({ isHealthy }) => !isHealthy).map(({ node }) => node))]
+    if (memberState === 'learner' || hasQuorum) return full
+    return [...full, noQuorum(members.filter(({ isHealthy }) => !isHealthy).map(({ node }) => node))]
   }
 
   // --- on request ---

@@ -29,11 +29,17 @@ export function isReady(order: KubernetesOrder, observed: ClusterObservation, ha
   return isHealthy(order, observed) && apiReady && isNode
 }
 
-export function readinessProblems(
+export function readinessProblems(order: KubernetesOrder, findings: Findings): HostProblem[] {
+  if (order.action === 'stop') return []
+  // A full datastore still reads, so the API server calls itself ready.
+  const full = findings.observed.isFull ? [spaceAlarm(order.kind)] : []
+  return [...full, ...whyNotReady(order, { ...findings, told: [...findings.told, ...full] })]
+}
+
+function whyNotReady(
   order: KubernetesOrder,
   { observed, isRunning, silent, told, hasNode }: Findings,
 ): HostProblem[] {
-  if (order.action === 'stop') return []
   const isMember = order.role === 'server' && order.action === 'run' && !order.settings.external
   // Without a quorum k3s crashes in a loop. The silent members explain that better than its output.
   const isCut = isMember && silent.length > order.members.length / 2
@@ -43,7 +49,6 @@ export function readinessProblems(
   }
   const isExplained = told.some(({ severity }) => severity !== 'info')
   if (!isRunning || isExplained || isReady(order, observed, hasNode)) return []
-  if (observed.isFull) return [spaceAlarm()]
   const { kind, role, members } = order
   if (role === 'agent' && members.length > 0 && silent.length === members.length) {
     const addresses = members.map(({ address }) => address)

@@ -41,6 +41,19 @@ describe('an agent', () => {
 })
 
 describe('a server', () => {
+  it('whose datastore is full says so, whether it is ready or not, and whatever else is wrong', () => {
+    const order = k3sOrder({ clusterId: CA_HASH })
+    const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const
+    for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
+      for (const told of [[], [other]]) {
+        const findings = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
+        expect(readinessProblems(order, { ...findings, told, silent: [] })[0]).toMatchObject({
+          code: 'datastore.no-space',
+          hint: expect.stringContaining('quota-backend-bytes'),
+        })
+      }
+  })
+
   it('that initialises lets nobody in before its API answers', () => {
     const order = k3sOrder({ action: 'initialise' })
     expect(isHealthy(order, VOTES)).toBe(false)

@@ -1,0 +1,39 @@
+/**
+ * A command that was to reboot its machine has ended well, and the machine is still up. Only that machine can
+ * know, and it tells the others as its trouble (status/troubles.ts). Nothing is decided by it.
+ */
+import type { Millis, NodeId } from '../ground/ids.ts'
+import { TROUBLE_GONE_MS } from '../ground/timing.ts'
+import { ownAct } from '../locks/permits.ts'
+import type { HostProblem } from '../plan/orders.ts'
+import { nameOf, type Plan } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
+
+const NO_REBOOT = 'act.no-reboot'
+
+/** A script may order the reboot in the background, some seconds after it has ended. */
+export const REBOOT_PATIENCE_MS = 20_000
+
+export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+  const { ended } = state.errand
+  if (ended === null || ended.attempt !== ownAct(state)?.attempt) return []
+  if (state.errand.over === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
+  const name = nameOf(plan, state.id)
+  return [
+    {
+      code: NO_REBOOT,
+      severity: 'warning',
+      message: `the command has ended, and everything else waits for ${name} to reboot`,
+      hint: rebootHint(name, ended.attempt),
+    },
+  ]
+}
+
+export const rebootHint = (name: string, attempt: number): string =>
+  `reboot ${name}; if it needs no reboot, run \`muster act break ${attempt}\``
+
+export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
+  if (id === state.id) return awaitedReboot(state, plan, now).length > 0
+  const told = state.troubles.others.get(id)
+  return plan.act?.node === id && told?.problem.code === NO_REBOOT && now - told.at < TROUBLE_GONE_MS
+}

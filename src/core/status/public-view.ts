@@ -1,0 +1,25 @@
+/**
+ * Status and history for whoever reaches the open page, which every pod does. A command of `act run --all`
+ * may hold a password of any shape, so neither its words nor its output are there.
+ */
+import { mapTexts } from '../ground/redact.ts'
+import type { HistoryEntry, StatusDocument, StatusRollout } from './status.ts'
+
+const A_COMMAND = 'a command'
+
+/** How host/errands/errand-runner.ts says that a command failed, and then the command's last output. */
+const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
+
+export const publicStatus = (status: StatusDocument): StatusDocument =>
+  mapTexts({ ...status, rollout: withoutWords(status.rollout) }, (text) => text.replace(OUTPUT, '$1'))
+
+const withoutWords = (rollout: StatusRollout | null): StatusRollout | null =>
+  rollout?.command === undefined ? rollout : { ...rollout, command: A_COMMAND, target: A_COMMAND }
+
+/** The history keeps a command's words in its reason. */
+export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] =>
+  history.map((entry) => {
+    const { cause, text, by } = entry
+    if (cause !== 'run-all' || by?.why == null) return entry
+    return { ...entry, text: text.replace(`: ${by.why}`, ''), by: { ...by, why: null } }
+  })
