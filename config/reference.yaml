@@ -149,7 +149,7 @@ muster:
     # every: 24h
     # The time of day in UTC, if `every` is a day or a part of one.
     # at: 03:00
-    # How many are kept: so many of the schedule, and so many that people made.
+    # How many are kept: so many of the schedule, and so many that people made. Up to 3 from before changes are added.
     keep: 8
     # Where copies go as well. A folder that you made on a USB disk or NFS share: while that is not mounted the folder is
     # missing, and muster writes nothing in its place.

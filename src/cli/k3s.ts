@@ -21,8 +21,8 @@ const binaryText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}, and the one that it came with, such as\n/usr/local/bin/${kind}, stays as it is. distribution.bin_dir chooses another place.`
 
 const helpOf = (kind: KubernetesKind): string => `${COMMAND_HELP}
-First it takes a snapshot of the datastore, then it upgrades the servers one by one, then the agents. At the first failure it
-halts. A file must be on this machine, which gives it to all others. For machines of several architectures, name a file for
+First it backs the datastore up, as before-change-TIME in \`muster snapshot list\`. Then it upgrades the servers one by one, then
+the agents. At the first failure it halts. A file must be on this machine, which gives it to all others. For machines of several architectures, name a file for
 each, also for this machine. A version is enough if distribution.download is set.
 
 ${binaryText(kind)}

@@ -19,7 +19,7 @@ export function manifestsText({ manifests, isKnown, present }: TakeoverDocument,
   }
   if (!isKnown && dropped.length > 0)
     return [
-      `this backup does not contain its manifests, and another version of one would delete restored objects, with their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects stay; afterwards apply the files that fit them with \`muster app apply FILE\``,
+      `this backup does not contain its manifests, and another version of one would delete restored objects, with their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects stay; afterwards use \`muster app apply FILE\`, but with no file that is older than the backup`,
     ]
   return [
     ...(changed.length === 0

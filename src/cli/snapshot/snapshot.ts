@@ -6,8 +6,10 @@ import { addSnapshotRestore } from './restore.ts'
 import { addSnapshotSave } from './save.ts'
 
 const HELP = `
-A backup is a snapshot of the datastore with everything that a restore needs, encrypted with the network's token. Every
-server has a copy. The schedule, a folder and a bucket are set in the configuration: config/reference.yaml, backups.`
+A backup is a snapshot of the datastore with the manifests and everything else that a restore needs, encrypted with the
+network's token. It has no volumes. Every server has a copy.
+
+The schedule, a folder and a bucket are set in the configuration: config/reference.yaml, backups.`
 
 export function addSnapshot(program: Command, context: Context): Command {
   const snapshot = program
