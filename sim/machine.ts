@@ -297,6 +297,8 @@ export function createMachine(
         oracles.ordered(machine, effect)
         datastore.order(effect)
         return
+      case 'manifests':
+        return
       case 'address':
         address.order(effect.order)
         return

@@ -135,6 +135,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return effect.order.kind === 'none'
         ? 'orders no distribution'
         : `orders the datastore to ${effect.order.action} (epoch ${effect.order.epoch})`
+    case 'manifests':
     case 'address':
       return null
     case 'os':

@@ -16,6 +16,7 @@ import type {
   AddressOrder,
   DistributionFacts,
   DistributionOrder,
+  ManifestsOrder,
   MeshFacts,
   MeshOrder,
 } from './plan/orders.ts'
@@ -139,6 +140,7 @@ export type Effect =
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
   | { readonly kind: 'mesh'; readonly order: MeshOrder }
   | { readonly kind: 'distribution'; readonly order: DistributionOrder }
+  | { readonly kind: 'manifests'; readonly order: ManifestsOrder }
   | { readonly kind: 'address'; readonly order: AddressOrder }
   | { readonly kind: 'os'; readonly order: OsOrder }
   | { readonly kind: 'signs'; readonly signs: HardwareIds }

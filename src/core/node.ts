@@ -33,6 +33,7 @@ import { replicationDeadlines, tickReplication } from './consensus/replication.t
 import { becomeLeaderless } from './consensus/roles.ts'
 import { certifiedOf, isMember, planOf } from './consensus/voters.ts'
 import { ownRole, rolloutFacts } from './datastore/distribution.ts'
+import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
 import { eraDeadlines, tickEras } from './eras/enter-era.ts'
 import { rootOnDisk } from './eras/eras.ts'
 import { startOfEra } from './eras/fresh-state.ts'
@@ -145,6 +146,7 @@ export function start(
     heartbeatChange: null,
     os: startOs(),
     address: startAddress(now),
+    manifests: startManifests(now),
     mesh: { up: false, peers: [], problems: [] },
     distribution: given.distribution,
     meshUpAt: null,
@@ -302,6 +304,7 @@ function handleEvent(step: Step, event: Event): void {
  *     proposeChanges    that view                           for a leader: the next changes of the plan
  *     askForMissing     the leader, the plan
  *     giveHostOrders        the plan, the permits
+ *     tickManifests     the plan, the leader's heartbeats   which manifests k3s or k0s may see
  *     tickAddress       the voters, the permits             who has the shared address
  *     showAll           all of it, for others and for people
  */
@@ -313,6 +316,7 @@ function finish(step: Step): Effect[] {
   proposeChanges(step)
   askForMissing(step)
   giveHostOrders(step)
+  tickManifests(step)
   tickAddress(step)
   showAll(step)
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
@@ -466,6 +470,7 @@ const DEADLINES: readonly ((state: NodeState, now: Millis) => readonly Deadline[
   recoverDeadlines,
   osDeadlines,
   errandDeadlines,
+  manifestDeadlines,
   addressDeadlines,
   problemDeadlines,
 ]

@@ -291,6 +291,8 @@ export const messageSchema = z.discriminatedUnion('kind', [
     era: eraTagSchema,
     term: termSchema,
     planIndex: countSchema,
+    /** Every voter has a plan this new. Only in a cluster with manifests (datastore/manifest-lease.ts). */
+    indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
   }),
   z.strictObject({

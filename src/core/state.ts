@@ -4,6 +4,7 @@ import type { CommandState, Proposals } from './command-routing.ts'
 import type { HeartbeatState } from './consensus/heartbeats.ts'
 import type { RecallState } from './consensus/recall.ts'
 import type { ReplicationState } from './consensus/roles.ts'
+import type { ManifestState } from './datastore/manifest-lease.ts'
 import { ERAS_MAX, eraSchema } from './eras/era.ts'
 import type { ErasState } from './eras/eras.ts'
 import type { RecoverState } from './eras/recover.ts'
@@ -204,6 +205,7 @@ export interface NodeState extends StateOfEra {
   heartbeatChange: { readonly heartbeatMs: number; readonly since: Millis } | null
   readonly os: OsState
   readonly address: AddressState
+  readonly manifests: ManifestState
   mesh: MeshFacts
   distribution: DistributionFacts
   meshUpAt: Millis | null

@@ -38,10 +38,10 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const distribution = startDatastore(base, files)
     const system = startSystemParts(base, files, distribution)
     const backups = startBackupPart(base, distribution, files.content)
-    const ordered = { ...mesh, ...system, distribution, backups }
+    const ordered = { ...mesh, ...files, ...system, distribution, backups }
 
     const core = await startCore(base, ordered)
-    const served = { ...ordered, ...files, driver: core.driver }
+    const served = { ...ordered, driver: core.driver }
     const services = startServices(base, served)
 
     const api = await openApi(base, { ...served, ...services })

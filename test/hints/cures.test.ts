@@ -12,6 +12,7 @@ const ROOT = join(import.meta.dirname, '../..')
 /** By the test. `*` stands for what only a running cluster knows. */
 const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
+  'test/core/datastore/manifest-lease.test.ts': ['release.needs-manifests'],
   'test/core/eras/enter-era.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
   'test/core/rollouts/errand-rollout.test.ts': ['act.no-reboot'],

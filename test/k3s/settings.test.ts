@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import * as z from 'zod'
@@ -11,16 +11,6 @@ import { itNeeds, testedK3s } from './tested-program.ts'
 
 const DATA = '/var/lib/rancher/k3s'
 const IMAGES = 'not really an archive'
-/** Fits no machine. */
-const SHOP = `apiVersion: apps/v1
-kind: DaemonSet
-metadata: {name: shop, namespace: default}
-spec:
-  selector: {matchLabels: {app: shop}}
-  template:
-    metadata: {labels: {app: shop}}
-    spec: {nodeSelector: {nowhere: 'true'}, containers: [{name: shop, image: shop}]}
-`
 const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
 const ELSEWHERE = '/var/lib/snapshots'
 const KUBEVIP = {
@@ -49,7 +39,6 @@ describe('on a server of the distribution', () => {
       ...base,
       server: { ...base.server, env: { MUSTER_TEST_MOTTO: 'one token' } },
       images: [{ name: 'airgap.tar', url: null, sha256: sumOf(IMAGES) }],
-      manifests: [{ name: 'shop', url: null, sha256: sumOf(SHOP) }],
       registry: true,
       kubevip: KUBEVIP,
       rules: [
@@ -68,7 +57,6 @@ describe('on a server of the distribution', () => {
     machines = await createMachines('k3s-settings', 1)
     const shelf = join(machines.lab.directory, 'shelf')
     mkdirSync(shelf)
-    writeFileSync(join(shelf, sumOf(SHOP)), SHOP)
     a = new DistributionNode(machines.at(1), { ...MANAGED_K3S, shelf })
     await sh(`mkdir -p ${DATA}/agent/images; printf '%s' '${IMAGES}' >${DATA}/agent/images/airgap.tar`)
     a.start().apply('initialise', { settings: settings() })
@@ -116,11 +104,6 @@ describe('on a server of the distribution', () => {
       )
     },
   )
-
-  itNeeds([], 'a manifest is in the cluster as soon as that has formed', async () => {
-    const path = '/apis/apps/v1/namespaces/default/daemonsets/shop'
-    await a.machine.until('it is applied', async () => (await a.machine.raw(path))?.includes('nowhere'))
-  })
 
   itNeeds([], 'kube-vip lies where k3s applies it, and its address is in the certificate', async () => {
     const manifest = await sh(`cat ${DATA}/server/manifests/muster-kube-vip.yaml`)

@@ -25,7 +25,7 @@ export async function settingsToRollBack(
   if (flags.has('os')) return null
   if (!flags.has('settings') && (await client.status()).rollout?.kind !== 'distribution') return null
   const { settings: current, before } = await client.settings()
-  // A former manifest would delete what the present one has added.
+  // An older daemon tells the former manifests, too, which would delete what was added since. @until 14
   if (before != null)
     return { current, wanted: { ...current, k3s: withManifests(before, manifestsOf(current.k3s)) } }
   throw new VerbError(

@@ -3,6 +3,7 @@
  * the leader's. Both get back changes of the leader's view, which lives only in memory.
  */
 
+import { recordOf } from '../gossip/gossip.ts'
 import { asText, sortedBy } from '../ground/codec.ts'
 import type { Millis, NodeId, Term } from '../ground/ids.ts'
 import { eraTag, millis, term } from '../ground/ids.ts'
@@ -11,6 +12,7 @@ import { FACTS_REPEAT_MS, LEADER_HEARTBEAT_MS, MEMBER_HEARTBEAT_MS, RECONNECT_MS
 import { isDataDamaged } from '../plan/damaged-data.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
+import { MANIFESTS_AT_ONCE_SINCE } from '../plan/settings-release.ts'
 import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
@@ -54,6 +56,8 @@ export interface HeartbeatState {
   /** What the leader acts on: a change is sent at once. */
   sentNews: string
   askNext: number
+  /** A voter's: the leader's last heartbeat. */
+  lastLead: (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis }) | null
 }
 
 export const startHeartbeats = (now: Millis): HeartbeatState => ({
@@ -77,6 +81,7 @@ export const startHeartbeats = (now: Millis): HeartbeatState => ({
   told: { facts: '', planIndex: 0, at: now },
   sentNews: '',
   askNext: 0,
+  lastLead: null,
 })
 
 export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
@@ -259,15 +264,26 @@ function sendLeaderHeartbeats(step: Step): void {
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null) return
+  // Older releases refuse a heartbeat with that key. @until 14
+  const knowsKey = (id: NodeId): boolean => (recordOf(state, id)?.rules ?? 0) >= MANIFESTS_AT_ONCE_SINCE
+  const indexOfAll = certified.plan.settings.k3s?.manifests === undefined ? -1 : indexOfAllVoters(state)
   for (const id of votersOf(state)) {
     send(step, id, {
       kind: 'lead',
       era: eraTag(certified.plan.era),
       term: state.replication.leaderTerm,
       planIndex: certified.index,
+      ...(indexOfAll >= 0 && knowsKey(id) && { indexOfAll }),
       view: viewSince(state, state.heartbeats.seen.get(id) ?? 0),
     })
   }
+}
+
+/** A leader's: the newest plan that every voter has reported in this term, or -1. */
+export function indexOfAllVoters(state: NodeState): number {
+  const own = certifiedOf(state)?.index ?? -1
+  const others = votersOf(state).filter((id) => id !== state.id)
+  return Math.min(own, ...others.map((id) => state.heartbeats.indexes.get(id) ?? -1))
 }
 
 function viewSince(state: NodeState, seen: number): LeaderView | null {
@@ -361,6 +377,8 @@ export function handleLeaderHeartbeat(
   facts: NodeFacts,
 ): void {
   if (!followLeader(step, from, message.term)) return
+  const { planIndex, indexOfAll } = message
+  step.state.heartbeats.lastLead = { term: message.term, planIndex, indexOfAll, at: step.now }
   takeView(step.state, message.term, message.view)
   sendMemberHeartbeat(step, from, facts)
 }

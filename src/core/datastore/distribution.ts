@@ -11,6 +11,7 @@ import { assertNever, type NodeId } from '../ground/ids.ts'
 import { isKubernetes } from '../ground/settings.ts'
 import type { Step } from '../ground/step.ts'
 import { plainEtcdHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
+import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownAct } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
 import { removalUnderWay } from '../membership/server-replacement.ts'
@@ -70,6 +71,8 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const mayRun = member !== undefined && clusterId !== null && agentSecret !== null
   const isServing =
     member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
+  const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
+  const next = settingsUnderWay(plan)?.state === 'halted' ? revision : target
   return {
     kind: plan.settings.distribution,
     ...common,
@@ -87,10 +90,10 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     agentSecret,
     otherAgentSecret,
     renews: !isBefore,
-    settings: revision.settings,
+    settings: withManifests(revision.settings, manifests),
     revision: revision.revision,
     version: revision.settings.version,
-    prepare: settingsUnderWay(plan)?.state === 'halted' ? revision : target,
+    prepare: { revision: next.revision, settings: withManifests(next.settings, manifests) },
     snapshot: snapshotWanted(state, plan),
     source: action === 'reset' ? snapshotToTake(plan) : null,
     ...from,

@@ -104,6 +104,13 @@ export const ADDRESS_RENEW_MS = 1_000
 export const ADDRESS_LEASE_MS = 4_000
 export const ADDRESS_PROMISE_MS = 5_000
 
+/** A server keeps its manifests this long after a heartbeat: one may get lost, and the next be late. */
+export const MANIFEST_LEASE_MS = 6_000
+/** A new lease counts once heartbeats have come over this time: more than a burst of old ones. */
+export const MANIFEST_STEADY_MS = 3_000
+/** For a silent server's lease to end: a deposed leader's check-quorum, one more heartbeat, the lease, a margin. */
+export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MANIFEST_LEASE_MS + 1_000
+
 export const REPLICATION_RETRY_MS = 400
 
 /** For mesh paths to all living nodes: one machine with a broken WireGuard must not hold up the others. */

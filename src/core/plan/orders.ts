@@ -1,7 +1,7 @@
 /** An order is the whole wanted state, and idempotent. */
 import type { Digest, Millis, NodeId } from '../ground/ids.ts'
 import type { KubernetesKind, VpnMode } from '../ground/settings.ts'
-import type { KubernetesSettings } from '../kubernetes/settings.ts'
+import type { KubernetesSettings, Manifest } from '../kubernetes/settings.ts'
 
 export interface HostProblem {
   /** Stable: `mesh.no-wireguard`. */
@@ -132,6 +132,7 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly otherAgentSecret: Uint8Array | null
   /** Replace k3s' tokens from the other secrets. */
   readonly renews: boolean
+  /** Here and in `prepare` the manifests are the plan's, and none on an agent. {@link ManifestsOrder} places them. */
   readonly settings: KubernetesSettings
   /** If k3s runs with another it is restarted, unless both mean the same here. */
   readonly revision: number
@@ -184,6 +185,18 @@ export interface DistributionFacts {
   /** Last committed entry that this member knows; null also while there is a quorum. */
   readonly logIndex: number | null
   readonly problems: readonly HostProblem[]
+}
+
+/** Which manifests k3s or k0s may see here (core/datastore/manifest-lease.ts). */
+export interface ManifestsOrder {
+  readonly kind: KubernetesKind
+  readonly planned: readonly Manifest[]
+  /** Only servers fetch them. */
+  readonly isWanted: boolean
+  /** By name. All others are withdrawn. */
+  readonly due: readonly string[]
+  /** By the core's clock. Null while a newer plan may exist: then nothing is due, and nothing may be deleted. */
+  readonly until: Millis | null
 }
 
 /** The shared address (core/shared-address/lease.ts). */

@@ -3,6 +3,7 @@ import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import { distributionProblems, waitingForDistribution } from '../datastore/distribution-problems.ts'
+import { oldAgentProblems } from '../datastore/manifest-access.ts'
 import { eraProblems } from '../eras/era-problems.ts'
 import { awaitedReboot, awaitsReboot } from '../errands/awaited-reboot.ts'
 import { eligibleFounders } from '../founding/founding.ts'
@@ -45,6 +46,7 @@ type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 const SOURCES: Readonly<Record<string, ProblemSource>> = {
   own: ownProblems,
   release: releaseProblems,
+  'old-agents': ofMember(oldAgentProblems),
   founding: foundingProblems,
   silence: silenceProblems,
   paths: ofMember(pathProblems),

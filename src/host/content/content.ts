@@ -39,8 +39,12 @@ export interface Content {
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** For peers too. */
   adoptLocal(path: string): Promise<Artefact>
-  /** For peers too. */
+  /** A manifest, for servers too. */
   adoptText(name: string, text: string): Promise<Artefact>
+  /** A manifest that another server has, and that the plan is about to name. */
+  adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
+  /** This file is a manifest, and may hold Secrets. To an agent this machine then seems not to have it. */
+  withhold(sha256: string): void
   /** For peers. @throws ContentError also for a wrong checksum */
   offer(sha256: string, path: string): Promise<void>
   /**
@@ -80,6 +84,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const receiving = new ByteRateLimit(options.bytesPerSecond)
   const downloads = new Map<string, ActiveDownload>()
   const adopted = new Set<string>()
+  const withheld = new Set<string>()
   const stopping = new AbortController()
   const throttle = new LogThrottle()
   const queue: (() => void)[] = []
@@ -95,10 +100,11 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       return null
     }
   }
-  const look = async ({ file: sha256 }: { readonly file: string }): Promise<FileStatus> => {
-    const given = await open(sha256)
+  const look = async ({ file: sha256 }: { readonly file: string }, peer: NodeId): Promise<FileStatus> => {
+    const isWithheld = withheld.has(sha256) && network?.mayHaveManifests(peer) !== true
+    const given = isWithheld ? null : await open(sha256)
     const nothing = { given, wants: false, asks: false, follows: false, failed: false, wrong: null }
-    return given === null ? (downloads.get(sha256)?.download.said ?? nothing) : nothing
+    return given === null && !isWithheld ? (downloads.get(sha256)?.download.said ?? nothing) : nothing
   }
 
   const onBreach = (peer: NodeId, why: string): void => {
@@ -174,7 +180,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     }
   }
 
-  return {
+  const content: Content = {
     join: async (joined) => {
       network = joined
       const giving = { pace: sending, look, mayHave: joined.isMember, onBreach }
@@ -200,10 +206,17 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     adoptText: async (name, text) => {
       const bytes = Buffer.from(text)
       const sha256 = createHash('sha256').update(bytes).digest('hex')
+      withheld.add(sha256)
       await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
       adopted.add(sha256)
       return { sha256, size: bytes.length, url: null, name }
     },
+    adoptFromPeer: async ({ name, sha256 }, signal) => {
+      withheld.add(sha256)
+      adopted.add(sha256)
+      await content.ensure({ name, sha256, size: null, url: null }, { signal })
+    },
+    withhold: (sha256) => void withheld.add(sha256),
     offer: async (sha256, path) => {
       if ((await store.names()).whole.includes(sha256)) return
       const { found } = await store.adopt(path, sha256, stopping.signal)
@@ -233,4 +246,5 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       await store.close()
     },
   }
+  return content
 }

@@ -14,6 +14,7 @@ export interface ContentNetwork {
   members(): readonly ContentMember[]
   /** Called for every slice that a peer receives. */
   isMember(peer: NodeId): boolean
+  mayHaveManifests(peer: NodeId): boolean
 }
 
 interface ContentMember {

@@ -48,7 +48,7 @@ export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' 
 export interface FileServerOptions {
   readonly protocol: string
   readonly pace: ByteRateLimit
-  look(question: FileRequest): Promise<FileStatus>
+  look(question: FileRequest, peer: NodeId): Promise<FileStatus>
   mayHave(peer: NodeId): boolean
   onBreach(peer: NodeId, why: string): void
 }
@@ -63,7 +63,7 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
     const asked = new TypedStream(stream, REQUEST_CODEC)
     const question = await asked.receive(questionSchema, AbortSignal.timeout(QUESTION_MS))
     const { file, from, others } = question
-    const { given, ...said } = await giving.look(question)
+    const { given, ...said } = await giving.look(question, peer)
     const all = takers.get(file) ?? new Set()
     const before = [...all].findIndex((taker) => taker.peer === peer)
     const followers = before === -1 ? all.size : before

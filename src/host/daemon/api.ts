@@ -6,6 +6,7 @@ import type { Backups } from '../backups/backups.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { startHealthPoller } from '../health/health-poller.ts'
 import { signingKeyOf } from '../identity/crypto.ts'
+import { spreadManifest } from '../manifests/spread.ts'
 import { startPageServer } from '../page/page-server.ts'
 import type { CoreDriver } from '../process/core-driver.ts'
 import { stackOf } from '../process/signals.ts'
@@ -69,7 +70,11 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     image,
     bundles,
     takeFile: (path) => storedFile(content.adoptLocal(path)),
-    takeManifest: ({ name, text }) => storedFile(content.adoptText(name, text)),
+    takeManifest: async ({ name, text }) => {
+      const taken = await storedFile(content.adoptText(name, text))
+      const servers = { status: driver.status(), ask: inquiry.ask }
+      return taken.ok ? await spreadManifest({ name, sha256: taken.sha256 }, servers) : taken
+    },
     backups,
     testEvent: inquiry.testEvent,
     inquire: inquiry.ask,

@@ -23,9 +23,9 @@ import { whyEphemeral } from '../state/ephemeral.ts'
 import { keepSigns, readKnownSigns } from '../state/hardware-ids-file.ts'
 import { keepSilence, readSilence } from '../state/silence-file.ts'
 import type { DaemonContext } from './context.ts'
-import type { MeshParts, SystemParts } from './parts.ts'
+import type { FileParts, MeshParts, SystemParts } from './parts.ts'
 
-interface OrderedParts extends MeshParts, SystemParts {
+interface OrderedParts extends MeshParts, FileParts, SystemParts {
   readonly distribution: Distribution
 }
 
@@ -97,6 +97,7 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       names.update(config.names ? meshNames(order) : [])
     },
     orderDistribution: (order) => distribution.apply(order),
+    orderManifests: (order) => parts.manifests.apply(order),
     orderAddress: sharedAddress.apply,
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderErrand: errandOrders.apply,

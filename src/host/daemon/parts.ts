@@ -8,6 +8,7 @@ import { type Distribution, startDistribution } from '../distribution/distributi
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { type ErrandRunner, startErrandRunner } from '../errands/errand-runner.ts'
 import { type ErrandWatch, startErrandWatch } from '../errands/errand-watch.ts'
+import { ManifestKeeper } from '../manifests/keeper.ts'
 import { type Mesh, startMesh } from '../mesh/mesh.ts'
 import { type ObservedAddressWatch, watchObservedAddress } from '../mesh/nat-traversal/observed-address.ts'
 import { type MachineNames, startMachineNames } from '../names/machine-names.ts'
@@ -70,6 +71,7 @@ export function startMeshParts({
 export interface FileParts {
   readonly content: Content
   readonly bundles: Bundles
+  readonly manifests: ManifestKeeper
 }
 
 export async function startFileParts(base: DaemonContext): Promise<FileParts> {
@@ -82,10 +84,16 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
   })
   opened.defer(() => content.stop())
   network.onOpen((joined) => {
-    const { members, isMember } = core.driver
-    return content.join({ ...joined, members, isMember })
+    const { members, isMember, mayHaveManifests } = core.driver
+    return content.join({ ...joined, members, isMember, mayHaveManifests })
   })
-  // Others have the same manifests.
+  const manifests = new ManifestKeeper({
+    ...{ content, log: report.log },
+    ...{ expected: base.cluster.distribution, dataDirectory: config.k3s.dataDirectory },
+  })
+  opened.defer(() => manifests.stop())
+  base.problems.push(() => manifests.problems())
+  // The servers get the texts of this machine's files from here.
   for (const { name, text } of config.manifests)
     await content.adoptText(name, text).catch((error: unknown) => {
       report.log('warn', 'manifest.not-stored', { name, message: stackOf(error) })
@@ -95,7 +103,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     ...{ configured: config.settings.cluster, etcd: config.etcd },
     planned: () => core.planned()?.settings ?? null,
   })
-  return { content, bundles }
+  return { content, bundles, manifests }
 }
 
 export function startDatastore(base: DaemonContext, { content }: FileParts): Distribution {

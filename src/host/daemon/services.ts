@@ -5,13 +5,13 @@ import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { offeredImage, withDowntime } from '../api/daemon-requests.ts'
 import type { DaemonView } from '../api/view.ts'
 import { startApps } from '../apps/apps.ts'
-import { manifestPlace } from '../apps/manifest-place.ts'
 import type { Backups } from '../backups/backups.ts'
 import { prepareRestore } from '../backups/node-backups.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { localHealth } from '../health/local-health.ts'
 import { type Inquiry, startInquiry } from '../inquiry/start-inquiry.ts'
+import { manifestDirectory, manifestPath, ownerOf } from '../manifests/files.ts'
 import { startPodNames } from '../names/coredns.ts'
 import type { CommandIssuer, CoreDriver } from '../process/core-driver.ts'
 import { startRolloutController } from '../rollout-resource/controller.ts'
@@ -64,7 +64,10 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     manifests: () => core.planned()?.settings.k3s?.manifests ?? [],
     readObjects: manifestObjects,
     find: parts.content.find,
-    placeOf: (kind, name) => manifestPlace(kind, config.k3s.dataDirectory, name),
+    placeOf: (kind, name) => ({
+      path: manifestPath(manifestDirectory(kind, config.k3s.dataDirectory), name),
+      owner: ownerOf(name),
+    }),
     ask: (...question) => inquiry.ask(...question),
     withoutSecrets: (text) => base.redactor.text(text),
     log: log.write,
@@ -81,6 +84,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     identity,
     settings: () => settingsAsFiles(config, core.planned()?.settings ?? null),
     tokens: () => token.all(),
+    content: parts.content,
     give: (wish) => distribution.offerProgram(wish),
     manifests: apps.answer,
     paths: () => Object.fromEntries(mesh.routes()),

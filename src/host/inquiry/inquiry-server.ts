@@ -81,7 +81,7 @@ export function serveInquiries({
       : setTimeout(() => asked.stream.abort(new Error('took too long')), answerMs)
     try {
       await reply(asked, { k: 'begin' })
-      for await (const item of answer(question, ending.signal)) {
+      for await (const item of answer(question, ending.signal, from)) {
         if (ending.signal.aborted) return
         await reply(asked, { k: 'item', item })
       }

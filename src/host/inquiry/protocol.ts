@@ -4,7 +4,9 @@
  * not know.
  */
 import * as z from 'zod'
+import { artefactSchema } from '../../core/file-sources.ts'
 import { HintedError } from '../../core/ground/hinted-error.ts'
+import type { NodeId } from '../../core/ground/ids.ts'
 import { programRequestSchema } from '../distribution/kubernetes/program/from-servers.ts'
 import { LOG_LINES_MAX } from '../journal/journal.ts'
 import type { RequestType } from '../network/streams/request-response.ts'
@@ -37,6 +39,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('manifests'), objects: z.boolean() }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */
   z.object({ about: z.literal('program'), ...programRequestSchema.shape }),
+  /** A server asks another to fetch and keep a manifest's text. One item says that it has. */
+  z.object({ about: z.literal('store'), ...artefactSchema.pick({ name: true, sha256: true }).shape }),
   z.object({ about: z.literal('support') }),
 ])
 export type InquiryQuestion = z.infer<typeof questionSchema>
@@ -66,4 +70,9 @@ export class InquiryError extends HintedError {
   override readonly name = 'InquiryError'
 }
 
-export type AnswerInquiry = (question: InquiryQuestion, signal: AbortSignal) => AsyncIterable<unknown>
+/** @param from absent if this machine asks itself */
+export type AnswerInquiry = (
+  question: InquiryQuestion,
+  signal: AbortSignal,
+  from?: NodeId,
+) => AsyncIterable<unknown>

@@ -5,6 +5,7 @@ import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { Notice } from '../../core/status/notices.ts'
+import type { Content } from '../content/content.ts'
 import type { ProgramOffer, ProgramRequest } from '../distribution/kubernetes/program/from-servers.ts'
 import type { LocalHealth } from '../health/local-health.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -44,6 +45,7 @@ export interface InquiryOptions {
   readonly paths: () => object
   readonly health: LocalHealth
   readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
+  readonly content: Pick<Content, 'adoptFromPeer'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
   readonly settings: () => Readonly<Record<string, string>>
 }
@@ -91,7 +93,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
 
-  const answer: AnswerInquiry = async function* (question, signal) {
+  const answer: AnswerInquiry = async function* (question, signal, from) {
     switch (question.about) {
       case 'logs':
         return yield* journal.read(question, signal)
@@ -110,6 +112,10 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
         if (given !== null) yield given
         return
       }
+      case 'store':
+        if (!status().nodes.some(({ id, role }) => id === from && role === 'server')) return
+        await parts.content.adoptFromPeer(question, signal)
+        return yield question.sha256
       case 'support': {
         const censor = new Redactor(await secrets())
         const events = notices.recent()

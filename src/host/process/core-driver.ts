@@ -11,6 +11,7 @@ import {
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
+import { mayHaveManifests } from '../../core/datastore/manifest-access.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
 import type { Effect, Event, LogFields, NodeStart } from '../../core/events.ts'
@@ -33,7 +34,13 @@ import {
   type SignedCommand,
 } from '../../core/plan/commands.ts'
 import type { ErrandOrder } from '../../core/plan/errand-rollout.ts'
-import type { AddressOrder, DistributionOrder, HostProblem, MeshOrder } from '../../core/plan/orders.ts'
+import type {
+  AddressOrder,
+  DistributionOrder,
+  HostProblem,
+  ManifestsOrder,
+  MeshOrder,
+} from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
 import { type EraRoot, memberOf } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
@@ -57,6 +64,7 @@ export interface CoreHost {
   lookup(key: string): Promise<Uint8Array[]>
   orderMesh(order: MeshOrder): void
   orderDistribution(order: DistributionOrder): void
+  orderManifests(order: ManifestsOrder): void
   orderAddress(order: AddressOrder): void
   orderOs(order: OsOrder): void
   /** This machine's turn in `muster act run --all`; null when over. */
@@ -93,6 +101,7 @@ export interface CoreDriver {
   members(): ReturnType<typeof otherMembers>
   /** Must be cheap: called for every chunk of a download. */
   isMember(id: NodeId): boolean
+  mayHaveManifests(id: NodeId): boolean
   /** In bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginErrand(errand: ErrandBegin): Promise<CommandAnswer>
@@ -296,6 +305,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       case 'distribution':
         machine.orderDistribution(effect.order)
         return
+      case 'manifests':
+        machine.orderManifests(effect.order)
+        return
       case 'address':
         machine.orderAddress(effect.order)
         return
@@ -401,6 +413,10 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const plan = planOf(state)
       return plan !== null && memberOf(plan, id) !== undefined
     },
+    mayHaveManifests: (id) => {
+      const plan = planOf(state)
+      return plan !== null && mayHaveManifests(state, plan, id)
+    },
     command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
     beginErrand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
     recover: (era, operator) => ask((request) => ({ kind: 'recover', request, era, operator })),
@@ -447,6 +463,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     settings: () => null,
     members: () => [],
     isMember: () => false,
+    mayHaveManifests: () => false,
     beginErrand: async () => STOPPED,
     command: async () => answer,
     survey: async () => ({ ...UNSURVEYED, refused }),

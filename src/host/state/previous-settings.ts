@@ -5,7 +5,12 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { kubernetesSettingsSchema, sameKubernetes } from '../../core/kubernetes/settings.ts'
+import {
+  kubernetesSettingsSchema,
+  manifestsOf,
+  needsRollout,
+  withManifests,
+} from '../../core/kubernetes/settings.ts'
 import { guarded } from '../../core/status/guard.ts'
 import type { PlanSettings } from '../api/view.ts'
 import { writeDurably } from '../files/durable-file.ts'
@@ -42,7 +47,7 @@ export function trackPreviousSettings(
     const { k3s } = plan.settings
     // A rollout is under way, and may fail.
     if (k3s === null || plan.before != null) return
-    if (remembered !== null && sameKubernetes(remembered.now, k3s)) return
+    if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
     const text = `${JSON.stringify(remembered)}\n`
     writing = writing.then(() => writeDurably(file, text, 0o600)).catch(onFault)
@@ -52,7 +57,10 @@ export function trackPreviousSettings(
     known: () => {
       look()
       const plan = planned()
-      return plan && { ...plan, before: plan.before ?? remembered?.before ?? null }
+      if (plan === null) return null
+      const before = plan.before ?? remembered?.before ?? null
+      // Manifests never go back: a former one would delete what the present one has added.
+      return { ...plan, before: before && withManifests(before, manifestsOf(plan.settings.k3s)) }
     },
     stop: async () => {
       end()

@@ -37,6 +37,19 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(fetched(all).map(({ fromPeers }) => fromPeers === 0)).toContain(false)
   })
 
+  it('that is a manifest goes to a server, while an agent has to ask the origin', async () => {
+    const nodes = scene()
+    const text = 'kind: Secret'
+    const origin = await nodes.origin(Buffer.from(text))
+    const [first, second, agent] = [await nodes.start(), await nodes.start(), await nodes.start()]
+    nodes.agents.add(agent.peer.id)
+    await allConnected([first, second, agent])
+    const manifest = await first.content.adoptText('shop', text)
+    await second.content.adoptFromPeer(manifest, new AbortController().signal)
+    await agent.content.ensure({ ...manifest, url: origin.url })
+    expect(fetched([second, agent]).map(({ fromPeers }) => fromPeers)).toEqual([text.length, 0])
+  })
+
   it('is resumed where a stopped node left off', async () => {
     const nodes = scene()
     const bytes = noise(12 * MEBIBYTE)

@@ -57,6 +57,8 @@ export interface Nodes {
   file(bytes: Uint8Array): Promise<string>
   /** Former members. */
   readonly revoked: Set<NodeId>
+  /** All others count as servers. */
+  readonly agents: Set<NodeId>
   end(): Promise<void>
 }
 
@@ -64,6 +66,7 @@ export function makeNodes(): Nodes {
   const peers = makePeers()
   const ends: (() => Promise<unknown>)[] = []
   const revoked = new Set<NodeId>()
+  const agents = new Set<NodeId>()
   const members = new Set<NodeId>()
   const dialled: string[] = []
 
@@ -75,6 +78,7 @@ export function makeNodes(): Nodes {
   return {
     peers,
     revoked,
+    agents,
     directory,
     file: async (bytes) => {
       const path = join(await directory(), 'file')
@@ -106,6 +110,7 @@ export function makeNodes(): Nodes {
           [...members]
             .filter((id) => id !== peer.id && !revoked.has(id))
             .map((id) => ({ id, alive: connected().includes(id) })),
+        mayHaveManifests: (id) => !agents.has(id),
         isMember: (id) => members.has(id) && !revoked.has(id),
       })
       let isEnded = false

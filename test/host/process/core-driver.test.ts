@@ -99,6 +99,7 @@ class Notes implements CoreHost {
   lookup = async (): Promise<Uint8Array[]> => []
   orderMesh = (): void => undefined
   orderDistribution = (): void => undefined
+  orderManifests: CoreHost['orderManifests'] = () => undefined
   orderAddress: CoreHost['orderAddress'] = () => undefined
   orderOs: CoreHost['orderOs'] = () => undefined
   orderErrand = (): void => undefined

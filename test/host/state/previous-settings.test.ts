@@ -72,3 +72,17 @@ it('counts a change of something else as none', () => {
   planned(second)
   expect(before()).toEqual(first)
 })
+
+it('counts a change of manifests as none, and goes back with the present ones', () => {
+  const before = remember()
+  const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
+  for (const [settings, digit] of [
+    [first, '1'],
+    [second, '2'],
+    [second, '3'],
+  ] as const) {
+    planned(settings && { ...settings, manifests: shop(digit) })
+    before()
+  }
+  expect(before()).toEqual({ ...first, manifests: shop('3') })
+})

@@ -3,6 +3,7 @@ import type { LogFields } from '../../../core/events.ts'
 import type { KubernetesKind } from '../../../core/ground/settings.ts'
 import type { DistributionFacts, HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably } from '../../files/durable-file.ts'
+import { clearManifests } from '../../manifests/files.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
@@ -27,7 +28,6 @@ import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { ownArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
-import { keepManifests } from './program/manifests.ts'
 import { unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
@@ -166,6 +166,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const program = this.#programFor(order)
     if (program === null) return
     await this.#reconciler.end('the datastore is reset to this one member')
+    await this.#clearManifests()
     const by = { ...this.#reconciler, install: () => this.#install(order, program) }
     const machine = readMachineNetwork(order.self.address)
     await this.#distro.reset(order, { machine, target: null, version: program.version }, by)
@@ -231,6 +232,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await this.#distro.checkPorts(order)
     await runHooks('before', this.#options.hooks, order, state)
     loop.throwIfSuperseded(order)
+    await this.#clearManifests()
     await this.#writeFiles(order, wanted)
     const binary = await this.#install(order, program)
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
@@ -446,8 +448,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   async #writeFiles(order: KubernetesOrder, wanted: DesiredStart): Promise<void> {
     await this.#distro.writeFiles(this.#tokens.orderWithToken(order), wanted)
-    if (order.role === 'server')
-      await keepManifests(order.settings, this.#paths, this.#options.content, this.#checksums)
+  }
+
+  /** The program starts without any. Those that are due come back with the lease's next renewal. */
+  #clearManifests(): Promise<void> {
+    return clearManifests({ kind: this.kind, path: this.#paths.manifests })
   }
 
   /** For starts at boot, which must never found a datastore. */

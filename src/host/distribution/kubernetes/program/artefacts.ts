@@ -1,5 +1,5 @@
 /** Which files the settings name by checksum, and which stay on this disk. */
-import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
+import { type KubernetesSettings, manifestsOf } from '../../../../core/kubernetes/settings.ts'
 import type { LastStart } from '../start/last-start.ts'
 import { ownArchitecture } from './elf.ts'
 
@@ -10,18 +10,21 @@ export interface NamedArtefacts {
   readonly all: readonly string[]
 }
 
-export function artefactsOf({ artefacts, images, manifests = [] }: KubernetesSettings): NamedArtefacts {
+export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArtefacts {
   const architecture = ownArchitecture()
   return {
     own: artefacts.find(({ arch }) => arch === architecture)?.sha256 ?? null,
-    all: [...artefacts, ...images, ...manifests].map(({ sha256 }) => sha256),
+    all: [...artefacts, ...images].map(({ sha256 }) => sha256),
   }
 }
 
-/** Of the settings, of what runs, and of what ran before: a person may go back. */
+/** Of the settings, of what runs, and of what ran before: a person may go back. Manifests never do. */
 export function keptArtefacts(named: readonly KubernetesSettings[], started: LastStart | null): string[] {
   const ran = started === null ? [] : [...started.artefacts, ...started.before]
-  return [...new Set([...named.flatMap((settings) => artefactsOf(settings).all), ...ran])].sort()
+  const manifests = named.flatMap(manifestsOf).map(({ sha256 }) => sha256)
+  return [
+    ...new Set([...named.flatMap((settings) => artefactsOf(settings).all), ...manifests, ...ran]),
+  ].sort()
 }
 
 export function artefactsToNote(

@@ -1,4 +1,4 @@
-/** Downloads program, images and manifests while the old version runs, and offers them to other nodes. */
+/** Downloads program and images while the old version runs, and offers them to other nodes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
@@ -7,7 +7,6 @@ import { problemOf } from '../../datastore-problems.ts'
 import { POLL_BLOCKED_MS, UNPACK_AFTER_MS } from '../../timing.ts'
 import { artefactsOf } from './artefacts.ts'
 import { imagePath, placeImages } from './images.ts'
-import { fetchManifests } from './manifests.ts'
 import { findProgram, type InstalledProgram, type ProgramSources } from './program.ts'
 import { unpackAhead } from './unpacked-versions.ts'
 
@@ -80,7 +79,6 @@ export class Preparations {
     const prepare = async (): Promise<PreparedProgram> => {
       const program = await findProgram(settings, this.#sources, { signal, onProblem: onProblem })
       await placeImages(settings, this.#sources, { signal, onProblem: onProblem })
-      await fetchManifests(settings, this.#sources, { signal, onProblem: onProblem })
       return { program, problem: null }
     }
     void prepare()
@@ -120,5 +118,5 @@ export class Preparations {
   }
 }
 
-const keyOf = ({ version, artefacts, images, manifests }: KubernetesSettings): string =>
-  JSON.stringify([version, artefacts, images, manifests])
+const keyOf = ({ version, artefacts, images }: KubernetesSettings): string =>
+  JSON.stringify([version, artefacts, images])

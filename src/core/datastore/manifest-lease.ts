@@ -1,0 +1,121 @@
+/**
+ * When a server's k3s or k0s may see a manifest (rule 13). Both apply whatever lies on their disk, at a start and
+ * at other times, and delete the objects that it lacks. So a server has a manifest only by a lease, which the
+ * leader's heartbeats renew while this server has the leader's plan.
+ *
+ * **Why no former version follows a newer one.** A server withdraws a manifest as soon as its plan has another,
+ * and hands the new one over only once all other servers have that plan, or MANIFEST_HANDOVER_MS after it got
+ * that plan itself. By then the lease of a server that heard nothing has ended, even if a deposed leader kept
+ * renewing it for LEADER_QUORUM_MS.
+ */
+import { indexOfAllVoters } from '../consensus/heartbeats.ts'
+import { isRecalling } from '../consensus/recall.ts'
+import { certifiedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
+import { sameItems } from '../ground/codec.ts'
+import { type Millis, millis } from '../ground/ids.ts'
+import { isKubernetes } from '../ground/settings.ts'
+import type { Deadline, Step } from '../ground/step.ts'
+import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../ground/timing.ts'
+import { type Manifest, manifestsOf } from '../kubernetes/settings.ts'
+import { type CertifiedPlan, isServer, type Plan } from '../plan/plan.ts'
+import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
+import type { NodeState } from '../state.ts'
+
+interface Lease {
+  /** Since when it was renewed without a gap. */
+  readonly since: Millis
+  renewedAt: Millis
+  /** When, and in which plan, this lease first saw each manifest. */
+  seen: readonly (Manifest & { readonly at: Millis; readonly index: number; isDue: boolean })[]
+  /** The list that `seen` follows. */
+  planned: readonly Manifest[] | undefined
+}
+
+export interface ManifestState {
+  lease: Lease | null
+  /** What the last order was made from, and until when it holds. */
+  ordered: readonly unknown[]
+  orderedUntil: Millis
+}
+
+export const startManifests = (now: Millis): ManifestState => ({
+  lease: null,
+  ordered: [],
+  orderedUntil: now,
+})
+
+/** A leader renews its own lease at every step, and need not tell its host each time. */
+const RENEWAL_MIN_MS = 1_000
+
+export function tickManifests(step: Step): void {
+  const { state } = step
+  const certified = certifiedOf(state)
+  if (certified === null) return
+  const { distribution: kind, k3s } = certified.plan.settings
+  if (!isKubernetes(kind)) return
+  const { manifests: own } = state
+  own.lease = renewed(step, certified)
+  // Heartbeats that waited in a broken connection arrive together, and say nothing about the present.
+  const lease =
+    own.lease !== null && own.lease.renewedAt - own.lease.since >= MANIFEST_STEADY_MS ? own.lease : null
+  const due = lease === null ? [] : dueNames(step, lease)
+  const until = lease === null ? null : endOf(lease)
+  const isWanted = isServer(certified.plan, state.id)
+  const basis = [k3s?.manifests, isWanted, lease, due.length]
+  const isRenewal = until !== null && due.length > 0 && until - own.orderedUntil >= RENEWAL_MIN_MS
+  if (sameItems(own.ordered, basis) && !isRenewal) return
+  own.ordered = basis
+  own.orderedUntil = until ?? step.now
+  step.effects.push({ kind: 'manifests', order: { kind, planned: manifestsOf(k3s), isWanted, due, until } })
+}
+
+const endOf = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_MS)
+
+function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
+  const { plan, index } = certified
+  if (!mayApply(state, plan)) return null
+  const at = confirmedAt(state, certified, now)
+  const last = state.manifests.lease
+  const running = last !== null && now < endOf(last) ? last : null
+  const isFresh = at !== null && now < at + MANIFEST_LEASE_MS
+  const lease = running ?? (isFresh ? { since: at, renewedAt: at, seen: [], planned: undefined } : null)
+  if (lease === null) return null
+  if (isFresh) lease.renewedAt = at
+  const planned = plan.settings.k3s?.manifests
+  if (lease.planned === planned) return lease
+  lease.planned = planned
+  lease.seen = (planned ?? []).map(
+    (manifest) =>
+      lease.seen.find(({ name, sha256 }) => name === manifest.name && sha256 === manifest.sha256) ?? {
+        ...{ ...manifest, at: now, index, isDue: false },
+      },
+  )
+  return lease
+}
+
+/** While the datastore is restored or rebuilt it has no members, so nobody applies anything. */
+const mayApply = (state: NodeState, plan: Plan): boolean =>
+  plan.datastore.members.includes(state.id) &&
+  !isDistributionHeldBack(state, plan) &&
+  state.blocked === null &&
+  !isRecalling(state) &&
+  !isOldCopy(state)
+
+/** When a leader last had no newer plan than this one. A new leader knows that once an entry of its term is certified. */
+function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Millis): Millis | null {
+  if (isLeader(state)) return term === state.replication.leaderTerm ? now : null
+  const { lastLead } = state.heartbeats
+  return lastLead !== null && lastLead.term === term && lastLead.planIndex <= index ? lastLead.at : null
+}
+
+function dueNames({ state }: Step, { seen, renewedAt }: Lease): string[] {
+  for (const manifest of seen) {
+    if (manifest.isDue) continue
+    const ofAll = isLeader(state) ? indexOfAllVoters(state) : (state.heartbeats.lastLead?.indexOfAll ?? -1)
+    manifest.isDue = ofAll >= manifest.index || renewedAt - manifest.at >= MANIFEST_HANDOVER_MS
+  }
+  return seen.filter(({ isDue }) => isDue).map(({ name }) => name)
+}
+
+export const manifestDeadlines = ({ manifests: { lease } }: NodeState): Deadline[] =>
+  lease === null || lease.seen.length === 0 ? [] : [{ at: endOf(lease), why: 'the manifests’ lease ends' }]

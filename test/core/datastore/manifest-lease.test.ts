@@ -1,0 +1,217 @@
+import { describe, expect, test } from 'vitest'
+import { mayHaveManifests } from '../../../src/core/datastore/manifest-access.ts'
+import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/ground/timing.ts'
+import { type Actor, type Cast, followersOf, leaderOf, planIn, sent, statusIn } from '../cast.ts'
+import { agentsOf, configure, orderOf, running, serversOf, work } from '../k3s-stage.ts'
+
+const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
+
+const ordersOf = ({ effects }: Actor) =>
+  effects.flatMap((each) => (each.kind === 'manifests' ? each.order : []))
+
+/** The version that this machine's k3s sees now, or null. */
+function placed(stage: Cast, actor: Actor): string | null {
+  const order = ordersOf(actor).at(-1)
+  if (!actor.isOn || order?.until == null || stage.now >= order.until) return null
+  return order.planned.find(({ name }) => order.due.includes(name))?.sha256[0] ?? null
+}
+
+async function withShop(count: number): Promise<Cast> {
+  const stage = await running(
+    { count, cluster: { servers: count === 5 ? 5 : 3 } },
+    { manifests: [shop('1')] },
+  )
+  untilAllHave(stage, '1')
+  return stage
+}
+
+/** No two versions are placed at any moment on the way. */
+function untilAllHave(stage: Cast, version: string, servers = serversOf(stage)): void {
+  stage.until(() => {
+    const versions = stage.actors.flatMap((actor) => placed(stage, actor) ?? [])
+    expect(new Set(versions).size).toBeLessThanOrEqual(1)
+    return servers.every((server) => placed(stage, server) === version)
+  })
+}
+
+function update(stage: Cast, at = leaderOf(stage)): void {
+  const { name, ...file } = shop('2')
+  const command = { verb: 'manifest', name, file } as const
+  stage.tell(at, { kind: 'command', request: 'update', command, who: 'root', why: null, operator: null })
+}
+
+function follower(stage: Cast): Actor {
+  const [first] = followersOf(stage)
+  if (first === undefined) throw new Error('nobody follows')
+  return first
+}
+
+function age(stage: Cast, { id }: Actor): void {
+  for (const { state } of stage.actors) {
+    const known = state.gossip.records.get(id)
+    if (known !== undefined) known.signed.record.rules = 14
+  }
+  stage.drop = (_from, _to, { kind }) => kind === 'records'
+}
+
+describe('a new version', () => {
+  test.each([1, 3])('is on all of %i servers after three heartbeats, and stays there', async (count) => {
+    const stage = await withShop(count)
+    const begun = stage.now
+    update(stage)
+    untilAllHave(stage, '2')
+    expect(stage.now - begun).toBeLessThanOrEqual(6_000)
+    for (let seconds = 0; seconds < 30; seconds++) {
+      stage.pass(1_000)
+      for (const server of stage.actors) expect(placed(stage, server)).toBe('2')
+    }
+  })
+
+  test('reaches the servers that a paused rollout has not reached', async () => {
+    const stage = await withShop(3)
+    configure(stage, { registry: true })
+    const command = { verb: 'rollout', to: 'pause' } as const
+    stage.tell(leaderOf(stage), {
+      kind: 'command',
+      request: 'p',
+      command,
+      who: 'root',
+      why: null,
+      operator: null,
+    })
+    update(stage)
+    untilAllHave(stage, '2')
+    expect(orderOf(leaderOf(stage)).settings).toMatchObject({ registry: false, manifests: [shop('2')] })
+  })
+
+  test('waits for the lease of a server that was cut off a moment before', async () => {
+    const stage = await withShop(3)
+    const lost = follower(stage)
+    stage.drop = (from, to) => from === lost || to === lost
+    update(stage)
+    untilAllHave(
+      stage,
+      '2',
+      serversOf(stage).filter((server) => server !== lost),
+    )
+    stage.drop = () => false
+    untilAllHave(stage, '2')
+  })
+
+  test('waits for a deposed leader, and for the server that still follows it', async () => {
+    const stage = await withShop(5)
+    const deposed = leaderOf(stage)
+    const minority = [deposed, follower(stage)]
+    const majority = stage.actors.filter((actor) => !minority.includes(actor))
+    stage.drop = (from, to) => minority.includes(from) !== minority.includes(to)
+    // A broken connection makes the others elect at once, while the leader still counts on them.
+    for (const actor of majority) stage.tell(actor, { kind: 'disconnected', peer: deposed.id })
+    const successor = () => majority.find(({ state }) => state.replication.role === 'leader')
+    stage.until(() => successor() !== undefined)
+    expect(minority.map((actor) => placed(stage, actor))).toEqual(['1', '1'])
+    update(stage, successor())
+    untilAllHave(stage, '2', majority)
+  })
+})
+
+describe('a server that was off during an update', () => {
+  test('has no manifest while it is alone, and then only the new one', async () => {
+    const stage = await withShop(3)
+    const late = follower(stage)
+    stage.switchOff(late)
+    update(stage)
+    stage.pass(2 * MANIFEST_HANDOVER_MS)
+    const before = ordersOf(late).length
+    stage.isolate(late)
+    stage.switchOn(late)
+    stage.pass(60_000)
+    expect(ordersOf(late).slice(before)).toMatchObject([{ due: [], until: null }])
+    stage.rejoin(late)
+    untilAllHave(stage, '2')
+  })
+
+  test('has none while it hears the leader, but lacks its plan', async () => {
+    const stage = await withShop(3)
+    const late = follower(stage)
+    stage.drop = (_from, to, { kind }) => to === late && kind !== 'lead'
+    update(stage)
+    untilAllHave(stage, '2', [leaderOf(stage)])
+    expect(planIn(late).index).toBeLessThan(planIn(leaderOf(stage)).index)
+  })
+
+  test('believes no heartbeats that waited in a connection', async () => {
+    const stage = await withShop(3)
+    const [leader, late] = [leaderOf(stage), follower(stage)]
+    const old = sent(leader, 'lead').slice(-4)
+    stage.drop = (from, to) => from === late || to === late
+    update(stage)
+    untilAllHave(stage, '2', [leader])
+    for (const heartbeat of old) stage.hear(late, leader.id, heartbeat)
+    for (let ms = 0; ms <= MANIFEST_LEASE_MS; ms += 500) {
+      expect(placed(stage, late)).toBeNull()
+      stage.pass(500)
+    }
+  })
+})
+
+test('no server has a manifest, or deletes one, while the datastore is restored', async () => {
+  const stage = await withShop(3)
+  const leader = leaderOf(stage)
+  const command = { verb: 'restore', node: leader.id, backup: planIn(leader).plan.era } as const
+  stage.tell(leader, { kind: 'command', request: 'r', command, who: 'root', why: null, operator: null })
+  expect(planIn(leader).plan.datastore.remains).not.toBeNull()
+  for (const server of stage.actors) expect(ordersOf(server).at(-1)).toMatchObject({ due: [], until: null })
+})
+
+test('a server of release 14 gets heartbeats that it can read', async () => {
+  const stage = await withShop(3)
+  const [leader, old] = [leaderOf(stage), follower(stage)]
+  age(stage, old)
+  leader.said.length = 0
+  stage.pass(5_000)
+  const heartbeats = leader.said.filter(({ message }) => message.kind === 'lead')
+  expect(new Set(heartbeats.map(({ to }) => to)).size).toBe(2)
+  for (const { to, message } of heartbeats) expect('indexOfAll' in message).toBe(to !== old.id)
+})
+
+describe('an agent', () => {
+  async function withAgent() {
+    const stage = await withShop(4)
+    const [agent] = agentsOf(stage)
+    if (agent === undefined) throw new Error('all are servers')
+    const leader = leaderOf(stage)
+    const isServed = (): boolean => mayHaveManifests(leader.state, planIn(leader).plan, agent.id)
+    return { stage, agent, leader, isServed }
+  }
+
+  test('neither wants nor gets manifests, until it becomes a server', async () => {
+    const { stage, agent, leader, isServed } = await withAgent()
+    expect(ordersOf(agent).filter(({ isWanted }) => isWanted)).toEqual([])
+    expect(orderOf(agent).settings.manifests).toBeUndefined()
+    expect(isServed()).toBe(false)
+    const command = { verb: 'promote', node: agent.id } as const
+    stage.tell(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
+    stage.until(isServed)
+    expect(ordersOf(agent).at(-1)).toMatchObject({ isWanted: true, planned: [shop('1')] })
+  })
+
+  test('of release 14 gets them for a rollout', async () => {
+    const { stage, agent, isServed } = await withAgent()
+    age(stage, agent)
+    expect(isServed()).toBe(false)
+    configure(stage, { manifests: [shop('2')] })
+    expect(isServed()).toBe(true)
+  })
+
+  test('of release 14 that cannot start is named, and gets them once a person admits machines', async () => {
+    const { stage, agent, leader, isServed } = await withAgent()
+    age(stage, agent)
+    work(stage, (actor) => (actor === agent ? { running: false, ready: false } : {}))
+    const isNamed = (): boolean =>
+      statusIn(stage, leader).problems.some(({ code }) => code === 'release.needs-manifests')
+    stage.until(isNamed)
+    const command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false } as const
+    stage.tell(leader, { kind: 'command', request: 'a', command, who: 'root', why: null, operator: null })
+    expect([isServed(), isNamed()]).toEqual([true, false])
+  })
+})

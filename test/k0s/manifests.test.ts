@@ -1,0 +1,18 @@
+import { afterAll, beforeAll } from 'vitest'
+import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { FIRST_DAY, type ManifestCluster, manifestChecks } from '../k3s/manifest-checks.ts'
+import { startAll } from '../lab/cluster.ts'
+import { createK0sCluster, expectControllers } from './clusters.ts'
+
+let made: ManifestCluster
+
+beforeAll(async () => {
+  const { cluster, hosts } = await createK0sCluster({ name: 'k0s-manifests', hosts: 3, settings: FIRST_DAY })
+  const get: ManifestCluster['get'] = (server, path) => callAs(server, ADMINS.k0s, 'GET', path)
+  made = { kind: 'k0s', cluster, hosts, servers: hosts, get }
+  await startAll(hosts)
+  await expectControllers(made, 3)
+})
+afterAll(() => made.cluster.lab.destroy())
+
+manifestChecks(() => made)

@@ -1,0 +1,125 @@
+/** k3s and k0s alike never get a former manifest back, on three servers with real daemons. */
+import { createHash } from 'node:crypto'
+import { expect, it } from 'vitest'
+import type { AdminResponse } from '../../lab/kubernetes/administrator.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { STATE_PATH } from '../../lab/machines/lab.ts'
+import { isReady } from '../../lab/machines/view.ts'
+import type { KubernetesKind } from '../../src/core/ground/settings.ts'
+import { manifestDirectory, manifestPath } from '../../src/host/manifests/files.ts'
+import { type Cluster, statusOf, untilSeen, untilView } from '../lab/cluster.ts'
+import { PATIENCE_MS } from './machines.ts'
+
+export interface ManifestCluster {
+  readonly kind: KubernetesKind
+  readonly cluster: Cluster
+  readonly hosts: readonly LabHost[]
+  readonly servers: readonly LabHost[]
+  /** Asks that server's Kubernetes as its administrator. */
+  get(server: LabHost, path: string): Promise<AdminResponse>
+}
+
+/** Each version adds an object, which an earlier one would delete. */
+const shop = (version: number): string =>
+  Array.from(
+    { length: version },
+    (_, at) => `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: since-${at + 1}, namespace: default}\n`,
+  ).join('---\n')
+
+/** Every machine's own file goes on naming this one. */
+export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
+
+export function manifestChecks(of: () => ManifestCluster): void {
+  const muster = async (host: LabHost, ...words: string[]): Promise<void> => {
+    const { exitCode, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
+    expect(exitCode, stderr).toBe(0)
+  }
+  const fileOn = async (host: LabHost): Promise<string> =>
+    (await host.exec(['cat', manifestPath(manifestDirectory(of().kind, null), 'shop')])).stdout.trim()
+  const untilPlaced = (hosts: readonly LabHost[], version: number): Promise<unknown> =>
+    untilSeen(hosts, `version ${version} is placed`, async () =>
+      (await Promise.all(hosts.map(fileOn))).every((text) => text === shop(version).trim()),
+    )
+  /** An object that was deleted and made again has another. */
+  const uidOf = async (server: LabHost, version: number): Promise<string> => {
+    let uid: string | undefined
+    await untilSeen([server], `the object of version ${version} is there`, async () => {
+      const answer = await of()
+        .get(server, `/api/v1/namespaces/default/configmaps/since-${version}`)
+        .catch(() => null)
+      uid = answer?.status === 200 ? /"uid": ?"([^"]+)"/.exec(answer.text)?.[1] : undefined
+      return uid !== undefined
+    })
+    return uid ?? ''
+  }
+  const update = async (at: LabHost, version: number): Promise<string> => {
+    const file = of().cluster.lab.share(`shop-${version}.yaml`, shop(version))
+    await muster(at, 'config', 'set', 'distribution.manifests', `[{name: shop, file: ${file}}]`, '--yes')
+    return await uidOf(at, version)
+  }
+  const leaderAndOther = async (): Promise<readonly [LabHost, LabHost]> => {
+    const { servers } = of()
+    const all = await Promise.all(servers.map(statusOf))
+    const leader = servers[all.findIndex(({ self, cluster }) => self.id === cluster.leader)]
+    const other = servers.find((server) => server !== leader)
+    if (leader === undefined || other === undefined) throw new Error('nobody leads')
+    return [leader, other]
+  }
+  /** From when its API answers, the program sees no other version than this one. */
+  const powerOn = async (host: LabHost, version: number): Promise<void> => {
+    await of().cluster.lab.powerOn(host)
+    await host.startDaemon()
+    await uidOf(host, 1)
+    await untilSeen([host], `version ${version} is placed`, async () => {
+      const text = await fileOn(host)
+      expect(text.includes('since-1') && text !== shop(version).trim(), text).toBe(false)
+      return text === shop(version).trim()
+    })
+    await untilView(of().hosts, 'all ready', (seen) => isReady(seen, of().hosts.length), PATIENCE_MS)
+  }
+
+  it('the manifest of the founding is applied', async () => {
+    await untilPlaced(of().servers, 1)
+    await uidOf((await leaderAndOther())[0], 1)
+  })
+
+  it('a server that was off during an update deletes nothing, and no agent gets the text', async () => {
+    const { cluster, hosts, servers } = of()
+    const [leader, late] = await leaderAndOther()
+    await cluster.lab.powerOff(late)
+    const uid = await update(leader, 2)
+    await powerOn(late, 2)
+    expect(await uidOf(late, 2)).toBe(uid)
+    const stored = `${STATE_PATH}/content/${createHash('sha256').update(shop(2)).digest('hex')}`
+    for (const host of hosts)
+      expect((await host.exec(['test', '-e', stored])).exitCode === 0, host.name).toBe(servers.includes(host))
+  })
+
+  it('a killed daemon leaves its program without a manifest, and the objects stay', async () => {
+    const [leader, other] = await leaderAndOther()
+    const uid = await uidOf(leader, 2)
+    for (const server of [leader, other]) await server.kill9()
+    for (const server of [leader, other])
+      await untilSeen([], 'it is withdrawn', async () => !(await fileOn(server)).includes('since-1'))
+    for (const server of [leader, other]) await server.startDaemon()
+    await untilPlaced(of().servers, 2)
+    expect(await uidOf(leader, 2)).toBe(uid)
+  })
+
+  it('a power cut in a paused rollout deletes nothing, and a rollback leaves the manifest alone', async () => {
+    const [leader, other] = await leaderAndOther()
+    // The leader's turn is the last, and never comes while a turn before it lasts.
+    await muster(leader, 'config', 'set', 'distribution.env.MOTTO', 'paused', '--yes')
+    await muster(leader, 'rollout', 'pause')
+    const uid = await update(other, 3)
+    await leader.untilStatus('no turn lasts', ({ act }) => act === null, PATIENCE_MS)
+    expect((await statusOf(leader)).rollout).toMatchObject({ state: 'paused', number: 1 })
+    await untilPlaced(of().servers, 3)
+    await of().cluster.lab.powerOff(leader)
+    await powerOn(leader, 3)
+    expect(await uidOf(leader, 3)).toBe(uid)
+    const { stdout } = await other.muster(['rollout', 'rollback', '--settings', '--dry-run'])
+    expect(stdout).toContain('MOTTO')
+    expect(stdout).not.toContain('manifests')
+  })
+}
