@@ -88,7 +88,7 @@ muster:
     # Archives of container images for machines without a registry: url, checksum, and name if that differs.
     images: []
     # What Kubernetes applies from the first day on: an address with its checksum, a file beside this one, or the text
-    # itself. `muster config apply FILE` updates it later, without a restart.
+    # itself. `muster app apply FILE` updates it later, without a restart.
     # manifests: [{url: "https://get.example/shop.yaml", checksum: "64 hexadecimal digits"}, {file: shop.yaml}, {name: shop, content: "apiVersion: …"}]
 
     # Arguments and environment of k3s on servers, added to muster's own, or with replace_* instead of them. muster refuses

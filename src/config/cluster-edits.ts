@@ -1,6 +1,7 @@
 /** Changes single settings of a running cluster, with all checks of a configuration. */
 import { resolve } from 'node:path'
 import { isMap, parseDocument, stringify } from 'yaml'
+import { CLUSTER_KEYS } from '../core/ground/setting-keys.ts'
 import type { ClusterSettings } from '../core/ground/settings.ts'
 import type { HostProblem } from '../core/plan/orders.ts'
 import { clusterKeys } from './cluster-keys.ts'
@@ -15,7 +16,6 @@ import { readMusterBlock } from './muster-block.ts'
 import { musterKeys } from './schema.ts'
 import { readCluster } from './settings.ts'
 import { suggestion } from './suggestion.ts'
-import { CLUSTER_KEYS } from './unset-settings.ts'
 
 /** `key` is a path below `muster`. */
 export type SettingEdit =

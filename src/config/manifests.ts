@@ -80,7 +80,7 @@ export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests
     faults.push({
       ...muster.place('distribution.manifests'),
       message: `names ${shown(twice.name)} twice`,
-      hint: 'give each manifest its own name',
+      hint: 'give each manifest its own name; `muster app apply FILE` updates one that the cluster has',
     })
   return all.length === 0 ? {} : { manifests: all }
 }

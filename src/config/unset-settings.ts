@@ -4,8 +4,6 @@ import { KAIROS_TABLE } from './kairos.ts'
 import type { KairosReading } from './kairos-blocks.ts'
 import type { MergedConfig } from './merged-config.ts'
 
-export { CLUSTER_KEYS }
-
 export function unsetSettings(muster: MergedConfig, kairos: KairosReading): string[] {
   const theirs = new Set(
     KAIROS_TABLE.flatMap(({ key, becomes }) =>

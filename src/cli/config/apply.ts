@@ -5,6 +5,7 @@ import { readConfig } from '../../config.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/ground/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
+import { manifestWarnings } from '../app/manifest-warnings.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
@@ -17,7 +18,7 @@ import {
   refuseFixedKeys,
   remarkAdvice,
   sendAndPrintSettings,
-  uploadingManifests,
+  uploadManifests,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -81,13 +82,12 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
     context.remark(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
   const changes = changesBetween(current, wanted)
   const fromFile = changesBetween(current, kept)
-  const prepare = uploadingManifests(manifests, options, context)
   const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
   if (resets.length === 0 || options.yes === true || options.dryRun === true) {
     const about = (change: SettingChange): string =>
       resets.some(({ key }) => key === change.key) ? BACK : ''
     const more = { changes: plannedChanges(current, wanted, unsaid) }
-    await changeSettings(current, wanted, options, context, { about, more, prepare })
+    await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true)
       context.remark(
         `Reset to defaults, because no file sets them: ${resets.flatMap(settingChangeLines).join('; ')}`,
@@ -100,10 +100,12 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   }
   const effects = await effectLines(current, wanted, options, context)
   const ifKept = await effectLines(current, kept, options, context)
+  const deletions = await manifestWarnings(current, wanted, manifests, context.connect(options))
   requireTerminalOrYes(context.io)
   const answer = await ask(
     [
       ...(fromFile.length === 0 ? [] : ['For all machines:', ...diffLines(fromFile)]),
+      ...deletions,
       'The file does not set these keys. They would go back to their defaults:',
       ...diffLines(resets),
       ...effects.map((line) => (ifKept.includes(line) ? line : `If they are reset: ${line}`)),
@@ -114,7 +116,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   )
   const chosen = isYes(answer) ? wanted : fromFile.length > 0 && /^k(eep)?$/i.test(answer) ? kept : null
   if (chosen === null) throw declined()
-  await prepare()
+  await uploadManifests(manifests, options, context)
   await sendAndPrintSettings(current, chosen, options, context)
 }
 

@@ -4,10 +4,11 @@ import type { Command as Verb } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster-edits.ts'
 import type { LocalManifest } from '../../config/manifests.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/ground/settings.ts'
-import { manifestsOf, needsRollout } from '../../core/kubernetes/settings.ts'
+import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG, versionReason } from '../../core/kubernetes/version-change.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
+import { manifestWarnings } from '../app/manifest-warnings.ts'
 import {
   type CommandOptions,
   confirmAndSend,
@@ -55,6 +56,8 @@ interface ChangeTexts {
   /** Before the question. */
   readonly remark?: string
   readonly unchanged?: string
+  /** The texts that the change brings. */
+  readonly manifests?: readonly LocalManifest[]
   /** After the yes. */
   readonly prepare?: () => Promise<void>
 }
@@ -71,6 +74,7 @@ export async function changeSettings(
     more = {},
     remark,
     unchanged = SAME,
+    manifests = [],
     prepare = async () => undefined,
   }: ChangeTexts = {},
 ): Promise<void> {
@@ -84,17 +88,19 @@ export async function changeSettings(
   refuseFixedKeys(changes)
   refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(wanted).operators, context)
   const effects = await effectLines(current, wanted, options, context)
+  const deletions = await manifestWarnings(current, wanted, manifests, context.connect(options))
   const lines = diffLines(changes, about)
   if (options.dryRun === true)
-    return context.print([...lines, ...removalLines(current, wanted), ...(remark ? [remark] : [])].join('\n'))
+    return context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))
   reasonAndKeyOf(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
     await confirm(
-      ['For all machines:', ...lines, ...effects, ...(remark ? [remark] : [])].join('\n'),
+      ['For all machines:', ...lines, ...effects, ...deletions, ...(remark ? [remark] : [])].join('\n'),
       context.io,
     )
-  }
+  } else for (const line of deletions) context.remark(line)
+  await uploadManifests(manifests, options, context)
   await prepare()
   await sendAndPrintSettings(current, wanted, options, context)
 }
@@ -139,21 +145,8 @@ export async function effectLines(
   return [
     ...restartLines(current, wanted, running),
     ...warnings,
-    ...removalLines(current, wanted),
     ...(isForGood ? ['You can only return to the older minor version with a snapshot from before.'] : []),
   ]
-}
-
-/** A manifest whose file or address gets another name is removed, too. */
-function removalLines(current: ClusterSettings, wanted: ClusterSettings): string[] {
-  const kept = manifestsOf(wanted.k3s).map(({ name }) => name)
-  return manifestsOf(current.k3s)
-    .filter(({ name }) => !kept.includes(name))
-    .map(({ name }) =>
-      wanted.distribution === 'k0s'
-        ? `k0s DELETES all objects of the manifest ${name}, with their volumes. To update it instead, write \`name: ${name}\` in its entry.`
-        : `The objects of the manifest ${name} stay in Kubernetes.`,
-    )
 }
 
 /** Such as what Kubernetes will refuse in a manifest. */
@@ -161,15 +154,17 @@ export function remarkAdvice(advice: readonly HostProblem[], context: Context): 
   for (const { message, hint } of advice) context.remark(`warning: ${message}; ${hint}`)
 }
 
-export const uploadingManifests =
-  (manifests: readonly LocalManifest[], options: ChangeOptions, context: Context) =>
-  async (): Promise<void> => {
-    const client = context.connect(options)
-    for (const { name, text } of manifests) {
-      const taken = await client.takeManifest({ name, text })
-      if (!taken.ok) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
-    }
+export async function uploadManifests(
+  manifests: readonly LocalManifest[],
+  options: ChangeOptions,
+  context: Context,
+): Promise<void> {
+  const client = context.connect(options)
+  for (const { name, text } of manifests) {
+    const taken = await client.takeManifest({ name, text })
+    if (!taken.ok) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
   }
+}
 
 /** @param current as the user saw it */
 export async function sendAndPrintSettings(

@@ -13,7 +13,6 @@ import {
   type ChangeOptions,
   changeSettings,
   remarkAdvice,
-  uploadingManifests,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -49,8 +48,7 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
   const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
   remarkAdvice(wanted.advice, context)
   try {
-    const prepare = uploadingManifests(wanted.manifests, options, context)
-    await changeSettings(settings, wanted.settings, options, context, { prepare })
+    await changeSettings(settings, wanted.settings, options, context, { manifests: wanted.manifests })
   } finally {
     await rm(directory, { recursive: true, force: true })
   }

@@ -9,7 +9,6 @@ import {
   type ChangeOptions,
   changeSettings,
   remarkAdvice,
-  uploadingManifests,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -120,7 +119,7 @@ async function change(
   const wanted = applyEdits(settings, [...edits, ...release.edits])
   remarkAdvice(wanted.advice, context)
   await changeSettings(settings, wanted.settings, options, context, {
-    prepare: uploadingManifests(wanted.manifests, options, context),
+    manifests: wanted.manifests,
     ...(release.remark !== null && { remark: release.remark }),
   })
 }
