@@ -3,15 +3,24 @@
  * may hold a password of any shape, so neither its words nor its output are there.
  */
 import { mapTexts } from '../ground/redact.ts'
-import type { HistoryEntry, StatusDocument, StatusRollout } from './status.ts'
+import type { HistoryEntry, StatusDocument, StatusProblem, StatusRollout } from './status.ts'
 
 const A_COMMAND = 'a command'
 
 /** How host/errands/errand-runner.ts says that a command failed, and then the command's last output. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
-export const publicStatus = (status: StatusDocument): StatusDocument =>
-  mapTexts({ ...status, rollout: withoutWords(status.rollout) }, (text) => text.replace(OUTPUT, '$1'))
+export function publicStatus(status: StatusDocument): StatusDocument {
+  const problems = status.problems.map(withoutManifest)
+  const shown = { ...status, problems, rollout: withoutWords(status.rollout) }
+  return mapTexts(shown, (text) => text.replace(OUTPUT, '$1'))
+}
+
+/** Kubernetes quotes the values that it refuses, and a manifest may hold Secrets. */
+const withoutManifest = (problem: StatusProblem): StatusProblem =>
+  problem.code.startsWith('app.refused.')
+    ? { ...problem, message: 'Kubernetes refuses a manifest: `muster status` says why' }
+    : problem
 
 const withoutWords = (rollout: StatusRollout | null): StatusRollout | null =>
   rollout?.command === undefined ? rollout : { ...rollout, command: A_COMMAND, target: A_COMMAND }

@@ -52,7 +52,7 @@ describe('the page', () => {
     await opened('127.0.0.1', port)
   })
 
-  it('shows no command’s words, and no token that a machine’s problem quotes', async () => {
+  it('shows no words of a command or a manifest, and no token that a machine’s problem quotes', async () => {
     const [port, view] = [await freePort(), new FakeDaemon()]
     const rollout = {
       kind: 'os',
@@ -66,7 +66,10 @@ describe('the page', () => {
     view.current = {
       ...view.current,
       rollout: { ...rollout, command: 'enrol hunter2', target: 'enrol hunter2' },
-      problems: [{ code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' }],
+      problems: [
+        { code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' },
+        { code: 'app.refused.shop', severity: 'error', since: '', message: 'invalid: hunter2', hint: '' },
+      ],
     }
     open(port, ['127.0.0.1'], view)
     await opened('127.0.0.1', port)
