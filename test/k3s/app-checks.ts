@@ -105,7 +105,10 @@ export function appChecks(of: () => AppCluster): void {
       expect.stringContaining('namespaces "later" not found'),
     ])
     await untilProblem('late', 'not found')
-    await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
+    await untilSeen([of().server], 'the namespace exists', async () => {
+      await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
+      return await isThere('/api/v1/namespaces/later')
+    })
     await untilProblem('late', null)
     expect(await isThere('/api/v1/namespaces/later/configmaps/late')).toBe(true)
   })

@@ -1,5 +1,6 @@
 /** Says what Kubernetes deletes when a manifest changes or goes. */
 import { type AppObject, type AppReport, objectText } from '../../host/apps/app-report.ts'
+import { plain } from '../terminal/plain.ts'
 
 /** Most kinds have a namespace, and k3s puts objects that name none into `default`. */
 const keyOf = ({ group, kind, namespace, name }: AppObject): string =>
@@ -32,7 +33,7 @@ export function deletionLines(deleted: readonly AppObject[], others: readonly Ap
     const hit = others.filter((app) => isHit(object, app)).map(({ name }) => name)
     const needed =
       hit.length === 0 ? [] : [`although ${hit.join(' and ')} ${hit.length === 1 ? 'uses' : 'use'} it`]
-    return `  ${[objectText(object), LOSSES.get(object.kind) ?? [], needed].flat().join(', ')}`
+    return `  ${plain([objectText(object), LOSSES.get(object.kind) ?? [], needed].flat().join(', '))}`
   }
   const grave = deleted.filter(({ kind }) => LOSSES.has(kind))
   const rest = without(deleted, grave)

@@ -52,7 +52,7 @@ export const PERMISSIONS: readonly Permission[] = [
     ...{ server: 'yes', agent: 'signed', operator: 'signed', reader: 'no', page: 'no', token: 'no' },
   },
   {
-    what: 'read and upload what a command needs: all settings, images, manifests, who is left',
+    what: 'read and upload what a command needs: all settings, images, manifests, which servers survived',
     routes: ['GET /v1/settings', 'POST /v1/images', 'POST /v1/manifests', 'POST /v1/survey'],
     ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'no', page: 'no', token: 'no' },
   },

@@ -130,9 +130,14 @@ export class ReadBack {
     const { path, owner } = placeOf(kind, app.name)
     const { sha256 } = app
     const isInPlace = async (): Promise<boolean> => (await this.#checksums.sha256(path)) === sha256
-    if (!(await isInPlace())) return
+    // The file in the program's folder may be withdrawn at any moment. The one in the store never changes.
+    const stored = (await isInPlace()) ? await this.#options.find(sha256) : null
+    if (stored === null) {
+      app.missingSince = app.stalled = null
+      return
+    }
     const content = (): Promise<ManifestContent> => {
-      app.content ??= this.#read(path)
+      app.content ??= this.#read(stored)
       return app.content.catch((error: unknown) => {
         app.content = null
         throw error
