@@ -11,7 +11,7 @@ import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { parseToken } from '../../src/core/ground/token.ts'
 import { checkBackup, openBackup, sealBackup } from '../../src/host/backups/backup-file.ts'
 import { type Cluster, historyOf, startAll, statusOf } from '../lab/cluster.ts'
-import { createK3sCluster, machineOf, serversOf, settings } from './clusters.ts'
+import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
 import { PATIENCE_MS } from './machines.ts'
 import { itNeeds } from './tested-program.ts'
 
@@ -64,8 +64,7 @@ describe('three servers with k3s, whose files have the first day’s manifest', 
       (await first().raw(`${DATA}/configmaps/shop`))?.includes(`"version":"${version}"`),
     )
   const apply = async (name: string, content: string): Promise<void> => {
-    const [, file = ''] = cluster.upWith(name, { settings: settings(withShop(content)) })
-    await muster('config', 'apply', file, '--yes')
+    await muster('app', 'apply', cluster.lab.share(`${name}.yaml`, content), '--name', 'shop', '--yes')
     await untilVersion(name)
   }
   const filesOfServers = () => Promise.all(hosts.map(async (host) => (await host.exec(['cat', FILE])).stdout))
@@ -101,8 +100,11 @@ describe('three servers with k3s, whose files have the first day’s manifest', 
     await untilVersion('one')
 
     expect(await restore('last.backup')).toContain('manifests that become what they were at the backup: shop')
-    expect(await filesOfServers()).toEqual([TWO, TWO, TWO])
-    await untilVersion('two')
+    await first().until('all have the backup’s file', async () =>
+      (await filesOfServers()).every((text) => text === TWO),
+    )
+    // This returns once Kubernetes has applied it, and so has deleted whatever it would.
+    await apply('two', TWO)
     expect(await claim()).toBe(uid)
   })
 

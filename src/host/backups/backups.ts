@@ -90,7 +90,7 @@ export interface BackupOptions extends LogAndCount {
   readonly origin: OriginOptions
   readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
   /** Has the manifests. */
-  readonly content: Pick<Content, 'find' | 'adoptLocal'>
+  readonly content: Pick<Content, 'find' | 'adoptLocal' | 'withhold'>
   /** Towards other servers. */
   readonly bytesPerSecond: number | null
   /** No cluster was on this disk when the daemon started. */

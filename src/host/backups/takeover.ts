@@ -123,11 +123,13 @@ export async function unpackManifests(
  */
 export async function adoptManifests(
   opened: string,
-  content: Pick<Content, 'adoptLocal'>,
+  content: Pick<Content, 'adoptLocal' | 'withhold'>,
 ): Promise<readonly Manifest[] | null> {
   if (!existsSync(join(opened, LIST))) return null
   const manifests = manifestListSchema.parse(JSON.parse(await readFile(join(opened, LIST), 'utf8')))
-  for (const { sha256 } of manifests)
+  for (const { sha256 } of manifests) {
+    content.withhold(sha256)
     if ((await content.adoptLocal(join(opened, sha256))).sha256 !== sha256) return null
+  }
   return manifests
 }

@@ -34,6 +34,7 @@ function ground(
   const snapshot = snapshotIn(directory)
   const checked: string[] = []
   const adopted: string[] = []
+  const withheld = new Set<string>()
   writeFileSync(join(directory, 'shop.yaml'), shop)
   const backups = startBackups({
     directory: join(directory, 'backups'),
@@ -48,8 +49,10 @@ function ground(
     },
     content: {
       find: async () => join(directory, 'shop.yaml'),
+      withhold: (sha256) => void withheld.add(sha256),
       adoptLocal: async (path) => {
         const text = readFileSync(path, 'utf8')
+        expect(withheld, 'agents must never get it').toContain(sumOf(text))
         adopted.push(text)
         return { sha256: sumOf(text), size: text.length, url: null, name: 'shop' }
       },
