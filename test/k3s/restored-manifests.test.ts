@@ -101,7 +101,7 @@ describe('three servers with k3s, whose files have the first day’s manifest', 
 
     expect(await restore('last.backup')).toContain('manifests that become what they were at the backup: shop')
     await first().until('all have the backup’s file', async () =>
-      (await filesOfServers()).every((text) => text === TWO),
+      (await filesOfServers()).every((text) => text === TWO.trimEnd()),
     )
     // This returns once Kubernetes has applied it, and so has deleted whatever it would.
     await apply('two', TWO)
