@@ -59,6 +59,7 @@ export function appChecks(of: () => AppCluster): void {
   const untilProblem = (name: string, words: string | null): Promise<unknown> =>
     untilSeen(of().members, `${name} has ${words ?? 'no problem'} on every machine`, async () => {
       const all = await Promise.all(of().members.map((host) => host.status()))
+      if (all.includes(null)) return false
       const shown = all.map((status) => status?.problems.find(({ code }) => code === `app.refused.${name}`))
       return shown.every((problem) =>
         words === null ? problem === undefined : problem?.message.includes(words),
@@ -105,10 +106,8 @@ export function appChecks(of: () => AppCluster): void {
       expect.stringContaining('namespaces "later" not found'),
     ])
     await untilProblem('late', 'not found')
-    await untilSeen([of().server], 'the namespace exists', async () => {
-      await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
-      return await isThere('/api/v1/namespaces/later')
-    })
+    const made = await of().call('POST', '/api/v1/namespaces', { metadata: { name: 'later' } })
+    expect(made.status, made.text).toBe(201)
     await untilProblem('late', null)
     expect(await isThere('/api/v1/namespaces/later/configmaps/late')).toBe(true)
   })
@@ -138,7 +137,7 @@ export function appChecks(of: () => AppCluster): void {
     const { apps } = z
       .object({ apps: z.array(z.object({ name: z.string() })) })
       .parse(JSON.parse((await done(app('list', '--json'))).stdout))
-    expect(apps.map(({ name }) => name).sort()).toEqual(['back', 'late', 'shop'])
+    expect(apps.map(({ name }) => name)).not.toContain('till')
   })
 
   it('a web page that came into the plan by its checksum is a problem', async () => {

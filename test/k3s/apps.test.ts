@@ -24,7 +24,7 @@ beforeAll(async () => {
   apps = {
     server,
     members,
-    call: (method, path, body) => callApi(server, method, path, body),
+    call: (method, path, body) => callApi(server, method, path, body && { body }),
     share: (name, text) => cluster.lab.share(name, text),
   }
 })

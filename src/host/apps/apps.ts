@@ -184,6 +184,6 @@ async function reportsOf(items: AsyncIterable<unknown>): Promise<AppReport[]> {
 const refusedApp = ({ name, reason }: AppState): HostProblem => ({
   code: `app.refused.${name}`,
   severity: 'error',
-  message: `Kubernetes refuses the manifest ${name}: ${reason}`,
+  message: `the manifest ${name} is refused by Kubernetes: ${reason}`,
   hint: `correct it and run \`muster app apply FILE --name ${name}\`, or take it out with \`muster app remove ${name}\`; it is tried again until then`,
 })

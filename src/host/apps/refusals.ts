@@ -32,7 +32,13 @@ export function shownReason(reason: string, { objects, fault }: ManifestContent)
       value.length < 4 ? text.replaceAll(`"${value}"`, REDACTED) : text.replaceAll(value, REDACTED),
     reason,
   )
-  const flat = printableText(struck).replace(/\{(?:.*\}|.*$)/, '{…}')
+  const flat = printableText(struck)
+    .replace(/\{(?:.*\}|.*$)/, '{…}')
+    // The word after `Secret:` or `default/db-password:` would be taken for a secret, and struck out.
+    .replace(/\w+ in version "[^"]*" cannot be handled as a \w+: /g, '')
+    .replace(/(?<=^|, )([A-Z]\w+ [\w./-]+): /g, (about, object) =>
+      redactSecrets(`${about}x`).endsWith('x') ? about : `${object}, `,
+    )
   // A long answer is cut, perhaps in the middle of a value.
   const whole = flat.split('"').length % 2 === 0 ? `${flat.slice(0, flat.lastIndexOf('"'))}…` : flat
   // Nobody knows which parts of an unreadable text are secret.

@@ -137,3 +137,8 @@ describe('a reason shows no value of a Secret', () => {
     expect(shown).toContain(reason.slice(0, 6))
   })
 })
+
+it('a reason about a Secret keeps its words', () => {
+  const said = 'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
+  expect(shownReason(said, { objects: [], fault: null })).toBe('Secret shop/db-password, illegal base64')
+})
