@@ -57,7 +57,7 @@ mount_kernel() {
 # Of the computer's services only the journal, D-Bus and logind stay. Others would load modules or clear directories.
 install_system() {
   rm -rf /etc/systemd/system /etc/apt/sources.list* /etc/apt/apt.conf.d /etc/sudoers.d /etc/{muster,rancher} /usr/sbin/policy-rc.d
-  mkdir -p /etc/systemd/{system,system-generators,journald.conf.d} /etc/apt/{sources.list.d,apt.conf.d} /etc/sudoers.d
+  mkdir -p /etc/systemd/{system,system-generators,system.conf.d,journald.conf.d} /etc/apt/{sources.list.d,apt.conf.d} /etc/sudoers.d
   for unit in /usr/lib/systemd/system/*.wants/*; do
     case ${unit##*/} in
       systemd-journald.s* | systemd-journald-dev-log.socket | systemd-journal-flush.service | dbus.* | systemd-logind.service) ;;
@@ -66,6 +66,8 @@ install_system() {
   done
   for generator in /usr/lib/systemd/system-generators/*; do ln -s /dev/null "/etc/systemd/system-generators/${generator##*/}"; done
   printf '[Journal]\nReadKMsg=no\nAudit=no\nRateLimitBurst=0\n' >/etc/systemd/journald.conf.d/lab.conf
+  # containerd's shims ignore SIGTERM, so every reboot of a node waits this long. Debian has 90 s.
+  printf '[Manager]\nDefaultTimeoutStopSec=30s\n' >/etc/systemd/system.conf.d/lab.conf
   echo 'Dpkg::Progress-Fancy false; Binary::apt::Dpkg::Progress-Fancy false;' >/etc/apt/apt.conf.d/lab
   : >/etc/fstab
   : >/etc/environment

@@ -87,6 +87,14 @@ export function shownFile(page: string, words: string): string {
   return found.text
 }
 
+/** What a block that shows a terminal has below this command. */
+export function shownOutput({ page, text }: DocCommand): string {
+  const prompt = `$ ${text}\n`
+  const found = blocksIn(read(page)).find((each) => each.text.startsWith(prompt))
+  if (found === undefined) throw new Error(`${page} shows no output of "${text}", and a test wants it`)
+  return found.text.slice(prompt.length).trim()
+}
+
 /** Puts values in the place of placeholders. @throws if the text lacks one of them */
 export function filled(text: string, values: Readonly<Record<string, string>>): string {
   return Object.entries(values).reduce((before, [placeholder, value]) => {

@@ -9,15 +9,16 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
 import { installMissing } from '../../lab/machines/packages.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
-import { type DocCommand, filled } from '../../lab/manual/pages.ts'
+import { type DocCommand, filled, shownOutput } from '../../lab/manual/pages.ts'
 import { PATIENCE_MS } from '../k3s/machines.ts'
 import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { BLOCKS, COMMANDS, FILES, PLAYED } from './script.ts'
 import { ROOT, Shop } from './shop.ts'
-import { type Releases, RUNS_PODS, supply } from './supplies.ts'
+import { appManifest, INGRESS, type Releases, RUNS_PODS, supply } from './supplies.ts'
 
 /** Free, on the machines' LAN. */
 const ADDRESS = '10.77.0.100'
+const AT_ADDRESS = { fill: { '192.0.2.10': ADDRESS } }
 const KUBECONFIG = 'shop-12.yaml'
 const BACKUP_FOLDER = '/mnt/usb/backups'
 
@@ -155,7 +156,13 @@ async function expectApp(greeting: string): Promise<void> {
     const each = `for try in 1 2 3 4 5; do curl -sS --max-time 2 http://${ADDRESS}; done | uniq`
     expect(await shop.shell(laptop, each)).toBe(greeting)
   })
-  expect(await shop.type(laptop, COMMANDS.askApp, { fill: { '192.0.2.10': ADDRESS } })).toBe(greeting)
+  expect(await shop.type(laptop, COMMANDS.askApp, AT_ADDRESS)).toBe(greeting)
+}
+
+function updateApp(server: DebianMachine, greeting: string): Promise<string> {
+  now.greeting = greeting
+  server.write('shop.yaml', appManifest(greeting))
+  return shop.typeAsRoot(server, COMMANDS.updateApp)
 }
 
 const watchRollout = (): Promise<string> => shop.typeAsRoot(rack1, COMMANDS.watchRollout)
@@ -197,20 +204,41 @@ it('forms a cluster of three from the file with only the token, and reaches it w
 })
 
 it('sets the shared address, and reaches Kubernetes there', async () => {
-  await shop.typeAsRoot(rack1, COMMANDS.setAddress, { fill: { IP: ADDRESS } })
+  await shop.type(rack1, COMMANDS.setAddress, AT_ADDRESS)
   await shop.eventually('the address answers', () => shop.shell(laptop, `ping -c 1 -W 1 ${ADDRESS}`))
   await getKubeconfig()
   expect(readFileSync(laptop.outside(join(HOME, KUBECONFIG)), 'utf8')).toContain(`https://${ADDRESS}:6443`)
   await expectAllWell()
 })
 
-it('adds a machine with the pinned token', async () => {
+it('applies an app, which answers at the shared address', async () => {
+  if (INGRESS !== null)
+    await shop.shell(rack1, 'muster app apply - --name ingress', readFileSync(INGRESS, 'utf8'))
+  const offer = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: offer, namespace: default}\ndata: {a: b}\n'
+  now.greeting = 'welcome'
+  rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)
+  await shop.type(rack1, COMMANDS.applyApp)
+  expect(await configMaps()).toMatchObject({ shop: { greeting: 'welcome' }, offer: { a: 'b' } })
+  expect(await shop.typeAsRoot(rack2, COMMANDS.listApps)).toMatch(/^shop .*\bapplied\b/m)
+  await expectAllWell()
+})
+
+it('updates the app on another server, is told what that deletes, and nothing restarts', async () => {
+  const starts = await k3sStarts()
+  expect(await updateApp(rack2, 'new-prices')).toMatch(/offer[\s\S]*\[y\/N\]/)
+  await expectAllWell()
+  expect(await configMaps()).not.toHaveProperty('offer')
+  expect(await k3sStarts()).toEqual(starts)
+})
+
+it('adds a machine with the pinned token, and makes it a spare', async () => {
   const pinned = tokenIn(await shop.typeAsRoot(rack2, COMMANDS.pin))
   expect(pinned).not.toBe(token)
   await install(rack4, pinned)
   now.agents = [rack4]
   await expectAllWell()
   expect(await shop.typeAsRoot(rack1, COMMANDS.listNodes)).toMatch(/^rack-4 .*\bagent\b/m)
+  await shop.typeAsRoot(rack1, COMMANDS.approve, { fill: { NAME: rack4.name } })
 })
 
 it('changes a setting of muster, for which nothing restarts', async () => {
@@ -221,12 +249,13 @@ it('changes a setting of muster, for which nothing restarts', async () => {
   expect(await k3sStarts()).toEqual(starts)
 })
 
-it('changes a setting of k3s, and undoes that', async () => {
+it('changes a setting of k3s, and undoes that, but not the update of the app that came between', async () => {
   const hasIt = async (rack: DebianMachine): Promise<boolean> =>
     (await shop.shell(rack, 'systemctl cat k3s; cat /etc/rancher/k3s/config.yaml')).includes('traefik')
-  expect(await shop.type(rack1, COMMANDS.addArgument)).toContain('k3s restarts on one machine after another')
+  expect(await shop.type(rack1, COMMANDS.addArgument)).toContain(shownOutput(COMMANDS.addArgument))
   await watchRollout()
   expect(await Promise.all(now.servers.map(hasIt))).toEqual([true, true, true])
+  await updateApp(rack3, 'open-on-sundays')
   await shop.typeAsRoot(rack1, COMMANDS.rollBack)
   await watchRollout()
   expect(await Promise.all(now.servers.map(hasIt))).toEqual([false, false, false])
@@ -289,6 +318,7 @@ it('backs up, and restores: what was written before is there, and what was writt
     }
   }
   expect(globSync(`${name}*`, { cwd: rack1.outside(BACKUP_FOLDER) })).not.toEqual([])
+  await shop.typeAsRoot(rack1, COMMANDS.waitForRestore, { more: '--timeout 10m' })
   await shop.eventually('the later object is gone', async () =>
     expect(await configMaps()).not.toHaveProperty('since'),
   )
@@ -330,8 +360,7 @@ it('looks for what is wrong, and finds nothing', async () => {
   expect(await shop.shell(rack1, `tar -xOf ${HOME}/muster-support-*`)).not.toContain(token)
 })
 
-it('makes the fourth machine a spare, then a server, and an agent again', async () => {
-  await shop.typeAsRoot(rack1, COMMANDS.approve, { fill: { NAME: rack4.name } })
+it('makes the fourth machine a server, and an agent again', async () => {
   await shop.typeAsRoot(rack1, COMMANDS.promote, { more: rack4.name })
   Object.assign(now, { servers: [rack1, rack2, rack3, rack4], agents: [] })
   await expectAllWell()
@@ -342,13 +371,13 @@ it('makes the fourth machine a spare, then a server, and an agent again', async 
 
 it('gives the fourth machine its name back, after it came back wiped', async () => {
   const before = (await shop.status(rack4)).self.id
-  await shop.typeAsRoot(rack4, COMMANDS.reset)
-  await shop.shell(rack4, 'mv /var/lib/rancher/k3s/agent /var/lib/rancher/k3s/agent.old')
+  // A daemon that is reset would say goodbye, and its successor would get the name without being asked.
+  await shop.shell(rack4, 'systemctl stop muster; muster reset --yes; rm -r /etc/rancher/node')
   await shop.typeAsRoot(rack4, COMMANDS.startMuster)
   let newcomer = ''
   await shop.eventually('it is a new agent', async () => {
     const { self } = await shop.status(rack4)
-    expect([self.role, self.id === before]).toEqual(['agent', false])
+    expect([self.role, self.stage, self.id === before]).toEqual(['agent', 'ready', false])
     newcomer = self.name
   })
   await shop.typeAsRoot(rack1, COMMANDS.replace, { fill: { OLD: rack4.name, NEW: newcomer } })
@@ -371,6 +400,16 @@ it('removes the fourth machine from the cluster, and muster from that machine', 
   const left =
     "find /etc /usr/bin /usr/local /usr/lib/systemd /var -iname '*muster*' -o -name 'k3s*'; pgrep -l 'muster|k3s' || true"
   expect(await shop.shell(rack4, left)).toBe('')
+  await expectAllWell()
+})
+
+it('removes the app', async () => {
+  await shop.typeAsRoot(rack3, COMMANDS.removeApp)
+  now.greeting = null
+  await shop.eventually('its objects are gone', async () =>
+    expect(await configMaps()).not.toHaveProperty('shop'),
+  )
+  expect(await shop.typeAsRoot(rack1, COMMANDS.listApps)).not.toMatch(/^shop /m)
   await expectAllWell()
 })
 

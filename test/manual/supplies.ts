@@ -3,7 +3,7 @@
  * the machines also need what they would otherwise pull from a registry.
  */
 import { constants, copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { stringify } from 'yaml'
 import { installK3s } from '../../lab/k3s/install.ts'
@@ -18,6 +18,10 @@ import type { Shop } from './shop.ts'
 const APP_IMAGE = 'lab.test/busybox:1'
 /** k3s imports the archives in there when it starts. */
 const IMAGES = '/var/lib/rancher/k3s/agent/images'
+/** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
+const CONTAINERD = "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
+/** Slower than in other tests: at their tempo a node counts as lost after five seconds on a busy computer. */
+const TEMPO = 0.3
 
 /** Otherwise an app's objects can be seen, but it does not answer. */
 export const RUNS_PODS = testedK3s.binary !== null && testedK3s.images !== null
@@ -49,7 +53,11 @@ async function doubles(shop: Shop): Promise<Releases> {
   // The machines do not see the checkout.
   copyFileSync(process.execPath, join(shop.directory, 'shared/node'))
   const double = async (version: string): Promise<Release> => ({
-    path: await installK3s(join(shop.directory, version), { version, node: `${SHARED_PATH}/node` }),
+    path: await installK3s(join(shop.directory, version), {
+      version,
+      tempo: TEMPO,
+      node: `${SHARED_PATH}/node`,
+    }),
     version,
   })
   return { first: await double(FIRST_VERSION), next: await double(NEXT_VERSION) }
@@ -72,7 +80,10 @@ async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string):
     'kubelet-arg+': ['fail-cgroupv1=false'],
     ...(INGRESS === null ? {} : { 'disable+': ['traefik', 'metrics-server'] }),
   }
-  await shop.shell(rack, 'install -D /dev/stdin /etc/rancher/k3s/config.yaml.d/lab.yaml', stringify(settings))
+  const save = (path: string, text: string) =>
+    shop.shell(rack, `mkdir -p ${dirname(path)} && cat >${path}`, text)
+  await save('/etc/rancher/k3s/config.yaml.d/lab.yaml', stringify(settings))
+  await save('/var/lib/rancher/k3s/agent/etc/containerd/config-v3.toml.d/lab.toml', CONTAINERD)
 }
 
 /** A web server behind an Ingress, which answers with `greeting`. Its ConfigMap says the same. */
@@ -94,7 +105,7 @@ spec:
       containers:
         - name: web
           image: ${APP_IMAGE}
-          command: [busybox, sh, -c, 'echo ${greeting} >/tmp/index.html; exec busybox httpd -f -p 8080 -h /tmp']
+          command: [busybox, sh, -c, 'trap exit TERM; echo ${greeting} >/tmp/index.html; busybox httpd -f -p 8080 -h /tmp & wait']
           readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2}
 ---
 apiVersion: v1
