@@ -11,8 +11,10 @@ import { table } from '../terminal/table.ts'
 import { NO_OBJECTS_SHA256 } from './remove.ts'
 
 const HELP = `
-An app is applied, pending, refused or removing. Applied means that Kubernetes has taken all its objects; \`muster top\` shows
-whether their pods run. With --json {"apps": [{"name", "sha256", "state", "reason"}]}.`
+An app is applied, pending, refused or removing. Applied means that Kubernetes has taken all its objects;
+\`muster top\` shows whether their pods run. With --json {"apps": [{"name", "sha256", "state", "reason"}]}.
+
+Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
 export function addAppList(app: Verb, context: Context): void {
   withSocket(withJson(app.command('list')))
