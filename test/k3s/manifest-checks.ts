@@ -4,10 +4,11 @@ import { expect, it } from 'vitest'
 import type { AdminResponse } from '../../lab/kubernetes/administrator.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
+import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import type { KubernetesKind } from '../../src/core/ground/settings.ts'
 import { manifestDirectory, manifestPath } from '../../src/host/manifests/files.ts'
-import { type Cluster, statusOf, untilSeen, untilView } from '../lab/cluster.ts'
+import { type Cluster, statusOf, untilView } from '../lab/cluster.ts'
 import { PATIENCE_MS } from './machines.ts'
 
 export interface ManifestCluster {
@@ -29,6 +30,10 @@ const shop = (version: number): string =>
 /** Every machine's own file goes on naming this one. */
 export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
 
+/** Each look starts processes on the machines. */
+const slowly = <T>(what: string, look: () => Promise<T>) =>
+  until(what, look, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+
 export function manifestChecks(of: () => ManifestCluster): void {
   const muster = async (host: LabHost, ...words: string[]): Promise<void> => {
     const { exitCode, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
@@ -37,13 +42,13 @@ export function manifestChecks(of: () => ManifestCluster): void {
   const fileOn = async (host: LabHost): Promise<string> =>
     (await host.exec(['cat', manifestPath(manifestDirectory(of().kind, null), 'shop')])).stdout.trim()
   const untilPlaced = (hosts: readonly LabHost[], version: number): Promise<unknown> =>
-    untilSeen(hosts, `version ${version} is placed`, async () =>
+    slowly(`version ${version} is placed`, async () =>
       (await Promise.all(hosts.map(fileOn))).every((text) => text === shop(version).trim()),
     )
   /** An object that was deleted and made again has another. */
   const uidOf = async (server: LabHost, version: number): Promise<string> => {
     let uid: string | undefined
-    await untilSeen([server], `the object of version ${version} is there`, async () => {
+    await slowly(`the object of version ${version} is there`, async () => {
       const answer = await of()
         .get(server, `/api/v1/namespaces/default/configmaps/since-${version}`)
         .catch(() => null)
@@ -54,15 +59,22 @@ export function manifestChecks(of: () => ManifestCluster): void {
   }
   const update = async (at: LabHost, version: number): Promise<string> => {
     const file = of().cluster.lab.share(`shop-${version}.yaml`, shop(version))
-    await muster(at, 'config', 'set', 'distribution.manifests', `[{name: shop, file: ${file}}]`, '--yes')
+    // The servers may be electing a leader.
+    await slowly('the cluster takes it', () =>
+      muster(at, 'config', 'set', 'distribution.manifests', `[{name: shop, file: ${file}}]`, '--yes').then(
+        () => true,
+      ),
+    )
     return await uidOf(at, version)
   }
   const leaderAndOther = async (): Promise<readonly [LabHost, LabHost]> => {
     const { servers } = of()
-    const all = await Promise.all(servers.map(statusOf))
-    const leader = servers[all.findIndex(({ self, cluster }) => self.id === cluster.leader)]
+    const leader = await slowly('a server leads', async () => {
+      const all = await Promise.all(servers.map(statusOf))
+      return servers[all.findIndex(({ self, cluster }) => self.id === cluster.leader)]
+    })
     const other = servers.find((server) => server !== leader)
-    if (leader === undefined || other === undefined) throw new Error('nobody leads')
+    if (other === undefined) throw new Error('there is only one server')
     return [leader, other]
   }
   /** From when its API answers, the program sees no other version than this one. */
@@ -70,11 +82,11 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await of().cluster.lab.powerOn(host)
     await host.startDaemon()
     await uidOf(host, 1)
-    await untilSeen([host], `version ${version} is placed`, async () => {
-      const text = await fileOn(host)
-      expect(text.includes('since-1') && text !== shop(version).trim(), text).toBe(false)
-      return text === shop(version).trim()
-    })
+    const seen = new Set<string>()
+    await slowly(`version ${version} is placed`, async () =>
+      seen.add(await fileOn(host)).has(shop(version).trim()),
+    )
+    expect([...seen].filter((text) => text.includes('since-1'))).toHaveLength(1)
     await untilView(of().hosts, 'all ready', (seen) => isReady(seen, of().hosts.length), PATIENCE_MS)
   }
 
@@ -100,7 +112,7 @@ export function manifestChecks(of: () => ManifestCluster): void {
     const uid = await uidOf(leader, 2)
     for (const server of [leader, other]) await server.kill9()
     for (const server of [leader, other])
-      await untilSeen([], 'it is withdrawn', async () => !(await fileOn(server)).includes('since-1'))
+      await slowly('it is withdrawn', async () => !(await fileOn(server)).includes('since-1'))
     for (const server of [leader, other]) await server.startDaemon()
     await untilPlaced(of().servers, 2)
     expect(await uidOf(leader, 2)).toBe(uid)
