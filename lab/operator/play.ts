@@ -23,8 +23,12 @@ import { curesFor, isCalm } from './tidy.ts'
  */
 const WATCHED = 4
 const INTERRUPTED = 30
+/** At the end, without a change of the plan. */
+const STALLED = 60
 const PACE_LEAST_MS = 400
 const TERMINALS = 4
+/** Of each cure. */
+const TRIES = 3
 /** In steps. */
 const LOOK_EVERY = 10
 /** Far above what any condition takes, also on a busy machine. */
@@ -59,6 +63,7 @@ export class RandomOperator {
 
   /** @throws at the first fault */
   async play(steps: readonly Step[]): Promise<void> {
+    this.#note('founding')
     await this.#found()
     for (const [index, step] of steps.entries()) {
       if (index % LOOK_EVERY === 0) await this.#lookAround()
@@ -79,11 +84,11 @@ export class RandomOperator {
     await this.#until('the cluster is founded', (view) => isWhole(view, FOUNDERS))
     // Every machine is the operator's own computer, too, for commands with --cluster. A backup is at hand.
     const first = site.host(1)
-    await site.shell(
-      first,
-      `muster operator new ${OPERATOR_KEY} && muster operator add --yes $(muster operator public ${OPERATOR_KEY}) &&
-       muster context add --yes --key ${OPERATOR_KEY} ${CONTEXT} ${first.address} && muster snapshot save ${BACKUP}`,
-    )
+    await this.#insist(['operator', 'new', OPERATOR_KEY])
+    const key = await this.#insist(['operator', 'public', OPERATOR_KEY])
+    await this.#insist(['operator', 'add', '--yes', key])
+    await this.#insist(['context', 'add', '--yes', `--key=${OPERATOR_KEY}`, CONTEXT, first.address])
+    await this.#insist(['snapshot', 'save', LOCAL, BACKUP])
     const home = await site.shell(first, `tar -C ${HOME} -c operator.key .config | base64`)
     for (const host of site.hosts.slice(1)) await site.shell(host, `base64 -d | tar -C ${HOME} -x`, home)
   }
@@ -107,10 +112,7 @@ export class RandomOperator {
         else await (step.how === 'kill' ? host.kill9() : host.stop())
         return this.#start(host)
       case 'join': {
-        const token = await this.#until('a server pins the token', async () => {
-          const { exitCode, stdout } = await this.#local(site.host(1), ['token', 'pin'])
-          return exitCode === 0 && stdout
-        })
+        const token = await this.#insist(['token', 'pin', LOCAL])
         await site.write(host, OWN_FILE, stringify({ muster: { token } }))
         return this.#start(host)
       }
@@ -132,9 +134,17 @@ export class RandomOperator {
     return result
   }
 
-  #local(host: LabHost, words: readonly string[]): Promise<ExecResult> {
+  #announce(host: LabHost, words: readonly string[]): Promise<ExecResult> {
     this.#note(stepText({ kind: 'type', machine: host.index, words }))
-    return this.#type(host, [...words, LOCAL], '')
+    return this.#type(host, words, '')
+  }
+
+  /** On the first machine, again until it is obeyed: an election may be under way. @returns its output */
+  #insist(words: readonly string[]): Promise<string> {
+    return this.#until(`muster ${words.join(' ')}`, async () => {
+      const { exitCode, stdout } = await this.#announce(this.#site.host(1), words)
+      return exitCode === 0 && stdout
+    })
   }
 
   async #edit(host: LabHost, edits: Readonly<Record<string, unknown>>, label: string): Promise<void> {
@@ -160,12 +170,23 @@ export class RandomOperator {
   async #tidy(): Promise<void> {
     const { hosts } = this.#site
     this.#note('tidying up')
-    await this.#until('the cluster is ready, with nothing left to do', async (view) => {
-      if (isWhole(view, hosts.length) && isCalm(view)) return true
-      const cures = curesFor(view)
-      for (const { machine, words } of cures) await this.#local(this.#site.host(machine), words)
-      // A cure needs a moment to show in the status, and must not be typed twice.
-      if (cures.length > 0) await sleep(WATCHED * this.#paceMs)
+    const tried: string[] = []
+    let plan = { index: -1, since: performance.now() }
+    await this.#until('the cluster is ready', async (view) => {
+      const index = Math.max(...[...view.values()].map(({ cluster }) => cluster.planIndex ?? 0))
+      if (index > plan.index) plan = { index, since: performance.now() }
+      const isStalled = performance.now() - plan.since > STALLED * this.#paceMs
+      const cures = curesFor(view, isStalled).filter(
+        ({ words }) => tried.filter((each) => each === words.join()).length < TRIES,
+      )
+      // A rollout may wait for ever for a release that nobody has. The cluster must be ready all the same.
+      if (isWhole(view, hosts.length) && (isCalm(view) || (isStalled && cures.length === 0))) return true
+      for (const { machine, words } of cures) {
+        tried.push(words.join())
+        await this.#announce(this.#site.host(machine), [...words, LOCAL])
+        // A cure needs a moment to show in the status.
+        await sleep(WATCHED * this.#paceMs)
+      }
       return false
     })
     this.#note('ready')

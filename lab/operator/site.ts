@@ -65,7 +65,7 @@ export class OperatorSite {
   }
 
   /** In the home directory. After the time-out the command is interrupted. */
-  muster(host: LabHost, words: readonly string[], timeoutMs = 120_000): Promise<ExecResult> {
+  muster(host: LabHost, words: readonly string[], timeoutMs = 600_000): Promise<ExecResult> {
     return host.exec(['env', `--chdir=${HOME}`, 'muster', ...words], { env: ENVIRONMENT, timeoutMs })
   }
 

@@ -13,17 +13,23 @@ const isOpen = (rollout: StatusRollout | null): rollout is StatusRollout =>
 export const isCalm = (view: LabView): boolean =>
   [...view.values()].every(({ act, rollout, beside }) => act === null && !isOpen(rollout) && !isOpen(beside))
 
-export function curesFor(view: LabView): Cure[] {
+/** @param isStalled the plan has not changed for long, so what is under way may never end by itself */
+export function curesFor(view: LabView, isStalled: boolean): Cure[] {
   const machine = leaderHost(view)
   const status = view.get(machine ?? 0)
   if (machine === null || status === undefined) return []
-  const { nodes, rollout, beside } = status
+  const { nodes, rollout, beside, act } = status
+  const waiting = nodes.filter(({ role }) => role === 'pending')
   const cures = [
-    ...nodes.filter(({ role }) => role === 'pending').map(({ id }) => ['node', 'approve', id]),
+    ...waiting.map(({ id }) => ['node', 'approve', id]),
+    ...(isStalled && waiting.length > 0 ? [['config', 'unset', '--yes', 'max_nodes']] : []),
+    ...(isStalled && act !== null ? [['act', 'break', '--yes', String(act.attempt)]] : []),
     ...[rollout, beside].filter(isOpen).flatMap(({ kind, state }) => {
-      if (kind === 'os') return [['rollout', 'abort', '--os']]
+      // These machines have no slots for an image, and nobody needs the command.
+      if (kind === 'os') return [['rollout', 'abort']]
       if (state === 'paused') return [['rollout', 'resume']]
-      return state === 'halted' ? [['rollout', 'rollback', '--settings', '--yes', '--accept-downtime']] : []
+      const isStuck = state === 'halted' || (isStalled && act === null)
+      return isStuck ? [['rollout', 'rollback', '--settings', '--yes', '--accept-downtime']] : []
     }),
   ]
   return cures.map((words) => ({ machine, words }))
