@@ -71,7 +71,9 @@ export function drawLine(verb: Verb, manner: Manner, random: Random, key?: strin
   const mayBeAfar = isCareless || (asksDaemon && !flags.some((flag) => flag.startsWith('--socket')))
   const afar = mayBeAfar && random.perMille(150) ? ['--cluster', CONTEXT] : []
   const dashes = words.some((word) => word.startsWith('-')) ? ['--'] : []
-  return [...afar, ...verb.name.split(' '), ...flags, ...dashes, ...words]
+  const line = [...verb.name.split(' '), ...flags, ...dashes, ...words]
+  // An earlier step may have removed the operator's key, and each setting must reach the cluster once.
+  return key === undefined ? [...afar, ...line] : line.filter((word) => !word.startsWith('--key='))
 }
 
 /** Per mille. */
