@@ -10,6 +10,7 @@ import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
+import { plain } from '../terminal/plain.ts'
 import {
   type ChangeOptions,
   changeSettings,
@@ -100,7 +101,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   }
   const effects = await effectLines(current, wanted, options, context)
   const ifKept = await effectLines(current, kept, options, context)
-  const deletions = await manifestWarnings(current, wanted, manifests, context.connect(options))
+  const deletions = (await manifestWarnings(current, wanted, manifests, context.connect(options))).map(plain)
   requireTerminalOrYes(context.io)
   const answer = await ask(
     [

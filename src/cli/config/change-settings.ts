@@ -88,7 +88,7 @@ export async function changeSettings(
   refuseFixedKeys(changes)
   refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(wanted).operators, context)
   const effects = await effectLines(current, wanted, options, context)
-  const deletions = await manifestWarnings(current, wanted, manifests, context.connect(options))
+  const deletions = (await manifestWarnings(current, wanted, manifests, context.connect(options))).map(plain)
   const lines = diffLines(changes, about)
   if (options.dryRun === true)
     return context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))

@@ -1,0 +1,72 @@
+/** One server whose file names no version. The tests build on each other, and need doubles of chosen versions. */
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { installK3s } from '../../lab/k3s/install.ts'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+import { type Cluster, historyOf, startAll, statusOf, untilView } from '../lab/cluster.ts'
+import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
+import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
+import { testedK3s } from './tested-program.ts'
+
+const PATCH = FIRST_VERSION.replace('+k3s1', '+k3s2')
+
+describe.runIf(testedK3s.binary === null)('a server that was upgraded from a file', () => {
+  let cluster: Cluster
+  const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
+  const until = (what: string, isSo: (status: StatusDocument) => boolean) =>
+    untilView([cluster.host(1)], what, (view) => [...view.values()].some(isSo), PATIENCE_MS)
+
+  async function change(version: string, ...words: string[]): Promise<void> {
+    const { exitCode, stderr } = await muster(...words)
+    expect(exitCode, stderr).toBe(0)
+    await until(
+      `it runs ${version}`,
+      ({ distribution, rollout }) => distribution.version === version && rollout?.state === 'done',
+    )
+  }
+
+  async function upgrade(version: string): Promise<void> {
+    await installK3s(join(cluster.lab.directory, `shared/k3s-${version}`), { version })
+    await change(version, 'k3s', 'upgrade', `/run/lab/shared/k3s-${version}`)
+  }
+
+  beforeAll(async () => {
+    cluster = await createK3sCluster({ name: 'k3s-downgrade', hosts: 1 })
+    await startAll(cluster.lab.hosts)
+    await serversOf(cluster, cluster.lab.hosts)
+    await upgrade(PATCH)
+  })
+  afterAll(() => cluster.lab.destroy())
+
+  it('stays as it is with the first day’s file, and with the version that it runs', async () => {
+    const pids = await machineOf(cluster, cluster.host(1)).pids()
+    const [, file = ''] = cluster.upWith('first-day', {})
+    expect((await muster('config', 'apply', file)).stdout).toContain('nothing to change')
+    expect((await muster('k3s', 'upgrade', `/run/lab/shared/k3s-${PATCH}`)).stdout).toContain(
+      'nothing to change',
+    )
+    expect((await muster('config', 'unset', 'distribution.version', 'distribution.download')).exitCode).toBe(
+      1,
+    )
+    expect(await machineOf(cluster, cluster.host(1)).pids()).toEqual(pids)
+    expect((await historyOf(cluster.host(1))).map(({ text }) => text).join()).toContain(
+      `healthy with k3s ${PATCH}`,
+    )
+    expect((await statusOf(cluster.host(1))).problems.map(({ code }) => code)).not.toContain('config.differs')
+  })
+
+  it('goes back to its own binary by a rollback', async () => {
+    await change(FIRST_VERSION, 'rollout', 'rollback', '--settings')
+  })
+
+  it('does not if that is of an older minor version, and an upgrade ends the rollout', async () => {
+    await upgrade(NEXT_VERSION)
+    const pids = await machineOf(cluster, cluster.host(1)).pids()
+    await muster('rollout', 'rollback', '--settings')
+    await until('it says why', ({ problems }) =>
+      problems.some(({ message }) => message.includes('older minor version')),
+    )
+    await change(NEXT_VERSION, 'k3s', 'upgrade', `/run/lab/shared/k3s-${NEXT_VERSION}`)
+    expect(await machineOf(cluster, cluster.host(1)).pids()).toEqual(pids)
+  })
+})
