@@ -42,9 +42,13 @@ export async function release(commit: string): Promise<Released> {
   }
 }
 
-/** Uses this checkout's if the lock files match. */
+/** Uses this checkout's if the lock files name the same ones. */
 async function bringPackages(source: string): Promise<void> {
-  const lockIn = (directory: string): string => readFileSync(join(directory, 'package-lock.json'), 'utf8')
+  const lockIn = (directory: string): string => {
+    const text = readFileSync(join(directory, 'package-lock.json'), 'utf8')
+    // What comes before the first package has muster's own version.
+    return text.slice(text.indexOf('"node_modules/'))
+  }
   if (lockIn(source) === lockIn(ROOT)) symlinkSync(join(ROOT, 'node_modules'), join(source, 'node_modules'))
   else
     await execa('npm', ['ci', '--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund'], {

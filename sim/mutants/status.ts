@@ -53,8 +53,8 @@ export const statusMutants: readonly Mutant[] = [
   {
     name: 'status: a key that the machine’s file lacks is encoded',
     file: 'kubernetes/settings.ts',
-    from: 'encode(here[key] ?? null)',
-    to: 'encode(here[key])',
+    from: 'encode(a[key] ?? null)',
+    to: 'encode(a[key])',
   },
   {
     name: 'status: who was heard once is alive for ever',
