@@ -16,7 +16,7 @@ describe('a verb that does not exist', () => {
     ['get', 'the verbs are up, status'],
     [
       'constructor',
-      'the verbs are up, status, top, page, doctor, token, config, node, act, rollout, upgrade',
+      'the verbs are up, status, top, page, doctor, token, config, app, node, act, rollout, upgrade',
     ],
     ['weather', 'the verbs are'],
   ])('%s ends with 2 and names those that do', async (verb, words) => {
