@@ -10,6 +10,7 @@ import type { Event } from './events.ts'
 import { recordOf } from './gossip/gossip.ts'
 import { type Statement, statement } from './ground/codec.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from './ground/ids.ts'
+import { MANIFESTS_AT_ONCE_SINCE } from './ground/record.ts'
 import { redactedText } from './ground/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './ground/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './ground/timing.ts'
@@ -30,9 +31,8 @@ import {
   type OrderedCommand,
   yes,
 } from './plan/commands.ts'
-import { ERRANDS_SINCE, shownCommand } from './plan/errand-rollout.ts'
+import { shownCommand } from './plan/errand-rollout.ts'
 import { COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
-import { MANIFESTS_AT_ONCE_SINCE, releaseFor } from './plan/settings-release.ts'
 import type { MessageOf } from './protocol.ts'
 import { downgradeFault } from './rollouts/downgrade-fault.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
@@ -355,8 +355,6 @@ function timingFault(
       'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log says why muster cannot read the slots',
     )
   if (command.verb === 'config') {
-    const old = releaseFault(step, plan, releaseFor(command.settings))
-    if (old !== null) return old
     const { k3s } = command.settings
     const found = k3s == null ? null : settingsFault(step, plan, k3s)
     if (found !== null) return no(found.fault, found.hint)
@@ -372,7 +370,6 @@ function timingFault(
     if (found !== null) return no(found.fault, found.hint)
   }
   if (command.verb === 'rotate') return rotationFault(step, plan)
-  if (command.verb === 'run-all') return releaseFault(step, plan, ERRANDS_SINCE)
   if (command.verb === 'manifest') return releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
   if (command.verb === 'restore' && command.manifests !== undefined) {
     const old = releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
@@ -415,6 +412,7 @@ function timingFault(
     case 'restore':
     case 'approve':
     case 'act-break':
+    case 'run-all':
     case 'rollout':
     case 'upgrade':
       return null

@@ -2,11 +2,10 @@
 import { recordOf } from '../gossip/gossip.ts'
 import type { NodeId } from '../ground/ids.ts'
 import { joinNames } from '../ground/join-names.ts'
-import { RELEASE } from '../ground/record.ts'
+import { MANIFESTS_AT_ONCE_SINCE, RELEASE } from '../ground/record.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { settingsUnderWay } from '../plan/revisions.ts'
-import { MANIFESTS_AT_ONCE_SINCE } from '../plan/settings-release.ts'
 import type { NodeState } from '../state.ts'
 
 /** Manifests may hold Secrets, and the token alone makes an agent. */

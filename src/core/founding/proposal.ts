@@ -1,8 +1,6 @@
 /** Proposals of a genesis. All compute the same, so no candidate can ignore an accepted genesis (rule 1). */
-import { recordOf } from '../gossip/gossip.ts'
 import { encode, type Statement, sameBytes, statement } from '../ground/codec.ts'
 import type { Digest, NodeId, Term } from '../ground/ids.ts'
-import { RELEASE } from '../ground/record.ts'
 import { drawSecret, type Step } from '../ground/step.ts'
 import {
   type Founder,
@@ -11,7 +9,6 @@ import {
   genesisIdOf,
   genesisWithoutSecrets,
 } from '../plan/genesis.ts'
-import { readableBy } from '../plan/settings-release.ts'
 import type { FoundingPromise, Proposal, ProposalLayer } from '../protocol.ts'
 
 export const promiseStatement = (networkId: Digest, promise: Omit<FoundingPromise, 'signature'>): Statement =>
@@ -65,8 +62,7 @@ export function highestAccepted(promises: Iterable<FoundingPromise>): { term: Te
 
 export function newGenesis(step: Step, promises: readonly FoundingPromise[]): Genesis {
   const { state, crypto } = step
-  const oldest = Math.min(...promises.map(({ node }) => recordOf(state, node)?.rules ?? RELEASE))
-  const content = genesisContent(step, promises, readableBy(oldest, state.settings.cluster))
+  const content = genesisContent(step, promises, state.settings.cluster)
   const secret = drawSecret(step, 'servers')
   const secrets = content.voters.map((node) => {
     const key = content.members.find((member) => member.id === node)?.sealKey ?? new Uint8Array(32)

@@ -1,12 +1,11 @@
 /**
- * Which releases work together: this one, the four before it and the next. Others are only shown the
+ * Which releases work together: this one, the one before it and the next. Others are only shown the
  * cluster, so that they found no second one: a vote, a permit or a cause may mean something else there.
  */
 import type { Millis, NodeId } from '../ground/ids.ts'
 import { joinNames } from '../ground/join-names.ts'
 import { RELEASE } from '../ground/record.ts'
 import type { HostProblem } from '../plan/orders.ts'
-import { releaseFor } from '../plan/settings-release.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { presentRecords, recordOf } from './gossip.ts'
@@ -20,19 +19,17 @@ const SHOW_A_CLUSTER: ReadonlySet<Message['kind']> = new Set([
   'genesis.share',
 ])
 
-/** That of b34da5e0. Raise it when you drop support for that release. */
-export const OLDEST = 11
+/** That of 0.1.0. When you raise it, test/house lists the code that can go. */
+export const OLDEST = 14
 
-const isCompatible = ({ durable: { certified } }: NodeState, release: number): boolean =>
-  release >= Math.max(OLDEST, certified === null ? 0 : releaseFor(certified.plan.settings)) &&
-  release <= RELEASE + 1
+const isCompatible = (release: number): boolean => release >= OLDEST && release <= RELEASE + 1
 
 /** Until a sender's release is known, it is trusted. */
 export const isCompatibleMessage = (state: NodeState, from: NodeId, { kind }: Message): boolean =>
-  SHOW_A_CLUSTER.has(kind) || isCompatible(state, recordOf(state, from)?.rules ?? RELEASE)
+  SHOW_A_CLUSTER.has(kind) || isCompatible(recordOf(state, from)?.rules ?? RELEASE)
 
 export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
-  const others = presentRecords(state, now).filter(({ rules }) => !isCompatible(state, rules))
+  const others = presentRecords(state, now).filter(({ rules }) => !isCompatible(rules))
   const problemOf = (isOlder: boolean, where: string): HostProblem[] => {
     const names = others.filter(({ rules }) => rules < RELEASE === isOlder).map(({ claim }) => claim.name)
     if (names.length === 0) return []

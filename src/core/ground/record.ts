@@ -43,8 +43,15 @@ export const claimSchema = z.strictObject({
 })
 export type Claim = z.infer<typeof claimSchema>
 
-/** `rules` in records. b34da5e0 has 11, 61cb4b5a 12, e5018a46 13, 3613af61 14. See gossip/release-compatibility.ts. */
+/**
+ * `rules` in records: what a machine understands (gossip/release-compatibility.ts).
+ *
+ *     14   0.1.0
+ *     15   0.2.0: manifests outside of rollouts, and in backups; a downgrade has to be asked for
+ */
 export const RELEASE = 15
+/** From this release on manifests change without a rollout, and only servers need them. @until 14 */
+export const MANIFESTS_AT_ONCE_SINCE = 15
 
 export const recordSchema = z.strictObject({
   id: nodeIdSchema,

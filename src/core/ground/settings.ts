@@ -26,7 +26,7 @@ export interface ClusterSettings {
   readonly distribution: DistributionKind
   /** Null for neither. Stored plans keep the name from before k0s. */
   readonly k3s: KubernetesSettings | null
-  /** One server at a time holds it. Absent if there is none: releases before 14 do not know the key. */
+  /** One server at a time holds it. Absent if there is none, as in stored plans. */
   readonly address?: string | undefined
 }
 

@@ -78,7 +78,7 @@ export const kubernetesSettingsSchema = z
       .max(3),
     /** Container images, for sites without a registry. */
     images: z.array(fileSchema).max(16),
-    /** Absent if there are none: releases before 14 do not know the key. */
+    /** Absent if there are none, as in stored plans. */
     manifests: z.array(fileSchema).min(1).max(MANIFESTS_MAX).optional(),
     server: argumentsSchema,
     agent: argumentsSchema,

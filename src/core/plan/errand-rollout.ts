@@ -1,11 +1,9 @@
-/** `muster act run --all` in the plan. Absent while there is none: releases before 13 do not know the key. */
+/** `muster act run --all` in the plan. Absent while there is none, as in stored plans. */
 
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../ground/record.ts'
 import { redactedText } from '../ground/redact.ts'
 import { shellWord } from '../ground/shell-quoted.ts'
-
-export const ERRANDS_SINCE = 13
 
 /** Longer commands belong in a script on the machines. */
 export const WORDS_MAX = 4_096

@@ -19,7 +19,7 @@ async function withOne(release: number) {
 }
 
 describe('a server of', () => {
-  test.each([-4, -1, 0, 1])('this release %i is one of three, whose votes count', async (step) => {
+  test.each([-1, 0, 1])('this release %i is one of three, whose votes count', async (step) => {
     const { stage, one, others } = await withOne(RELEASE + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
@@ -29,7 +29,7 @@ describe('a server of', () => {
   })
 
   test.each([
-    [-5, 'release.too-old', 'there'],
+    [-2, 'release.too-old', 'there'],
     [2, 'release.too-new', 'here'],
   ])('this release %i counts for nothing, and people are told', async (step, code, where) => {
     const { stage, one, others } = await withOne(RELEASE + step)

@@ -2,7 +2,6 @@ import { describe, expect, test } from 'vitest'
 import type { Effect } from '../../../src/core/events.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import type { ErrandOrder } from '../../../src/core/plan/errand-rollout.ts'
-import { ERRANDS_SINCE } from '../../../src/core/plan/errand-rollout.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { noticesOf } from '../../../src/core/status/notices.ts'
 import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
@@ -268,18 +267,6 @@ describe('a command for all machines', () => {
     give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })
     until(() => errandIn(stage) === undefined)
     expectHidden()
-  })
-
-  test('is refused while a member runs a release that would not read the plan, by name', async () => {
-    const stage = await ready()
-    const [one] = stage.actors.filter((actor) => actor !== leaderOf(stage))
-    for (const { state } of stage.actors) {
-      const known = one && state.gossip.records.get(one.id)
-      if (known !== undefined) known.signed.record.rules = ERRANDS_SINCE - 1
-    }
-    const answer = give(stage, leaderOf(stage), RUN_ALL)
-    expect(answer).toMatchObject({ ok: false, message: expect.stringContaining(one?.claim.name ?? '') })
-    expect(errandIn(stage)).toBeUndefined()
   })
 
   test('that was given up is gone from the plan, and who runs it comes to an end', async () => {
