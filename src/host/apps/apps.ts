@@ -84,12 +84,10 @@ export function startApps(options: AppsOptions): Apps {
       await readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) })
     } finally {
       api.close()
-      known = readBack
-        .states()
-        .map((app) => ({
-          ...app,
-          reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
-        }))
+      known = readBack.states().map((app) => ({
+        ...app,
+        reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
+      }))
     }
   }
 
