@@ -47,8 +47,8 @@ export const statusMutants: readonly Mutant[] = [
   {
     name: 'status: why the mesh does not come up is nobody’s business',
     file: 'status/problems.ts',
-    from: '    ...state.mesh.problems,\n',
-    to: '',
+    from: '[...mesh.problems, ...distribution.problems]',
+    to: '[...distribution.problems]',
   },
   {
     name: 'status: a key that the machine’s file lacks is encoded',
