@@ -5,6 +5,7 @@ import type { Crypto } from '../../core/ground/crypto.ts'
 import type { ClusterSettings } from '../../core/ground/settings.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import type { Durable } from '../../core/state.ts'
+import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import { createCrypto } from '../identity/crypto.ts'
 import { type Identity, loadOrCreateIdentity } from '../identity/identity.ts'
 import { TokenHistory } from '../identity/token-history.ts'
@@ -88,7 +89,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       bugs: createBugs(log.write, (text) => redactor.text(text)),
       core,
       network,
-      isInside: clusterInternalNow(() => core.planned() ?? { index: -1, settings: cluster }),
+      isInside: clusterInternalNow(() => core.planned() ?? { index: -1, settings: cluster }, clusterCidrs),
       cluster,
       members: { ask: null },
       backups: { beforeChange: null },

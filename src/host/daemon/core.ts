@@ -12,13 +12,13 @@ import { bootId, machineFingerprint, machineSigns } from '../identity/fingerprin
 import { ownSecrets } from '../journal/own-secrets.ts'
 import { type PreflightConfig, runChecks } from '../preflight/checks.ts'
 import { type Preflight, startPreflight } from '../preflight/preflight.ts'
+import { stackOf } from '../process/as-error.ts'
 import {
   type CoreDriver,
   type CoreHost,
   startCoreDriver,
   startReadOnlyDriver,
 } from '../process/core-driver.ts'
-import { stackOf } from '../process/signals.ts'
 import { whyEphemeral } from '../state/ephemeral.ts'
 import { keepSigns, readKnownSigns } from '../state/hardware-ids-file.ts'
 import { keepSilence, readSilence } from '../state/silence-file.ts'

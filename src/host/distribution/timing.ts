@@ -50,11 +50,6 @@ export const EVICT_AFTER_MS = 10_000
 /** While a leftover learner blocks all other joiners. */
 export const POLL_EVICT_MS = 1_000
 
-/** Of a program's output; one older file is kept. */
-export const LOG_MAX_BYTES = 4 * 1024 * 1024
-/** Read to find out why a program exited. */
-export const LOG_TAIL_BYTES = 64 * 1024
-
 /** k3s takes half a minute to start. */
 export const KUBERNETES_POLL_FAST_MS = 500
 /** Before an unready program's log is read. A healthy start logs no such errors by then. */

@@ -1,2 +1,5 @@
 /** Libraries may throw other values than errors. */
 export const asError = (error: unknown): Error => (error instanceof Error ? error : new Error(String(error)))
+
+export const stackOf = (error: unknown): string =>
+  error instanceof Error ? (error.stack ?? error.message) : String(error)

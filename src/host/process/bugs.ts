@@ -4,7 +4,7 @@ import { redactedText } from '../../core/ground/redact.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { StatusProblem } from '../../core/status/status.ts'
 import type { Log } from '../journal/log.ts'
-import { stackOf } from './signals.ts'
+import { stackOf } from './as-error.ts'
 
 export interface Bugs {
   readonly note: OnBug

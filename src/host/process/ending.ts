@@ -4,7 +4,7 @@
  */
 import { KUBERNETES_END_GRACE_MS } from '../distribution/timing.ts'
 import type { Log } from '../journal/log.ts'
-import { stackOf } from './signals.ts'
+import { stackOf } from './as-error.ts'
 
 export type DaemonExit = 'terminated' | 'interrupted' | 'reset' | 'failed'
 

@@ -1,5 +1,6 @@
 import type { Log } from '../journal/log.ts'
 import type { Metrics } from '../metrics/metrics.ts'
+import { stackOf } from './as-error.ts'
 import type { DaemonExit } from './ending.ts'
 
 /** A second Ctrl-C ends the daemon at once, but npx and shells repeat the first within this time. */
@@ -33,6 +34,3 @@ export function handleSignals(log: Log, metrics: Metrics, end: (ending: DaemonEx
     process.exit(isTerminated ? 0 : 1)
   })
 }
-
-export const stackOf = (error: unknown): string =>
-  error instanceof Error ? (error.stack ?? error.message) : String(error)

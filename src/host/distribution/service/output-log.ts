@@ -13,7 +13,11 @@ import {
   truncateSync,
   writeFileSync,
 } from 'node:fs'
-import { LOG_MAX_BYTES, LOG_TAIL_BYTES } from '../timing.ts'
+
+/** Of a program's output; one older file is kept. */
+const LOG_MAX_BYTES = 4 * 1024 * 1024
+/** Read to find out why a program exited. */
+const LOG_TAIL_BYTES = 64 * 1024
 
 export class OutputLog {
   readonly path: string

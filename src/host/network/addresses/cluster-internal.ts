@@ -5,7 +5,6 @@
 import { networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { ClusterSettings } from '../../../core/ground/settings.ts'
-import { clusterCidrs } from '../../distribution/cluster-cidrs.ts'
 import { dialableAddresses, isInCidr } from './addresses.ts'
 import {
   addressesOn,
@@ -17,8 +16,12 @@ import {
 
 export type IsClusterInternal = (ip: string) => boolean
 
+/** The ranges of pods and Services, which each distribution has its own way to set. */
+type CidrsOf = (settings: ClusterSettings) => Readonly<Record<string, readonly string[]>>
+
 export function clusterInternalBy(
   settings: ClusterSettings,
+  cidrsOf: CidrsOf,
   interfaces: () => Interfaces = networkInterfaces,
 ): IsClusterInternal {
   const { vpnMode, vpnCidr, k3s, address } = settings
@@ -27,17 +30,17 @@ export function clusterInternalBy(
     ...(k3s?.kubevip ? [hostRange(k3s.kubevip.eip)] : []),
     ...(address === undefined ? [] : [hostRange(address)]),
   ]
-  const ranges = Object.values(clusterCidrs(settings)).flat()
+  const ranges = Object.values(cidrsOf(settings)).flat()
   return (ip) =>
     never.some((cidr) => isInCidr(ip, cidr)) ||
     ranges.some((range) => isInCidr(ip, range) && !isOwnLan(range, interfaces()))
 }
 
-export function clusterInternalNow(newest: () => PlannedSettings): IsClusterInternal {
+export function clusterInternalNow(newest: () => PlannedSettings, cidrsOf: CidrsOf): IsClusterInternal {
   let known: { readonly index: number; readonly isInside: IsClusterInternal } | null = null
   return (ip) => {
     const { index, settings } = newest()
-    if (known?.index !== index) known = { index, isInside: clusterInternalBy(settings) }
+    if (known?.index !== index) known = { index, isInside: clusterInternalBy(settings, cidrsOf) }
     return known.isInside(ip)
   }
 }

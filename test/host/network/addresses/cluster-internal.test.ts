@@ -2,6 +2,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { describe, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../../../src/core/ground/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { clusterCidrs } from '../../../../src/host/distribution/cluster-cidrs.ts'
 import {
   announcedAddresses,
   clusterInternalBy,
@@ -41,7 +42,7 @@ const held = (name: string, address: string, bits: number): Interfaces => ({
 })
 const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 24) }
 const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
-  clusterInternalBy({ ...CLUSTER, ...changes }, () => interfaces)
+  clusterInternalBy({ ...CLUSTER, ...changes }, clusterCidrs, () => interfaces)
 
 describe('an address that exists only because the cluster does', () => {
   it('is one as soon as the plan says so, without a new start of the daemon', () => {
@@ -53,7 +54,7 @@ describe('an address that exists only because the cluster does', () => {
       image: 'i',
     } as const
     let plan = { index: 1, settings: CLUSTER }
-    const isInside = clusterInternalNow(() => plan)
+    const isInside = clusterInternalNow(() => plan, clusterCidrs)
     expect(isInside(kubevip.eip)).toBe(false)
     plan = { index: 2, settings: { ...CLUSTER, k3s: { ...plainKubernetes(), kubevip } } }
     expect(isInside(kubevip.eip)).toBe(true)
