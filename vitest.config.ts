@@ -15,14 +15,13 @@ import { LongestFirst } from './test/longest-first.ts'
 const MACHINE = [
   'test/lab/**/*.test.ts',
   // Parts of the daemon on real interfaces, mounts, users and programs.
-  'test/host/{identity,reset,store}.test.ts',
-  'test/host/api/api.test.ts',
+  'test/host/api/{api,page/browser}.test.ts',
+  'test/host/state/{identity/identity,reset,store}.test.ts',
   'test/host/distribution/{copy-aside,etcd/client,etcd/etcd.slow}.test.ts',
-  'test/host/mesh/{keys,mesh,mesh.slow,relayed.slow}.test.ts',
-  'test/host/network/{discovery/{mdns,mdns-reach.slow},patience.slow}.test.ts',
-  'test/host/page/browser.test.ts',
+  'test/host/net/mesh/{keys,mesh,mesh.slow,relayed.slow}.test.ts',
+  'test/host/net/p2p/{discovery/{mdns,mdns-reach.slow},patience.slow}.test.ts',
   // How long an answer takes decides there.
-  'test/host/network/relay/nearest-relay.slow.test.ts',
+  'test/host/net/p2p/relay/nearest-relay.slow.test.ts',
   // In a process of its own it has a file system of its own.
   'test/host/state/store-crash.test.ts',
 ]

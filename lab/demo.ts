@@ -4,7 +4,7 @@
  */
 
 import { runCommand } from '../sim/flags.ts'
-import { errorText } from '../src/core/ground/error-text.ts'
+import { errorText } from '../src/core/base/error-text.ts'
 import type { StatusDocument } from '../src/core/status/status.ts'
 import { chaos } from './demo/chaos.ts'
 import { type Check, finalChecks, spokesman } from './demo/checks.ts'

@@ -32,10 +32,10 @@ export const LICENCES = inDist('THIRD-PARTY-LICENCES.txt')
 const PLACES: Readonly<Record<string, string>> = {
   'src/cli/daemon.ts': DAEMON_BUNDLE,
   'src/host/daemon.ts': DAEMON_BUNDLE,
-  'src/host/install/members.ts': DAEMON_BUNDLE,
+  'src/tools/pxe/members.ts': DAEMON_BUNDLE,
   'src/cli/command.ts': COMMAND_BUNDLE,
-  'src/host/rollout-resource/watch.ts': WATCH_BUNDLE,
-  'src/host/backups/s3-client.ts': S3_BUNDLE,
+  'src/host/api/rollout-resource/watch.ts': WATCH_BUNDLE,
+  'src/host/distribution/backups/s3-client.ts': S3_BUNDLE,
 }
 
 const apart = (own: string): Plugin => ({
@@ -49,8 +49,8 @@ const apart = (own: string): Plugin => ({
 
 /** Files of config that the command needs: beside the sources, and texts in the bundle. */
 const TEXTS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  'src/host/disk-images/grub-config.ts': { GRUB_CONFIG: 'config/grub.cfg' },
-  'src/host/install/texts.ts': {
+  'src/tools/disk-images/grub-config.ts': { GRUB_CONFIG: 'config/grub.cfg' },
+  'src/tools/pxe/texts.ts': {
     INSTALLER: 'config/installer/init.sh',
     INSTALLER_GRUB: 'config/installer/grub.cfg',
   },
@@ -58,7 +58,7 @@ const TEXTS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 const inlined: Plugin = {
   name: 'inlined',
   setup: ({ onLoad }) =>
-    onLoad({ filter: /\/(disk-images\/grub-config|install\/texts)\.ts$/ }, ({ path }) => ({
+    onLoad({ filter: /\/(disk-images\/grub-config|pxe\/texts)\.ts$/ }, ({ path }) => ({
       contents: Object.entries(TEXTS[path.slice(ROOT.length + 1)] ?? {})
         .map(
           ([name, file]) =>

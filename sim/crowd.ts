@@ -1,8 +1,8 @@
 /** `npm run sim:crowd`: what it costs when a thousand machines join, and the leader dies once. */
 import { encode } from '@ipld/dag-cbor'
 import { encodeMessage, MESSAGE_BYTES_MAX, type Message } from '../src/core/protocol.ts'
-import { CONNECTIONS_KEPT } from '../src/host/network/connections/connection-limit.ts'
-import { BYTES_BURST } from '../src/host/network/rate-limit.ts'
+import { BYTES_BURST } from '../src/host/base/rate-limit.ts'
+import { CONNECTIONS_KEPT } from '../src/host/net/p2p/connections/connection-limit.ts'
 import { flagsOf, runCommand, wholeNumber } from './flags.ts'
 import { scheduleOf } from './scenario.ts'
 import type { Schedule } from './schedule.ts'

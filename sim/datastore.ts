@@ -2,8 +2,9 @@
  * A model of etcd: data on disk wins over all flags, it works with a quorum of its own members, and takes one
  * learner at a time. The host here handles orders like src/host/distribution.
  */
+
+import type { Digest, NodeId } from '../src/core/base/ids.ts'
 import type { Effect } from '../src/core/events.ts'
-import type { Digest, NodeId } from '../src/core/ground/ids.ts'
 import type { DistributionFacts, DistributionOrder, HostProblem } from '../src/core/plan/orders.ts'
 import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
 import { quorumsOf } from './datastore-quorums.ts'

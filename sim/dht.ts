@@ -1,7 +1,7 @@
 /** The DHT for a reader: after a delay the last value under a key, by any writer, or nothing. */
 
+import type { Digest } from '../src/core/base/ids.ts'
 import type { LeaderRecord } from '../src/core/consensus/leader-record.ts'
-import type { Digest } from '../src/core/ground/ids.ts'
 import type { Machine } from './machine.ts'
 import type { World } from './world.ts'
 

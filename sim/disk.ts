@@ -2,7 +2,7 @@
  * A machine's disk: what a power cut would leave now. A write replaces the whole state atomically
  * (host/state/store.ts), so a cut leaves the old or the new one.
  */
-import { decode, encode } from '../src/core/ground/codec.ts'
+import { decode, encode } from '../src/core/base/codec.ts'
 import { type Durable, durableSchema } from '../src/core/state.ts'
 import type { Random } from './random.ts'
 

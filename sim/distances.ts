@@ -1,9 +1,10 @@
 /**
- * Which peers a machine has and, in stories of several sites, how far they are. As in src/host/network that
+ * Which peers a machine has and, in stories of several sites, how far they are. As in src/host/net/p2p that
  * is known two round trips later, and near peers are left out.
  */
+
+import type { NodeId } from '../src/core/base/ids.ts'
 import type { Event } from '../src/core/events.ts'
-import type { NodeId } from '../src/core/ground/ids.ts'
 import type { World } from './world.ts'
 
 const NEAR_MS = 50

@@ -2,8 +2,9 @@
  * The host's part in a command for all machines (`muster act run --all`). The command's words say what it
  * does: how, for how many milliseconds, and whether it succeeds.
  */
+
+import { ERRAND_ASK_MS } from '../src/core/base/timing.ts'
 import type { Effect } from '../src/core/events.ts'
-import { ERRAND_ASK_MS } from '../src/core/ground/timing.ts'
 import type { ErrandOrder } from '../src/core/plan/errand-rollout.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'

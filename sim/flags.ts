@@ -1,6 +1,6 @@
 /** Flags of the simulator's commands. */
 import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
-import { errorText } from '../src/core/ground/error-text.ts'
+import { errorText } from '../src/core/base/error-text.ts'
 
 export class UsageError extends Error {
   override readonly name = 'UsageError'

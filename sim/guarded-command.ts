@@ -2,8 +2,9 @@
  * A person who runs a guarded command on this machine (`muster act run -- CMD`), in the parts of the command
  * and the host. Some people lose patience, or just disappear.
  */
+
+import { COMMAND_WAIT_MS, ERRAND_ASK_MS } from '../src/core/base/timing.ts'
 import type { Effect } from '../src/core/events.ts'
-import { COMMAND_WAIT_MS, ERRAND_ASK_MS } from '../src/core/ground/timing.ts'
 import { createErrandRunnerPart, type ErrandRunnerPart } from './errand-runner.ts'
 import type { Fault } from './faults/list.ts'
 import type { Machine } from './machine.ts'

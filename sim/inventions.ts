@@ -1,8 +1,8 @@
 /** Documents that a Byzantine node invents: well-formed, plausible, even signed, but without proof. */
 
-import { statement } from '../src/core/ground/codec.ts'
-import { compareText, type Digest, digest, type NodeId, type Term, term } from '../src/core/ground/ids.ts'
-import { type NodeRecord, RELEASE } from '../src/core/ground/record.ts'
+import { statement } from '../src/core/base/codec.ts'
+import { compareText, type Digest, digest, type NodeId, type Term, term } from '../src/core/base/ids.ts'
+import { type NodeRecord, RELEASE } from '../src/core/base/record.ts'
 import { type Genesis, genesisIdOf, genesisWithoutSecrets } from '../src/core/plan/genesis.ts'
 import type { CertifiedPlan } from '../src/core/plan/plan.ts'
 import type { Proposal } from '../src/core/protocol.ts'

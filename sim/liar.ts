@@ -2,8 +2,8 @@
  * A Byzantine node with the token, but only its own keys: it forges, replays, invents and floods. Unless it
  * founds it promises nothing, so that rule 1 still holds.
  */
-import { type Digest, digest, MAX_TERM, type NodeId, term } from '../src/core/ground/ids.ts'
-import { type NodeRecord, signRecord } from '../src/core/ground/record.ts'
+import { type Digest, digest, MAX_TERM, type NodeId, term } from '../src/core/base/ids.ts'
+import { type NodeRecord, signRecord } from '../src/core/base/record.ts'
 import type { CertifiedPlan } from '../src/core/plan/plan.ts'
 import type { Message } from '../src/core/protocol.ts'
 import type { Keys } from './crypto.ts'

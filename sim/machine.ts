@@ -2,9 +2,10 @@
  * A simulated machine. It handles the core exactly like the host's driver (the duties are at the head of
  * src/core/node.ts), but may die in the middle of it.
  */
+
+import { assertNever, type Millis, millis, type NodeId } from '../src/core/base/ids.ts'
+import type { Settings } from '../src/core/base/settings.ts'
 import type { Effect, Event } from '../src/core/events.ts'
-import { assertNever, type Millis, millis, type NodeId } from '../src/core/ground/ids.ts'
-import type { Settings } from '../src/core/ground/settings.ts'
 import type { KeptSilence } from '../src/core/membership/silence.ts'
 import { nextDeadline, start, step } from '../src/core/node.ts'
 import type { Durable, NodeState } from '../src/core/state.ts'

@@ -5,12 +5,13 @@
  * From {@link CROWD_FROM} endpoints on, each has connections to some random others, and connects to any other
  * first when it sends to it, within the host's limits.
  */
+
+import type { NodeId } from '../src/core/base/ids.ts'
 import type { Event } from '../src/core/events.ts'
-import type { NodeId } from '../src/core/ground/ids.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../src/core/protocol.ts'
-import { STRANGERS_MAX } from '../src/host/network/connections/connection-limit.ts'
-import { limitsOfPeer, type PeerLimits } from '../src/host/network/rate-limit.ts'
-import { AGE_MAX_MS, FRAMES_MAX } from '../src/host/network/streams/send-queue.ts'
+import { limitsOfPeer, type PeerLimits } from '../src/host/base/rate-limit.ts'
+import { STRANGERS_MAX } from '../src/host/net/p2p/connections/connection-limit.ts'
+import { AGE_MAX_MS, FRAMES_MAX } from '../src/host/net/p2p/streams/send-queue.ts'
 import { type Random, randomFrom } from './random.ts'
 import { createRelays } from './relays.ts'
 import type { World } from './world.ts'

@@ -4,10 +4,10 @@
  * signed commands.
  */
 
+import { assertNever, type Digest, type NodeId } from '../src/core/base/ids.ts'
+import { COMMAND_WAIT_MS } from '../src/core/base/timing.ts'
 import { eraStatement } from '../src/core/eras/era.ts'
 import type { EraProposal, RecoverySurvey } from '../src/core/eras/survey.ts'
-import { assertNever, type Digest, type NodeId } from '../src/core/ground/ids.ts'
-import { COMMAND_WAIT_MS } from '../src/core/ground/timing.ts'
 import { type Command, commandStatement, type OrderedCommand } from '../src/core/plan/commands.ts'
 import type { Plan } from '../src/core/plan/plan.ts'
 import type { Keys } from './crypto.ts'

@@ -1,5 +1,5 @@
 /** All oracles. Each checks a rule of docs/protocol.md from outside, by what reaches disk or network. */
-import type { NodeId } from '../src/core/ground/ids.ts'
+import type { NodeId } from '../src/core/base/ids.ts'
 import type { Durable } from '../src/core/state.ts'
 import type { Machine } from './machine.ts'
 import { type AddressOracle, createAddressOracle } from './oracles/addresses.ts'

@@ -1,6 +1,6 @@
 /** Defaults of the simulation: a cluster's settings, and a host without a datastore. */
 
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../src/core/ground/settings.ts'
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../src/core/base/settings.ts'
 import type { DistributionFacts } from '../src/core/plan/orders.ts'
 
 export const CLUSTER: ClusterSettings = {

@@ -1,8 +1,8 @@
 /**
- * Relays for machines behind routers, as in src/host/network/relay: a third machine carries the connection of
+ * Relays for machines behind routers, as in src/host/net/p2p/relay: a third machine carries the connection of
  * two that cannot dial each other.
  */
-import { RELAYED_MAX } from '../src/host/network/relay/relay-budget.ts'
+import { RELAYED_MAX } from '../src/host/net/p2p/relay/relay-budget.ts'
 import type { Random } from './random.ts'
 
 /** As many as relay-dialling.ts asks in a row. */

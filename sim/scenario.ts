@@ -1,6 +1,6 @@
 /** Hand-written schedules: a small cluster on a good network, and some faults. */
 
-import type { ClusterSettings, ServerTarget } from '../src/core/ground/settings.ts'
+import type { ClusterSettings, ServerTarget } from '../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../src/core/kubernetes/settings.ts'
 import type { Fault } from './faults/list.ts'
 import type { LiarPlan } from './liar.ts'

@@ -3,7 +3,7 @@
  * one fault can be removed and the rest stays the same. A change of this code changes every seed.
  */
 
-import type { ClusterSettings, ServerTarget } from '../src/core/ground/settings.ts'
+import type { ClusterSettings, ServerTarget } from '../src/core/base/settings.ts'
 import type { Fault } from './faults/list.ts'
 import type { LiarPlan } from './liar.ts'
 import type { NetworkPlan } from './network.ts'

@@ -2,7 +2,7 @@
  * Shrinks a failing schedule: drops, shortens or weakens faults, as long as the same rule breaks. The time
  * limit for readiness (rule 11) never changes, because a shorter one would break without any bug.
  */
-import { errorText } from '../src/core/ground/error-text.ts'
+import { errorText } from '../src/core/base/error-text.ts'
 import { type Fault, kindOf } from './faults/list.ts'
 import type { MachinePlan, Schedule } from './schedule.ts'
 import { runSchedule } from './world.ts'

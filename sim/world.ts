@@ -1,8 +1,8 @@
 /** Runs a schedule: virtual time, machines, network, faults and oracles, until all is quiet. */
 
+import { digest } from '../src/core/base/ids.ts'
+import type { ClusterSettings, Settings } from '../src/core/base/settings.ts'
 import type { Event } from '../src/core/events.ts'
-import { digest } from '../src/core/ground/ids.ts'
-import type { ClusterSettings, Settings } from '../src/core/ground/settings.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { type Keys, realKeymaker, sha256, symbolicKeymaker } from './crypto.ts'
 import type { Datastore } from './datastore.ts'

@@ -1,7 +1,7 @@
 /** Labs for benchmarks. */
 
 import { basename } from 'node:path'
-import { isKubernetes } from '../../src/core/ground/settings.ts'
+import { isKubernetes } from '../../src/core/base/settings.ts'
 import { type ConfigurationOptions, configuration, newToken } from '../machines/configuration.ts'
 import type { StartOptions } from '../machines/host.ts'
 import { CONFIG_PATH, createLab, type Lab } from '../machines/lab.ts'

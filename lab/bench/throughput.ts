@@ -3,7 +3,7 @@
  * WireGuard between the same two, and with EdgeVPN on two others.
  */
 import type { StatusNode } from '../../src/core/status/status.ts'
-import { MESH_PORT } from '../../src/host/mesh/mesh.ts'
+import { MESH_PORT } from '../../src/host/net/mesh/mesh.ts'
 import type { LabHost } from '../machines/host.ts'
 import { nodeOf } from '../machines/view.ts'
 import { withEdgevpn } from './edgevpn.ts'

@@ -13,9 +13,9 @@ import {
 import { basename, dirname, join } from 'node:path'
 import { build } from 'esbuild'
 import { execa } from 'execa'
-import { makePartitionTrees, writeDiskImage } from '../../src/host/disk-images/partitions.ts'
-import { makeFileSystem } from '../../src/host/slots/images/file-system.ts'
-import type { PreparedImage } from '../../src/host/slots/slot-engine.ts'
+import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
+import type { PreparedImage } from '../../src/host/os/slot-engine.ts'
+import { makePartitionTrees, writeDiskImage } from '../../src/tools/disk-images/partitions.ts'
 
 const MIB = 1024 * 1024
 

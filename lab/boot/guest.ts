@@ -6,9 +6,9 @@
 import { execFileSync } from 'node:child_process'
 import { closeSync, createReadStream, openSync, readFileSync, writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
-import { KairosEngine } from '../../src/host/slots/engines/kairos/engine.ts'
-import { installedSlots } from '../../src/host/slots/engines/kairos/installed.ts'
-import type { SlotDisk } from '../../src/host/slots/engines/kairos/slot-disk.ts'
+import { KairosEngine } from '../../src/host/os/engines/kairos/engine.ts'
+import { installedSlots } from '../../src/host/os/engines/kairos/installed.ts'
+import type { SlotDisk } from '../../src/host/os/engines/kairos/slot-disk.ts'
 import { type GuestMessage, type GuestOrder, orderSchema } from './serial.ts'
 
 const LINE = '/dev/ttyS1'

@@ -1,6 +1,6 @@
 /** Messages on the serial line between a test and the virtual machine, one JSON document per line. */
 import * as z from 'zod'
-import { slotStatusSchema } from '../../src/host/slots/slot-engine.ts'
+import { slotStatusSchema } from '../../src/host/os/slot-engine.ts'
 
 const attempt = z.number().int().min(0)
 

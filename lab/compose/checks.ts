@@ -1,5 +1,5 @@
 /** Prints the claims of a run, one line each, then how many held. */
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 
 export class Checks {
   #passed = 0

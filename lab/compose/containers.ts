@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import * as z from 'zod'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { type Identity, loadOrCreateIdentity } from '../../src/host/identity/identity.ts'
+import { type Identity, loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 
 const COMPOSE_FILE = join(import.meta.dirname, '../compose.yaml')
 /** Laid over the other for k3s. */

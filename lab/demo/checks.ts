@@ -1,5 +1,5 @@
 /** What the demo proves at its end. */
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import type { LabHost } from '../machines/host.ts'
 import type { KeyValueClient } from '../machines/key-value.ts'

@@ -3,12 +3,12 @@ import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { multiaddr } from '@multiformats/multiaddr'
 import { encode } from 'it-length-prefixed'
 import { encodeMessage, MESSAGE_BYTES_MAX } from '../../src/core/protocol.ts'
-import { DEFAULT_PORT } from '../../src/host/network/addresses/addresses.ts'
-import { Keyring } from '../../src/host/network/admission/keyring.ts'
-import { encryptWithToken } from '../../src/host/network/admission/token-encryption.ts'
-import { DhtStore } from '../../src/host/network/discovery/dht-store.ts'
-import { MESSAGE_PROTOCOL } from '../../src/host/network/streams/messages.ts'
-import { createSwarm } from '../../src/host/network/swarm.ts'
+import { DEFAULT_PORT } from '../../src/host/net/p2p/addresses/addresses.ts'
+import { Keyring } from '../../src/host/net/p2p/admission/keyring.ts'
+import { encryptWithToken } from '../../src/host/net/p2p/admission/token-encryption.ts'
+import { DhtStore } from '../../src/host/net/p2p/discovery/dht-store.ts'
+import { MESSAGE_PROTOCOL } from '../../src/host/net/p2p/streams/messages.ts'
+import { createSwarm } from '../../src/host/net/p2p/swarm.ts'
 
 /** Above the burst that a peer may send. */
 const FLOOD = 3_000

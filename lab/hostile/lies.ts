@@ -16,8 +16,8 @@ import {
   type NodeId,
   type Term,
   term,
-} from '../../src/core/ground/ids.ts'
-import { type NodeRecord, signRecord } from '../../src/core/ground/record.ts'
+} from '../../src/core/base/ids.ts'
+import { type NodeRecord, signRecord } from '../../src/core/base/record.ts'
 import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 

@@ -7,7 +7,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 import { Fatal, log } from '../kubernetes/log.ts'
 import { flagNamed, flagsOfEnvironment, type K3sCommand } from './flags.ts'
 

@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 import { releasesWith } from '../../src/core/kubernetes/releases.ts'
 import { type Caller, isOneOf, NODE } from '../kubernetes/access.ts'
 import { failed, type HttpAnswer, json, text } from '../kubernetes/answer.ts'

@@ -2,7 +2,7 @@
  * The ConfigMap with CoreDNS' Corefile. That of k3s imports another one, `coredns-custom`; that of k0s
  * imports nothing.
  */
-import type { KubernetesKind } from '../../src/core/ground/settings.ts'
+import type { KubernetesKind } from '../../src/core/base/settings.ts'
 import { CONFIG_MAPS, KubeError, type Objects } from './objects.ts'
 
 const OWN = `.:53 {

@@ -1,7 +1,7 @@
 /** What muster and the tests need of the Kubernetes API: nodes, pods, secrets, config maps, readiness. */
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 import { ADMIN, type Caller, isOneOf, NODE } from './access.ts'
 import { admit } from './admission.ts'
 import { failed, type HttpAnswer, json } from './answer.ts'

@@ -2,7 +2,7 @@
 
 import { execa } from 'execa'
 import { stringify } from 'yaml'
-import type { DistributionKind } from '../../src/core/ground/settings.ts'
+import type { DistributionKind } from '../../src/core/base/settings.ts'
 import type { MusterProgram } from './program.ts'
 
 export interface ConfigurationOptions {

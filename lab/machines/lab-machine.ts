@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { errorCode } from '../../src/core/ground/error-text.ts'
+import { errorCode } from '../../src/core/base/error-text.ts'
 import { type Groups, newGroups } from './cgroups.ts'
 import { until } from './until.ts'
 

@@ -1,5 +1,5 @@
 /** Clean-ups for when the process exits: normally, by Ctrl-C, or by an uncaught error. */
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 
 const pending = new Set<() => void>()
 let installed = false

@@ -1,7 +1,7 @@
 /** Injects each fault into real machines, and ends it. */
 
 import { type Random, randomFrom } from '../../sim/random.ts'
-import { assertNever } from '../../src/core/ground/ids.ts'
+import { assertNever } from '../../src/core/base/ids.ts'
 import type { LabHost } from '../machines/host.ts'
 import { STATE_PATH } from '../machines/lab.ts'
 import { signal } from '../machines/lab-machine.ts'

@@ -5,7 +5,7 @@ import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { Random } from '../../sim/random.ts'
 import { musterKeys, musterSchema } from '../../src/config/schema.ts'
-import { CLUSTER_KEYS } from '../../src/core/ground/setting-keys.ts'
+import { CLUSTER_KEYS } from '../../src/core/base/setting-keys.ts'
 import { ANY_WORDS, FOR_KEYS, samplesFor } from './samples.ts'
 
 /** Those that `muster config set` changes. */

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseDocument, stringify } from 'yaml'
 import { DEFAULTS } from '../../src/config/schema.ts'
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 import { askText } from '../machines/api.ts'
 import type { ExecResult, LabHost } from '../machines/host.ts'
 import { until } from '../machines/until.ts'

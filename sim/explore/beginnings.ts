@@ -1,5 +1,5 @@
 /** Initial states for the models of the plan: disks that the core itself wrote, and changes to propose. */
-import type { ClusterSettings } from '../../src/core/ground/settings.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Keys } from '../crypto.ts'
 import { createCores, recordIn, settingsOf, startCore } from './cores.ts'

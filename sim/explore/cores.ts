@@ -1,8 +1,9 @@
 /** The real core as a finite state machine: what each numbered state does with each numbered message. */
+
+import { millis, type NodeId } from '../../src/core/base/ids.ts'
+import type { SignedRecord } from '../../src/core/base/record.ts'
+import type { Settings } from '../../src/core/base/settings.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
-import { millis, type NodeId } from '../../src/core/ground/ids.ts'
-import type { SignedRecord } from '../../src/core/ground/record.ts'
-import type { Settings } from '../../src/core/ground/settings.ts'
 import { start, step } from '../../src/core/node.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'

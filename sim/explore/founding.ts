@@ -3,9 +3,9 @@
  * number of machines, any two of three are a quorum, and the third is the slack.
  */
 
+import { millis } from '../../src/core/base/ids.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { startReplication } from '../../src/core/consensus/roles.ts'
-import { millis } from '../../src/core/ground/ids.ts'
-import type { ClusterSettings } from '../../src/core/ground/settings.ts'
 import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { NodeState } from '../../src/core/state.ts'
 import { contentOf } from '../oracles/contents.ts'

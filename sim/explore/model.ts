@@ -1,7 +1,8 @@
 /** A model for the exhaustive search: which messages arrive, which deadlines pass, and what must hold. */
+
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { Event } from '../../src/core/events.ts'
-import type { NodeId } from '../../src/core/ground/ids.ts'
-import type { ClusterSettings } from '../../src/core/ground/settings.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
 

@@ -5,9 +5,9 @@
  * stands for pulls, gossip and heartbeats.
  */
 
+import { millis, type NodeId, term as termOf } from '../../src/core/base/ids.ts'
 import type { Leadership } from '../../src/core/consensus/roles.ts'
 import { votersOf } from '../../src/core/consensus/voters.ts'
-import { millis, type NodeId, term as termOf } from '../../src/core/ground/ids.ts'
 import type { Cause } from '../../src/core/plan/causes.ts'
 import { isLeaving, type Plan } from '../../src/core/plan/plan.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'

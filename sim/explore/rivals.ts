@@ -7,7 +7,7 @@
  * both. If only the voters of the newest entry counted, b would commit f with three of a, b, c, d and f, and
  * a would commit e with three of a to e.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Keys } from '../crypto.ts'
 import { disksAfter, founded, NO_CRASH, upTo } from './beginnings.ts'
 import type { Model, ModelBounds } from './model.ts'

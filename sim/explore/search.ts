@@ -2,7 +2,7 @@
  * Breadth-first search over everything that can happen. A state has a number for each machine, and one for
  * the set of messages. Two are equal only if all numbers are, so no hash collision can hide anything.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { CoreAnswer, Cores, Local } from './cores.ts'
 import type { Broken, Model, SentMessage } from './model.ts'

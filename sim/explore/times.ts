@@ -1,7 +1,7 @@
 /** Removes time from a state. */
 
+import { millis, term } from '../../src/core/base/ids.ts'
 import { votersOf } from '../../src/core/consensus/voters.ts'
-import { millis, term } from '../../src/core/ground/ids.ts'
 import type { NodeState } from '../../src/core/state.ts'
 import { FAR, NOW } from './model.ts'
 

@@ -1,5 +1,5 @@
 /** Strikes the machine that all others wait for, again and again, like figure 8 of the Raft paper. */
-import { assertNever } from '../../src/core/ground/ids.ts'
+import { assertNever } from '../../src/core/base/ids.ts'
 import type { Machine } from '../machine.ts'
 import { type Random, randomFrom } from '../random.ts'
 import type { Crash } from './crash.ts'

@@ -390,7 +390,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'determinism: the canary sings',
-    file: 'ground/step.ts',
+    file: 'base/step.ts',
     from: '  return state.jitter % Math.max(1, Math.floor(bound))',
     to: '  return Math.floor(Math.random() * Math.max(1, Math.floor(bound)))',
   },

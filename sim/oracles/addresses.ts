@@ -1,5 +1,5 @@
 /** Rule 12: of the servers of one era, one at a time answers for the shared address. */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
 import type { Copies } from './copies.ts'

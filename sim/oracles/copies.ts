@@ -3,7 +3,7 @@
  * excused and counted. The rules that rest on its word (1, 3, 4, 9 and 11) bind until it really said two
  * different things, or gave its word to something older than what it forgot.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import { type CertifiedPlan, type Plan, planHashOf } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'

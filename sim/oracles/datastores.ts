@@ -1,5 +1,5 @@
 /** Rules 4 and 9 of the distribution: who may initialise, join and run a datastore, and who gets secrets. */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Datastore } from '../datastore.ts'

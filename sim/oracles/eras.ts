@@ -2,7 +2,7 @@
  * Rules 3, 5 and 9 of eras: only a person begins one, from a certified plan and with its servers. A node that
  * has left an era gives no word in it any more.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import { contentOf } from './contents.ts'
 import type { Oracle, Violate } from './watch.ts'

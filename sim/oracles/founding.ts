@@ -1,5 +1,5 @@
 /** Rules 1 and 2 of founding: one genesis, and no promise or acceptance that is sent before it is on disk. */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Machine } from '../machine.ts'

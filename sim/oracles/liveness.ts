@@ -3,7 +3,7 @@
  * status says what is missing.
  */
 
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import { replaceDelayMs } from '../../src/core/membership/server-replacement.ts'
 import { mayComeBack } from '../../src/core/plan/changes/admission.ts'
 import {

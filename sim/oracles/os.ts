@@ -2,7 +2,7 @@
  * Rules 6 and 7 for rollouts of operating systems and for people's own commands. turns.ts has what holds for
  * every server that goes down.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Machine } from '../machine.ts'

@@ -1,6 +1,6 @@
 /** What people commanded: the measure of rules 6, 9 and 10. Only such commands may be carried out. */
 
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Machine } from '../machine.ts'

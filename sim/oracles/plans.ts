@@ -3,7 +3,7 @@
  * of the voters before and after each really signed it.
  */
 
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
 import { contentOf, short } from './contents.ts'

@@ -1,6 +1,6 @@
 /** Rule 2 of records: a number is reserved on disk first, and never signed twice with different words. */
-import type { NodeId } from '../../src/core/ground/ids.ts'
-import type { SignedRecord } from '../../src/core/ground/record.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { SignedRecord } from '../../src/core/base/record.ts'
 import { contentOf } from './contents.ts'
 import type { Oracle, Violate } from './watch.ts'
 

@@ -2,7 +2,7 @@
  * Rules 2 and 3 of the plan's replication: one vote and one plan per position, on disk before they are sent,
  * and one really elected leader per term.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'

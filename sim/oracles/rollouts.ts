@@ -1,5 +1,5 @@
 /** Rules 6 and 9 of rollouts of k3s. turns.ts has what holds for every server that goes down. */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'

@@ -2,8 +2,8 @@
  * Rule 11 for the person who reads: what a status says is so. While no quorum is connected it says what is
  * missing, and what a person can do.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
-import type { ClusterSettings } from '../../src/core/ground/settings.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { memberOf, type Plan } from '../../src/core/plan/plan.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'

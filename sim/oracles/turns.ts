@@ -2,7 +2,7 @@
  * Rule 6 for every server that goes down by muster's hand: it holds the act for that, no other server is
  * down, and the rest of its datastore is a healthy majority.
  */
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Act, Plan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Machine } from '../machine.ts'

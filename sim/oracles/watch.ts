@@ -1,6 +1,7 @@
 /** What an oracle sees: everything that reaches a disk or leaves a machine, in order, and nothing else. */
+
+import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Effect, LogFields } from '../../src/core/events.ts'
-import type { NodeId } from '../../src/core/ground/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Datastore } from '../datastore.ts'

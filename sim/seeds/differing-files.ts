@@ -2,7 +2,7 @@
  * Seeds whose machines have different configuration files, as in every cluster that has lived for a while:
  * the first day's file, one with only the token, or a later one. Any of them may be the founder's.
  */
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/ground/settings.ts'
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { Fault } from '../faults/list.ts'
 import { CLUSTER } from '../ordinary.ts'

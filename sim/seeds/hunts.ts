@@ -1,6 +1,6 @@
 /** Targeted faults: they hit the machine that others wait for, at what it is just about to do. */
 
-import { DECLINE_MS, ISOLATED_MS } from '../../src/core/ground/timing.ts'
+import { DECLINE_MS, ISOLATED_MS } from '../../src/core/base/timing.ts'
 import type { Fault } from '../faults/list.ts'
 import type { Random } from '../random.ts'
 

@@ -1,5 +1,5 @@
 /** Membership in a seed: settings, people's commands, and machines that die. */
-import type { ClusterSettings } from '../../src/core/ground/settings.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { COMMAND_VERBS } from '../faults/command.ts'
 import type { Fault } from '../faults/list.ts'
 import type { Subject } from '../schedule.ts'

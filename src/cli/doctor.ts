@@ -7,10 +7,19 @@ import type { HostProblem } from '../core/plan/orders.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { pathText } from '../host/api/status-text.ts'
-import { CHECK_NAMES, CHECKS_BESIDE_MESH, type CheckName, runCheck } from '../host/preflight/checks.ts'
-import { checkEnvironment, checkRendezvous, type DoctorFinding } from '../host/preflight/environment.ts'
-import { checkKubernetesProgram } from '../host/preflight/kubernetes-program.ts'
-import { checkListenAddresses } from '../host/preflight/listen-addresses.ts'
+import {
+  CHECK_NAMES,
+  CHECKS_BESIDE_MESH,
+  type CheckName,
+  runCheck,
+} from '../host/observe/preflight/checks.ts'
+import {
+  checkEnvironment,
+  checkRendezvous,
+  type DoctorFinding,
+} from '../host/observe/preflight/environment.ts'
+import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
+import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import {
   type ConfigOption,
   type Context,

@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import type { Command as Verb } from 'commander'
 import { applyEdits, type SettingEdit } from '../config/cluster-edits.ts'
-import type { ClusterSettings, KubernetesKind } from '../core/ground/settings.ts'
+import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
 import { k3sVersion } from '../core/kubernetes/settings.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { inspectProgram, type ProgramFile } from '../host/distribution/kubernetes/program/inspect.ts'

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { type LogLine, logLineSchema } from '../host/journal/log-line.ts'
+import { type LogLine, logLineSchema } from '../host/observe/journal/log-line.ts'
 import {
   type Context,
   type JsonOption,

@@ -39,7 +39,7 @@ async function rendezvous(
   { io, print, remark }: Context,
 ): Promise<void> {
   const leaving = io.leaving()
-  const { startRendezvousServer } = await import('../host/rendezvous/rendezvous-server.ts')
+  const { startRendezvousServer } = await import('../tools/rendezvous-server/rendezvous-server.ts')
   const point = await startRendezvousServer({ state, listen: listen ?? DEFAULTS.listen, protocol })
   remark(
     'write one of these under muster.discovery.rendezvous; behind a router, replace the IP address with the public one:',

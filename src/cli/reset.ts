@@ -6,7 +6,7 @@ import { ConfigError, readConfig } from '../config.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
-import { type DaemonPaths, stopLeftRunning } from '../host/process/left-running.ts'
+import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
 import {

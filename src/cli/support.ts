@@ -4,11 +4,15 @@ import { gzip } from 'node:zlib'
 import type { Command } from 'commander'
 import { packTar } from 'modern-tar'
 import { ConfigError, type ConfigInputs, readConfig, settingsAsFiles } from '../config.ts'
-import { errorCode, errorText } from '../core/ground/error-text.ts'
+import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
-import { offlineSupportFiles, pieceSchema, type SupportFilePiece } from '../host/inquiry/offline-support.ts'
+import {
+  offlineSupportFiles,
+  pieceSchema,
+  type SupportFilePiece,
+} from '../host/observe/inquiry/offline-support.ts'
 import {
   type ConfigOption,
   type Context,

@@ -1,7 +1,7 @@
 import { peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
-import { ipOf, parseAddress, peerIdOf } from '../host/network/addresses/addresses.ts'
-import { NetworkError } from '../host/network/errors.ts'
+import { ipOf, parseAddress, peerIdOf } from '../host/net/p2p/addresses/addresses.ts'
+import { NetworkError } from '../host/net/p2p/errors.ts'
 import { shown } from './config-error.ts'
 
 export function peerFault(text: string): string | null {

@@ -1,6 +1,6 @@
 /** Checks arguments and environment of k3s and k0s: the driver would refuse them only after the founding. */
 
-import type { KubernetesKind } from '../core/ground/settings.ts'
+import type { KubernetesKind } from '../core/base/settings.ts'
 import {
   parseFlags,
   RESERVED,

@@ -2,10 +2,10 @@
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 import type { BackupSchedule } from '../core/backup-schedule.ts'
-import { errorCode, errorText } from '../core/ground/error-text.ts'
+import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { HostProblem } from '../core/plan/orders.ts'
-import { possibleBuckets, regionIn } from '../host/backups/s3-address.ts'
-import { keysRemark } from '../host/backups/s3-keys.ts'
+import { possibleBuckets, regionIn } from '../host/distribution/backups/s3-address.ts'
+import { keysRemark } from '../host/distribution/backups/s3-keys.ts'
 import type { ConfigFault } from './config-error.ts'
 import type { MergedConfig } from './merged-config.ts'
 import { absolutePath, checked, duration, text, whole } from './values.ts'
@@ -13,7 +13,7 @@ import { absolutePath, checked, duration, text, whole } from './values.ts'
 export interface BackupConfig {
   /** Null: only people make backups. */
   readonly schedule: BackupSchedule | null
-  /** No `every`: the cluster's habit counts (host/backups/default-schedule.ts). */
+  /** No `every`: the cluster's habit counts (host/distribution/backups/default-schedule.ts). */
   readonly usesDefault: boolean
   readonly keep: number
   readonly folder: string | null

@@ -1,6 +1,6 @@
 /** The cluster's settings as keys below `muster:`. */
 
-import type { ClusterSettings, DistributionKind } from '../core/ground/settings.ts'
+import type { ClusterSettings, DistributionKind } from '../core/base/settings.ts'
 import type { K3sArguments, KubernetesSettings } from '../core/kubernetes/settings.ts'
 
 type Show = (given: K3sArguments) => K3sArguments

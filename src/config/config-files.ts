@@ -10,9 +10,9 @@ import {
   statSync,
 } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { errorCode } from '../core/ground/error-text.ts'
-import { decodeText } from '../host/files/text-encoding.ts'
-import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../host/kairos/cloud-config.ts'
+import { errorCode } from '../core/base/error-text.ts'
+import { decodeText } from '../host/base/files/text-encoding.ts'
+import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../host/os/kairos/cloud-config.ts'
 import { type ConfigFault, type ConfigLocation, NOWHERE } from './config-error.ts'
 import { stray } from './pasted-text.ts'
 

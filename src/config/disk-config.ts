@@ -1,7 +1,7 @@
 /** Reads the configuration for a disk image (`muster image make`). */
 import { isAbsolute } from 'node:path'
 import { type NodeConfig, readConfig } from '../config.ts'
-import { CLUSTER_BLOCKS, type CloudConfig } from '../host/kairos/other-provider.ts'
+import { CLUSTER_BLOCKS, type CloudConfig } from '../host/os/kairos/other-provider.ts'
 import { ConfigError, type ConfigFault, NOWHERE } from './config-error.ts'
 import { readConfigFile } from './config-files.ts'
 import { takeManifests } from './disk-manifests.ts'

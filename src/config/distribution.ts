@@ -1,6 +1,6 @@
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
-import type { DistributionKind } from '../core/ground/settings.ts'
+import type { DistributionKind } from '../core/base/settings.ts'
 import { k3sVersion } from '../core/kubernetes/settings.ts'
 import { argumentFault, variableFault } from './argument-checks.ts'
 import { shown } from './config-error.ts'

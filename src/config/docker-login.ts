@@ -1,6 +1,6 @@
 /** Docker's config.json, which people name where a registry's password is wanted. */
 import * as z from 'zod'
-import { parseReference } from '../host/slots/images/registry/reference.ts'
+import { parseReference } from '../host/os/images/registry/reference.ts'
 
 export interface Login {
   readonly registry: string | null

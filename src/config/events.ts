@@ -1,6 +1,6 @@
-import { Secret } from '../core/ground/secret.ts'
+import { Secret } from '../core/base/secret.ts'
 import type { HostProblem } from '../core/plan/orders.ts'
-import { EVENT_FORMATS, type EventFormat } from '../host/notices/webhook-payload.ts'
+import { EVENT_FORMATS, type EventFormat } from '../host/observe/notices/webhook-payload.ts'
 import type { ConfigFault } from './config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 import type { MergedConfig } from './merged-config.ts'

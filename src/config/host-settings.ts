@@ -1,6 +1,6 @@
 /** Settings of this machine alone, from flags, else environment, files, defaults. */
 import { resolve } from 'node:path'
-import { Secret } from '../core/ground/secret.ts'
+import { Secret } from '../core/base/secret.ts'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import type { HostProblem } from '../core/plan/orders.ts'
 import { listenFault } from './addresses.ts'

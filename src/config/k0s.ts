@@ -1,4 +1,4 @@
-import type { VpnMode } from '../core/ground/settings.ts'
+import type { VpnMode } from '../core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../core/kubernetes/settings.ts'
 import { NOWHERE } from './config-error.ts'
 import {

@@ -1,7 +1,7 @@
 /** Translates Kairos' blocks of a cloud-config. `muster:` wins over them. */
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
-import type { ServerTarget, VpnMode } from '../core/ground/settings.ts'
+import type { ServerTarget, VpnMode } from '../core/base/settings.ts'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { shown } from './config-error.ts'
 import { externalDbFault } from './external-db.ts'

@@ -1,5 +1,5 @@
 /** Finds ignored settings, to explain why no configuration was found. */
-import { otherProvider, otherProviderProblem } from '../host/kairos/other-provider.ts'
+import { otherProvider, otherProviderProblem } from '../host/os/kairos/other-provider.ts'
 import { type ConfigFault, NOWHERE } from './config-error.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from './config-files.ts'
 import { ConfigDocument, hasHeader, mentions } from './document.ts'

@@ -1,5 +1,5 @@
 /** Finds the network token in pasted text: with quotes, NAME=, a prompt or JSON around it, or wrapped. */
-import { parseToken, TokenError } from '../core/ground/token.ts'
+import { parseToken, TokenError } from '../core/base/token.ts'
 import { readEdgevpnToken } from './edgevpn.ts'
 import { bareValue } from './pasted-text.ts'
 

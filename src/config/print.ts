@@ -1,6 +1,6 @@
 import { stringify } from 'yaml'
 import type { NodeConfig } from '../config.ts'
-import type { ClusterSettings } from '../core/ground/settings.ts'
+import type { ClusterSettings } from '../core/base/settings.ts'
 import {
   clusterKeys,
   downloadKeys,

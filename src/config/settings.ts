@@ -4,8 +4,8 @@ import {
   isKubernetes,
   MEMBERSHIP_DEFAULTS,
   type Settings,
-} from '../core/ground/settings.ts'
-import { deriveKeys } from '../core/ground/token.ts'
+} from '../core/base/settings.ts'
+import { deriveKeys } from '../core/base/token.ts'
 import { foundingQuorum } from '../core/plan/genesis.ts'
 import { addressCapacity } from '../core/plan/mesh-addresses.ts'
 import { type ConfigLocation, locationText, NOWHERE } from './config-error.ts'

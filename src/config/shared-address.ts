@@ -1,7 +1,7 @@
 /** `address`: the one that a healthy server has. */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { type DistributionKind, isKubernetes } from '../core/ground/settings.ts'
+import { type DistributionKind, isKubernetes } from '../core/base/settings.ts'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { flagValue } from './argument-checks.ts'
 import { shown } from './config-error.ts'

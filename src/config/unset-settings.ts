@@ -1,5 +1,5 @@
 /** Settings that no file sets: `muster config apply` resets them. */
-import { CLUSTER_KEYS } from '../core/ground/setting-keys.ts'
+import { CLUSTER_KEYS } from '../core/base/setting-keys.ts'
 import { KAIROS_TABLE } from './kairos.ts'
 import type { KairosReading } from './kairos-blocks.ts'
 import type { MergedConfig } from './merged-config.ts'

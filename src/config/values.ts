@@ -1,7 +1,7 @@
 /** Types of values for the schema, with messages for people. */
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
-import { durationMs } from '../core/ground/duration.ts'
+import { durationMs } from '../core/base/duration.ts'
 import { shown } from './config-error.ts'
 import { holdsToken } from './secrecy.ts'
 

@@ -1,4 +1,4 @@
-import { compareText, type NodeId } from './ground/ids.ts'
+import { compareText, type NodeId } from './base/ids.ts'
 
 const DAY_MS = 86_400_000
 

@@ -5,9 +5,9 @@
  * `pi` means the second.
  */
 
-import { sortedBy } from './ground/codec.ts'
-import { assertNever, compareText, type NodeId } from './ground/ids.ts'
-import type { SignedRecord } from './ground/record.ts'
+import { sortedBy } from './base/codec.ts'
+import { assertNever, compareText, type NodeId } from './base/ids.ts'
+import type { SignedRecord } from './base/record.ts'
 import { type Command, type CommandAnswer, no } from './plan/commands.ts'
 import { departedOf, memberOf, type Plan } from './plan/plan.ts'
 import type { NodeState } from './state.ts'

@@ -1,12 +1,12 @@
 /** The interface between core and host: events go in, effects come out. */
 
+import type { Digest, NodeId } from './base/ids.ts'
+import type { Claim } from './base/record.ts'
+import type { Secret } from './base/secret.ts'
+import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
 import type { Era } from './eras/era.ts'
 import type { RecoverySurvey } from './eras/survey.ts'
-import type { Digest, NodeId } from './ground/ids.ts'
-import type { Claim } from './ground/record.ts'
-import type { Secret } from './ground/secret.ts'
-import type { Settings } from './ground/settings.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import type { KeptSilence } from './membership/silence.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'

@@ -9,8 +9,8 @@
 import { sha256 } from '@noble/hashes/sha2.js'
 import { bytesToHex, utf8ToBytes } from '@noble/hashes/utils.js'
 import * as z from 'zod'
-import { compareText, type Millis, type NodeId } from './ground/ids.ts'
-import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from './ground/timing.ts'
+import { compareText, type Millis, type NodeId } from './base/ids.ts'
+import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from './base/timing.ts'
 
 /** Larger than any OS image. */
 export const ARTEFACT_BYTES_MAX = 16 * 1024 ** 3

@@ -2,6 +2,8 @@
  * Does the state on this disk belong to this machine? If the disk was moved or copied, does not survive a
  * reboot, or lost promises, the node takes no part until a person decides or the cause is gone.
  */
+
+import { log, persist, type Step } from './base/step.ts'
 import { beginReplication } from './consensus/election.ts'
 import { beginRecall, OLD_COPY } from './consensus/recall.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
@@ -9,7 +11,6 @@ import { isOldCopy } from './consensus/voters.ts'
 import { leavingBlock } from './eras/enter-era.ts'
 import type { NodeStart } from './events.ts'
 import { cloneBlock, isCloneGone } from './gossip/clones.ts'
-import { log, persist, type Step } from './ground/step.ts'
 import {
   type HardwareIds,
   isOtherMachine,

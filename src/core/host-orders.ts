@@ -1,10 +1,11 @@
 /** Orders for the host, from the certified plan and this node's permits. */
+
+import { asText, sameItems } from './base/codec.ts'
+import type { Step } from './base/step.ts'
 import { isRecalling } from './consensus/recall.ts'
 import { certifiedOf, isLeader, isOldCopy, mayGiveHostOrders } from './consensus/voters.ts'
 import { distributionOrder } from './datastore/distribution.ts'
 import { errandOrder } from './errands/errand.ts'
-import { asText, sameItems } from './ground/codec.ts'
-import type { Step } from './ground/step.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { tellNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'

@@ -1,8 +1,8 @@
 /** This node's WireGuard peers: all members of the plan, with the endpoints from their records. */
 
+import { compareText } from './base/ids.ts'
 import { departureOf, planOf } from './consensus/voters.ts'
 import { recordOf } from './gossip/gossip.ts'
-import { compareText } from './ground/ids.ts'
 import type { MeshOrder } from './plan/orders.ts'
 import { memberOf } from './plan/plan.ts'
 import type { NodeState } from './state.ts'

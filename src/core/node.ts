@@ -15,6 +15,11 @@
  * of what is not on disk.
  */
 
+import { sameItems } from './base/codec.ts'
+import type { Crypto } from './base/crypto.ts'
+import { assertNever, type Millis, term } from './base/ids.ts'
+import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
+import { MESH_PATIENCE_MS } from './base/timing.ts'
 import { commandDeadlines, startCommands, takeCommand, tickCommands } from './command-routing.ts'
 import { handleLeaderRecords } from './consensus/dht.ts'
 import { beginReplication, leaderDisconnected } from './consensus/election.ts'
@@ -66,11 +71,6 @@ import {
   tickGossip,
 } from './gossip/gossip.ts'
 import { isCompatibleMessage } from './gossip/release-compatibility.ts'
-import { sameItems } from './ground/codec.ts'
-import type { Crypto } from './ground/crypto.ts'
-import { assertNever, type Millis, term } from './ground/ids.ts'
-import { type Deadline, log, NEVER, persist, type Step, send } from './ground/step.ts'
-import { MESH_PATIENCE_MS } from './ground/timing.ts'
 import { giveHostOrders } from './host-orders.ts'
 import { actResultTold } from './locks/act-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'

@@ -3,8 +3,7 @@
  * (noise) proves the sender's ID, so a message is signed only to convince a third party.
  */
 import * as z from 'zod'
-import { eraSchema } from './eras/era.ts'
-import { decode, encode } from './ground/codec.ts'
+import { decode, encode } from './base/codec.ts'
 import {
   bytesSchema,
   claimSchema,
@@ -16,8 +15,9 @@ import {
   signatureSchema,
   signedRecordSchema,
   termSchema,
-} from './ground/record.ts'
-import { CAUSES_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './ground/timing.ts'
+} from './base/record.ts'
+import { CAUSES_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
+import { eraSchema } from './eras/era.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { orderedCommandSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/genesis.ts'

@@ -1,3 +1,6 @@
+import { assertNever, type NodeId } from './base/ids.ts'
+import { type Step, send } from './base/step.ts'
+import { RECORDS_MAX } from './base/timing.ts'
 import { handleCommand, handleCommandAnswer, handleLeave } from './command-routing.ts'
 import { handleTransfer, handleVote, handleVoteRequest } from './consensus/election.ts'
 import {
@@ -22,9 +25,6 @@ import {
 } from './founding/founding.ts'
 import { considerGenesis, considerRecord, handleGenesisPull, handleGenesisShare } from './founding/joining.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
-import { assertNever, type NodeId } from './ground/ids.ts'
-import { type Step, send } from './ground/step.ts'
-import { RECORDS_MAX } from './ground/timing.ts'
 import { handlePermit, handlePermitAsk } from './locks/permits.ts'
 import { handleJoin, handleJoinAnswer } from './membership/admission.ts'
 import { handleSecret, handleSecretAsk } from './membership/secrets.ts'

@@ -1,5 +1,15 @@
 /** All that a node knows: plain data, in a defined order. */
 import * as z from 'zod'
+import { type Digest, type Millis, type NodeId, term } from './base/ids.ts'
+import {
+  bytesSchema,
+  type Claim,
+  countSchema,
+  digestSchema,
+  nodeIdSchema,
+  termSchema,
+} from './base/record.ts'
+import type { Settings } from './base/settings.ts'
 import type { CommandState, Proposals } from './command-routing.ts'
 import type { HeartbeatState } from './consensus/heartbeats.ts'
 import type { RecallState } from './consensus/recall.ts'
@@ -14,16 +24,6 @@ import type { FoundingState } from './founding/founding.ts'
 import type { JoiningState } from './founding/joining.ts'
 import type { CloneState } from './gossip/clones.ts'
 import type { GossipState } from './gossip/gossip.ts'
-import { type Digest, type Millis, type NodeId, term } from './ground/ids.ts'
-import {
-  bytesSchema,
-  type Claim,
-  countSchema,
-  digestSchema,
-  nodeIdSchema,
-  termSchema,
-} from './ground/record.ts'
-import type { Settings } from './ground/settings.ts'
 import type { ActState } from './locks/permits.ts'
 import type { AdmissionState } from './membership/admission.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'

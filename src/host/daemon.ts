@@ -4,17 +4,17 @@
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ API ─▶ network
  */
 import { type ConfigInputs, readConfig } from '../config.ts'
+import { createLog, logOptions } from './base/log/log.ts'
 import { openApi } from './daemon/api.ts'
 import { type DaemonOptions, openContext } from './daemon/context.ts'
 import { startBackupPart, startCore } from './daemon/core.ts'
+import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './daemon/ending.ts'
 import { openNetwork } from './daemon/network.ts'
 import { startDatastore, startFileParts, startMeshParts, startSystemParts } from './daemon/parts.ts'
+import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
 import { startServices } from './daemon/services.ts'
-import { createLog, logOptions } from './journal/log.ts'
-import { createMetrics } from './metrics/metrics.ts'
-import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './process/ending.ts'
-import { nameProcess, takeNotifySocket } from './process/service-manager.ts'
-import { handleSignals } from './process/signals.ts'
+import { handleSignals } from './daemon/signals.ts'
+import { createMetrics } from './observe/metrics/metrics.ts'
 
 /** @returns the exit code: 0 after a requested stop. The caller ends the process, whatever still runs. */
 export async function runDaemon(inputs: ConfigInputs, version: string): Promise<number> {

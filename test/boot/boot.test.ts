@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { gatherParts, makeDisk, makeRootImage } from '../../lab/boot/disk.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
-import type { PreparedImage, SlotStatus } from '../../src/host/slots/slot-engine.ts'
+import type { PreparedImage, SlotStatus } from '../../src/host/os/slot-engine.ts'
 import { leaveOut } from '../left-out.ts'
 
 /** Images and disks of some hundred MiB: not into a memory file system. */

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import { recordSchema } from '../../src/host/slots/engines/kairos/record.ts'
-import { uuidOfDigest } from '../../src/host/slots/engines/kairos/superblock.ts'
+import { recordSchema } from '../../src/host/os/engines/kairos/record.ts'
+import { uuidOfDigest } from '../../src/host/os/engines/kairos/superblock.ts'
 import { type CommandResult, documentOf, run } from '../cli/run.ts'
-import { machineTree } from '../host/slots/images/containers.ts'
+import { machineTree } from '../host/os/images/containers.ts'
 
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
 const CONFIG = `#cloud-config\nmuster:\n  token: ${TOKEN}\n  distribution: {kind: none}\n`

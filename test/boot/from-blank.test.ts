@@ -24,7 +24,7 @@ import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { Asker, SLOW } from '../../lab/machines/asker.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { makeFileSystem } from '../../src/host/slots/images/file-system.ts'
+import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 
 const FIRMWARE = ['BIOS', 'BIOS', 'UEFI'] as const
 const ADDRESS = '192.0.2.9'

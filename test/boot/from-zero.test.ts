@@ -24,7 +24,7 @@ import {
   startRegistry,
   tarOf,
   writeLayout,
-} from '../host/slots/images/containers.ts'
+} from '../host/os/images/containers.ts'
 
 const PARENT = '/var/tmp'
 const MACHINES = process.env.MUSTER_BOOT === 'all' ? 3 : 1

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { upgradeCommands } from '../../src/cli/bundle/bundle-text.ts'
-import type { BundleManifest } from '../../src/host/bundles/manifest.ts'
+import type { BundleManifest } from '../../src/host/os/bundles/manifest.ts'
 
 const SUM = 'a'.repeat(64)
 

@@ -7,11 +7,11 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { readConfig } from '../../src/config.ts'
-import { type Bundles, startBundles } from '../../src/host/bundles/loaded-bundles.ts'
-import type { BundleManifest } from '../../src/host/bundles/manifest.ts'
-import { type Content, startContent } from '../../src/host/content/content.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
-import { offerImage } from '../../src/host/slots/sources/image-offer.ts'
+import { type Content, startContent } from '../../src/host/downloads/content.ts'
+import { type Bundles, startBundles } from '../../src/host/os/bundles/loaded-bundles.ts'
+import type { BundleManifest } from '../../src/host/os/bundles/manifest.ts'
+import { offerImage } from '../../src/host/os/sources/image-offer.ts'
 import {
   containerOf,
   digestOf,
@@ -19,7 +19,7 @@ import {
   rootTree,
   startRegistry,
   tarOf,
-} from '../host/slots/images/containers.ts'
+} from '../host/os/images/containers.ts'
 import { useDaemon } from './daemon.ts'
 import { type CommandResult, documentOf, run, VERSION } from './run.ts'
 

@@ -1,7 +1,7 @@
 import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
+import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run } from './run.ts'
 

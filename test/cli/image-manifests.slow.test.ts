@@ -2,10 +2,10 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, expect, it } from 'vitest'
-import { copyOut } from '../../src/host/install/copy-out.ts'
-import { copyCloudConfig, readDiskImage } from '../../src/host/install/disk-image.ts'
+import { copyOut } from '../../src/tools/pxe/copy-out.ts'
+import { copyCloudConfig, readDiskImage } from '../../src/tools/pxe/disk-image.ts'
 import { makeFiles, read, TOKEN } from '../config/config-files.ts'
-import { machineTree } from '../host/slots/images/containers.ts'
+import { machineTree } from '../host/os/images/containers.ts'
 import { run } from './run.ts'
 
 const files = makeFiles()

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { clusterIn } from '../../src/cli/image/serve.ts'
 import { addWipeTarget } from '../../src/cli/image/wipe-option.ts'
-import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
+import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { documentOf, run } from './run.ts'
 
 const tokenFor = (machines: number): string =>

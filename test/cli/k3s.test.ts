@@ -1,7 +1,7 @@
 import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import type { ClusterSettings } from '../../src/core/ground/settings.ts'
+import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'

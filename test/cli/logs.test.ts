@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { LogLine } from '../../src/host/journal/log-line.ts'
+import type { LogLine } from '../../src/host/observe/journal/log-line.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, run, Screen } from './run.ts'

@@ -3,15 +3,15 @@ import { generateKeyPairSync } from 'node:crypto'
 import { join } from 'node:path'
 import { afterEach } from 'vitest'
 import { freePort } from '../../lab/machines/free-port.ts'
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import {
   type AuthorizedKeys,
   authorizedKeysSetting,
   type ClusterSettings,
-} from '../../src/core/ground/settings.ts'
-import { peerIdOf } from '../../src/host/identity/peer-id.ts'
-import { credentialsOf } from '../../src/host/remote/certificate.ts'
-import { type RemoteApi, startRemoteApi } from '../../src/host/remote/https-server.ts'
+} from '../../src/core/base/settings.ts'
+import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
+import { type RemoteApi, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
+import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
 import { eventually } from '../eventually.ts'
 import { FakeDaemon, readyStatus } from '../host/api/fixtures.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run } from './run.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { rolloutText } from '../../src/cli/rollout/rollout-text.ts'
 import { terminalOf } from '../../src/cli/terminal/terminal.ts'
-import { OS_TURN_MS } from '../../src/core/ground/timing.ts'
+import { OS_TURN_MS } from '../../src/core/base/timing.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'

@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
+import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
 

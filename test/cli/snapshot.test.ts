@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { digest } from '../../src/core/ground/ids.ts'
-import { type ListedBackup, listBackups } from '../../src/host/backups/list-backups.ts'
+import { digest } from '../../src/core/base/ids.ts'
+import { type ListedBackup, listBackups } from '../../src/host/distribution/backups/list-backups.ts'
 import { useDaemon } from './daemon.ts'
 import { documentOf, NOW, run } from './run.ts'
 

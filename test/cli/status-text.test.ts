@@ -3,7 +3,7 @@ import { statusText } from '../../src/cli/status/status-text.ts'
 import { terminalOf } from '../../src/cli/terminal/terminal.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { formingStatus, node, readyStatus } from '../host/api/fixtures.ts'
-import { healthOf, STOCK, TILL_DOWN } from '../host/health/fixtures.ts'
+import { healthOf, STOCK, TILL_DOWN } from '../host/observe/health/fixtures.ts'
 import { NOW, Screen } from './run.ts'
 
 const shown = (status: StatusDocument, screen = new Screen(), env: Record<string, string> = {}): string =>

@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { parseToken } from '../../src/core/ground/token.ts'
+import { parseToken } from '../../src/core/base/token.ts'
 import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, documentOf, run } from './run.ts'

@@ -10,7 +10,7 @@ import {
   type NodeConfig,
   readConfig,
 } from '../../src/config.ts'
-import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
+import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 
 const secret = createHash('sha256').update('a secret of the tests').digest()
 

@@ -5,7 +5,7 @@ import { stringify } from 'yaml'
 import { KAIROS_TABLE } from '../../src/config/kairos.ts'
 import { musterKeys } from '../../src/config/schema.ts'
 import { ConfigError, printableConfig } from '../../src/config.ts'
-import { encodeToken, makeToken } from '../../src/core/ground/token.ts'
+import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { EDGEVPN, makeFiles, read } from './config-files.ts'
 
 const files = makeFiles()

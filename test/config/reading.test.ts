@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { ConfigError, printableConfig } from '../../src/config.ts'
-import { encodeToken, parseToken, pinToken } from '../../src/core/ground/token.ts'
+import { encodeToken, parseToken, pinToken } from '../../src/core/base/token.ts'
 import {
   EDGEVPN,
   type Files,

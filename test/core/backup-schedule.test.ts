@@ -9,7 +9,7 @@ import {
   outdatedBackups,
   overdueMs,
 } from '../../src/core/backup-schedule.ts'
-import { nodeId } from '../../src/core/ground/ids.ts'
+import { nodeId } from '../../src/core/base/ids.ts'
 
 const HOUR = 3_600_000
 const NIGHTLY = { everyMs: 24 * HOUR, atMs: 3 * HOUR }

@@ -1,6 +1,6 @@
 /** A crowd has 32 members or more. */
 import { describe, expect, test } from 'vitest'
-import { ADMIT_PAUSE_MS, LARGE_CLUSTER_FROM } from '../../src/core/ground/timing.ts'
+import { ADMIT_PAUSE_MS, LARGE_CLUSTER_FROM } from '../../src/core/base/timing.ts'
 import type { MessageOf } from '../../src/core/protocol.ts'
 import { formed, leaderOf, logged, planIn, sent } from './cast.ts'
 

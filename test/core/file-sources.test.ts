@@ -1,5 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { millis, type NodeId, nodeId } from '../../src/core/base/ids.ts'
+import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from '../../src/core/base/timing.ts'
 import {
   artefactSchema,
   chooseSource,
@@ -9,8 +11,6 @@ import {
   originOrder,
   type SourceView,
 } from '../../src/core/file-sources.ts'
-import { millis, type NodeId, nodeId } from '../../src/core/ground/ids.ts'
-import { CONTENT_SETTLE_MS, CONTENT_STALL_MS, CONTENT_TURN_MS } from '../../src/core/ground/timing.ts'
 
 const ARTEFACT = 'ab'.repeat(32)
 const NODES = ['a', 'b', 'c', 'd'].map(nodeId)

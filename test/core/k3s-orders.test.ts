@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { K3S_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../src/core/ground/timing.ts'
+import { K3S_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../src/core/base/timing.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { DistributionFacts, HostProblem } from '../../src/core/plan/orders.ts'

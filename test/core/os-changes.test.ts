@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { statement } from '../../src/core/ground/codec.ts'
-import type { NodeId } from '../../src/core/ground/ids.ts'
+import { statement } from '../../src/core/base/codec.ts'
+import type { NodeId } from '../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { type Cause, type Decline, signDecline, signRebootResult } from '../../src/core/plan/causes.ts'
 import { beginOs, upgradeFault } from '../../src/core/plan/changes/os.ts'

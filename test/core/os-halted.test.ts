@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { OS_TURN_MS, UPGRADE_FAULT_MS } from '../../src/core/ground/timing.ts'
+import { OS_TURN_MS, UPGRADE_FAULT_MS } from '../../src/core/base/timing.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './cast.ts'
 import { configure } from './k3s-stage.ts'

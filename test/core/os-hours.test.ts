@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { DECLINE_MS } from '../../src/core/ground/timing.ts'
+import { DECLINE_MS } from '../../src/core/base/timing.ts'
 import { type Actor, leaderOf, planIn, statusIn } from './cast.ts'
 import { osOrderOf, type SlotStage, slotted, upgrade } from './os-stage.ts'
 

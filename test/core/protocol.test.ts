@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { beforeAll, describe, expect, test } from 'vitest'
-import { decode, encode } from '../../src/core/ground/codec.ts'
-import { type Digest, digest, MAX_TERM, nodeId, term } from '../../src/core/ground/ids.ts'
-import type { SignedRecord } from '../../src/core/ground/record.ts'
-import { RECORD_BYTES_MAX } from '../../src/core/ground/record.ts'
-import { RECORDS_MAX, RECORDS_PER_MESSAGE } from '../../src/core/ground/timing.ts'
+import { decode, encode } from '../../src/core/base/codec.ts'
+import { type Digest, digest, MAX_TERM, nodeId, term } from '../../src/core/base/ids.ts'
+import type { SignedRecord } from '../../src/core/base/record.ts'
+import { RECORD_BYTES_MAX } from '../../src/core/base/record.ts'
+import { RECORDS_MAX, RECORDS_PER_MESSAGE } from '../../src/core/base/timing.ts'
 import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
 import {
   decodeMessage,

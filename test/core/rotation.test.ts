@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { digest } from '../../src/core/ground/ids.ts'
+import { digest } from '../../src/core/base/ids.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import { type Actor, type Cast, formed, planIn, statusIn } from './cast.ts'

@@ -9,8 +9,8 @@ import { createServer, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
-import { digest } from '../../src/core/ground/ids.ts'
-import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/ground/settings.ts'
+import { digest } from '../../src/core/base/ids.ts'
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { HostProblem, KubernetesOrder } from '../../src/core/plan/orders.ts'
 import { problemOf } from '../../src/host/distribution/datastore-problems.ts'
@@ -23,9 +23,9 @@ import { ChecksumCache } from '../../src/host/distribution/kubernetes/program/fe
 import { findProgram } from '../../src/host/distribution/kubernetes/program/program.ts'
 import { runHooks } from '../../src/host/distribution/kubernetes/start/hooks.ts'
 import { writeMarker } from '../../src/host/distribution/marker.ts'
-import { type PreflightConfig, runCheck } from '../../src/host/preflight/checks.ts'
-import { checkEnvironment } from '../../src/host/preflight/environment.ts'
-import { checkListenAddresses } from '../../src/host/preflight/listen-addresses.ts'
+import { type PreflightConfig, runCheck } from '../../src/host/observe/preflight/checks.ts'
+import { checkEnvironment } from '../../src/host/observe/preflight/environment.ts'
+import { checkListenAddresses } from '../../src/host/observe/preflight/listen-addresses.ts'
 
 /** A directory stands for the whole machine. */
 export interface HintMachine {

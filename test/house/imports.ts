@@ -14,6 +14,9 @@ interface Room {
 const ANY = /./
 const NONE = /^$/
 
+const orOfHost = (others: RegExp, files: readonly string[]): RegExp =>
+  new RegExp(`${others.source}|^src/host/(${files.join('|')})\\.ts$`)
+
 export const ROOMS: Readonly<Record<string, Room>> = {
   core: {
     is: /^src\/core\//,
@@ -27,18 +30,58 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     packages: ANY,
   },
   host: { is: /^src\/host\//, from: /^src\/core\//, packages: ANY },
+  // What never runs in the daemon: most of it on a laptop.
+  tools: { is: /^src\/tools\//, from: /^src\/(core|host)\//, packages: ANY },
   // Parsers and defaults that the host already has.
   config: {
     is: /^src\/config(\/|\.ts$)/,
-    from: /^src\/core\/|^src\/host\/(network\/(addresses\/addresses|errors)|kairos\/(cloud-config|other-provider)|mesh\/mesh|files\/text-encoding|notices\/webhook-payload|backups\/s3-(address|keys)|slots\/slot-settings|slots\/images\/(minisign|registry\/reference))\.ts$/,
+    from: orOfHost(/^src\/(core|host\/base)\//, [
+      'distribution/backups/s3-address',
+      'distribution/backups/s3-keys',
+      'net/mesh/mesh',
+      'net/p2p/addresses/addresses',
+      'net/p2p/errors',
+      'observe/notices/webhook-payload',
+      'os/images/minisign',
+      'os/images/registry/reference',
+      'os/kairos/cloud-config',
+      'os/kairos/other-provider',
+      'os/slot-settings',
+    ]),
     packages: ANY,
   },
   // A thin client of the daemon. `up` starts one, and both name processes, tell errors apart, and write ages
-  // and files alike. `reset`, `doctor`, `image` and most of `bundle` work without one, as do a rendezvous, a
-  // k3s that muster did not start, and a trial whose muster does not start.
+  // alike. `reset` and `doctor` work without one, as does a trial whose muster does not start.
   cli: {
     is: /^src\/cli\//,
-    from: /^src\/core\/|^src\/config(\/|\.ts$)|^src\/host\/(daemon|errands\/(gated-process|process-identity)|files\/(checksum|text-encoding|durable-file)|process\/(left-running|own-command-line)|state\/reset|identity\/peer-id|apps\/app-report|backups\/existing\/backup|bundles\/(make|manifest|muster-packages|parts|read)|content\/fetch-text|distribution\/kubernetes\/program\/inspect|disk-images\/make|install\/(machines|serve|stick)|kairos\/process|preflight\/(checks|environment|kubernetes-program|listen-addresses)|rendezvous\/rendezvous-server|slots\/turn\/failed-start|journal\/log-line|inquiry\/offline-support|api\/(answer-schemas|client|errors|http|status-text|view)|page\/(assets|content-security-policy|render-page)|remote\/(certificate|https-client)|[a-z/-]*errors)\.ts$/,
+    from: orOfHost(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
+      'api/answer-schemas',
+      'api/client',
+      'api/http',
+      'api/page/assets',
+      'api/page/content-security-policy',
+      'api/page/render-page',
+      'api/remote/certificate',
+      'api/remote/https-client',
+      'api/status-text',
+      'daemon',
+      'distribution/kubernetes/program/inspect',
+      'downloads/fetch-text',
+      'observe/apps/app-report',
+      'observe/inquiry/offline-support',
+      'observe/journal/log-line',
+      'observe/left-running',
+      'observe/preflight/checks',
+      'observe/preflight/environment',
+      'observe/preflight/kubernetes-program',
+      'observe/preflight/listen-addresses',
+      'os/bundles/manifest',
+      'os/bundles/read',
+      'os/errands/gated-process',
+      'os/turn/failed-start',
+      'state/identity/peer-id',
+      'state/reset',
+    ]),
     packages: ANY,
   },
   main: { is: /^src\/main\.ts$/, from: /^src\/|^package\.json$/, packages: ANY },
@@ -59,7 +102,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
  * because it is an import away. Types may come from anywhere: the state is made of all parts.
  */
 const FLOORS: readonly (readonly string[])[] = [
-  ['ground'],
+  ['base'],
   ['kubernetes'],
   ['plan'],
   ['gossip'],
@@ -104,16 +147,29 @@ export function floorFaults(source: SourceFile): RuleFault[] {
   })
 }
 
+/** The lowest first. Each imports only those before it, types included (docs/developing.md). */
+const LAYERS = ['base', 'state', 'net', 'downloads', 'distribution', 'os', 'observe', 'api', 'daemon']
+
+/** @returns null for what is not of the host; -1 for a folder that is no layer */
+function layerOf(path: string): number | null {
+  const folder = /^src\/host\/([\w-]+)/.exec(path)?.[1]
+  return folder === undefined ? null : LAYERS.indexOf(folder)
+}
+
 export function importFaults(source: SourceFile): RuleFault[] {
   const own = Object.entries(ROOMS).find(([, { is }]) => is.test(source.path))
   if (own === undefined) return [faultAt(source, 0, 'it is in no room that the import rules know')]
   const [name, room] = own
   const faults: RuleFault[] = []
+  const layer = layerOf(source.path)
+  if (layer === -1) return [faultAt(source, 0, 'its folder is none of the host’s layers')]
   const check = (specifier: string, offset: number): void => {
     const isFile = specifier.startsWith('.')
     const target = isFile ? posix.join(posix.dirname(source.path), specifier) : specifier
     const isAllowed = isFile ? room.is.test(target) || room.from.test(target) : room.packages.test(target)
     if (!isAllowed) faults.push(faultAt(source, offset, `${name} must not import ${target}`))
+    else if (layer !== null && (layerOf(target) ?? 0) > layer)
+      faults.push(faultAt(source, offset, `it must not import ${target}, which is a layer above it`))
   }
   const { staticImports, staticExports, dynamicImports } = source.module
   for (const { moduleRequest, start } of staticImports) check(moduleRequest.value, start)

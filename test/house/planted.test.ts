@@ -27,17 +27,25 @@ describe('an import against the arrows is found', () => {
     ['src/core/planted.ts', "export * from '../host/log.ts'", 'core must not import src/host/log.ts'],
     ['src/core/planted.ts', "export const a = import('node:fs')", 'core must not import node:fs'],
     ['src/core/a/planted.ts', "import '../../config.ts'", 'core must not import src/config.ts'],
-    ['src/host/planted.ts', "import '../cli/command.ts'", 'host must not import src/cli/command.ts'],
-    ['src/host/mesh/planted.ts', "import '../../config.ts'", 'host must not import src/config.ts'],
-    ['src/host/planted.ts', "import '../main.ts'", 'host must not import src/main.ts'],
-    ['src/host/planted.ts', "import '../../sim/random.ts'", 'host must not import sim/random.ts'],
+    ['src/host/os/planted.ts', "import '../../cli/command.ts'", 'host must not import src/cli/command.ts'],
+    ['src/host/net/planted.ts', "import '../../config.ts'", 'host must not import src/config.ts'],
+    ['src/host/os/planted.ts', "import '../../main.ts'", 'host must not import src/main.ts'],
+    ['src/host/os/planted.ts', "import '../../../sim/random.ts'", 'host must not import sim/random.ts'],
     ['src/config/planted.ts', "import '../host/log.ts'", 'config must not import src/host/log.ts'],
-    ['src/cli/planted.ts', "import '../host/mesh/mesh.ts'", 'cli must not import src/host/mesh/mesh.ts'],
+    [
+      'src/cli/planted.ts',
+      "import '../host/net/mesh/mesh.ts'",
+      'cli must not import src/host/net/mesh/mesh.ts',
+    ],
     ['src/cli/planted.ts', "import '../host/driver.ts'", 'cli must not import src/host/driver.ts'],
     ['src/main.ts', "import '../test/lab/lab.ts'", 'main must not import test/lab/lab.ts'],
     ['sim/planted.ts', "import '../test/core/stories.ts'", 'sim must not import test/core/stories.ts'],
     ['scripts/planted.ts', "import '../src/main.ts'", 'scripts must not import src/main.ts'],
-    ['src/host/planted.ts', 'export const a = (b: string) => import(b)', 'no tool can follow it'],
+    ['src/host/os/planted.ts', 'export const a = (b: string) => import(b)', 'no tool can follow it'],
+    ['src/host/net/planted.ts', "import type { A } from '../os/a.ts'", 'which is a layer above it'],
+    ['src/host/base/planted.ts', "export const a = import('../state/a.ts')", 'which is a layer above it'],
+    ['src/host/planted/planted.ts', 'export const a = 1', 'none of the host’s layers'],
+    ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'in no room'],
   ] as const)('%s: %s', ([path, text, message]) => {
     const faults = faultsOf(importFaults, path, text)
@@ -48,7 +56,7 @@ describe('an import against the arrows is found', () => {
   it('and one along them is none', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
     expect(faultsOf(importFaults, 'src/core/planted.ts', core)).toEqual([])
-    expect(faultsOf(importFaults, 'src/host/mesh/planted.ts', "import '../../core/ids.ts'")).toEqual([])
+    expect(faultsOf(importFaults, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
     expect(faultsOf(importFaults, 'src/cli/planted.ts', "import '../host/api/client.ts'")).toEqual([])
     expect(faultsOf(importFaults, 'src/host/daemon.ts', "import '../config.ts'")).toEqual([])
   })
@@ -61,7 +69,7 @@ describe('a floor of the core that rests on one above it is found', () => {
       "import { isPermitted } from '../locks/permits.ts'",
       'src/core/locks/permits.ts',
     ],
-    ['src/core/ground/planted.ts', "export { step } from '../node.ts'", 'src/core/node.ts'],
+    ['src/core/base/planted.ts', "export { step } from '../node.ts'", 'src/core/node.ts'],
     ['src/core/plan/changes/planted.ts', "import '../../gossip/gossip.ts'", 'src/core/gossip/gossip.ts'],
     ['src/core/attic/planted.ts', 'export const a = 1', 'on no floor'],
   ] as const)('%s: %s', ([path, text, message]) => {
@@ -71,7 +79,7 @@ describe('a floor of the core that rests on one above it is found', () => {
   })
 
   it('and one that rests on those below, or takes a type, is none', () => {
-    const text = "import { a } from '../ground/ids.ts'\nimport type { B } from '../node.ts'\nimport 'zod'"
+    const text = "import { a } from '../base/ids.ts'\nimport type { B } from '../node.ts'\nimport 'zod'"
     expect(faultsOf(floorFaults, 'src/core/locks/planted.ts', text)).toEqual([])
     expect(faultsOf(floorFaults, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
     expect(faultsOf(floorFaults, 'src/host/planted.ts', "import '../core/node.ts'")).toEqual([])

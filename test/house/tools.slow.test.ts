@@ -38,7 +38,7 @@ const plants: readonly Plant[] = [
     'an enum': ['export enum A {}', /TS1294/],
     'a namespace': ['export namespace a { export const b = 1 }', /TS1294/],
     'a parameter property': ['export class A { constructor(readonly b: number) {} }', /TS1294/],
-    'a type imported as a value': ["import { Log } from '../journal/log.ts'\nexport type A = Log", /TS1484/],
+    'a type imported as a value': ["import { Log } from '../base/log/log.ts'\nexport type A = Log", /TS1484/],
     'a file that is not there': ["export { a } from './not-there.ts'", /TS2307/],
   } as const).map(([what, [text, said]]) => plant(TYPES, what, 'src/host', text, said)),
   ...Object.entries({
@@ -93,8 +93,8 @@ describe('npm run check', () => {
       writeFileSync(join(tree, path), `/** Planted. */\n${text}\n`)
     }
     writeFileSync(
-      join(tree, 'src/core/ground/ids.ts'),
-      readFileSync(join(ROOT, 'src/core/ground/ids.ts'), 'utf8') + UNUSED_EXPORT,
+      join(tree, 'src/core/base/ids.ts'),
+      readFileSync(join(ROOT, 'src/core/base/ids.ts'), 'utf8') + UNUSED_EXPORT,
     )
     const devDependencies = { ...packageJson.devDependencies, [UNUSED_PACKAGE]: '1.0.0' }
     writeFileSync(join(tree, 'package.json'), JSON.stringify({ ...packageJson, devDependencies }))

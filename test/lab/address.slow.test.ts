@@ -1,7 +1,7 @@
 /** A fourth machine, which is none of the cluster, asks. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/ground/timing.ts'
+import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS } from '../../src/core/base/timing.ts'
 import {
   type Cluster,
   createCluster,

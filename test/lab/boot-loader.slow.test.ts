@@ -9,7 +9,7 @@ const ROOT = join(import.meta.dirname, '../..')
 
 const WORK = `
 import { execFileSync } from 'node:child_process'
-import { slotDisk } from '${ROOT}/src/host/slots/engines/kairos/slot-disk.ts'
+import { slotDisk } from '${ROOT}/src/host/os/engines/kairos/slot-disk.ts'
 const [image, mountPoint] = process.argv.slice(1)
 const disk = slotDisk({ mountPoint, oemPoint: '/nowhere', recoveryPoint: '/nowhere' })
 const seen = (name) => execFileSync('debugfs', ['-R', 'cat ' + name, image], { stdio: ['ignore', 'pipe', 'ignore'] }).toString()

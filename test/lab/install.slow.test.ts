@@ -9,7 +9,7 @@ import type { LabHost } from '../../lab/machines/host.ts'
 import { createLan, type Wires } from '../../lab/machines/network.ts'
 import { inNetworkOf } from '../../lab/machines/switch.ts'
 import { run } from '../cli/run.ts'
-import { machineTree } from '../host/slots/images/containers.ts'
+import { machineTree } from '../host/os/images/containers.ts'
 import { type Cluster, createCluster, PATIENCE_MS, startAll, untilReady } from './cluster.ts'
 
 /** The laptop's card, which is the switch's own. */

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { kairosStages } from '../../src/host/slots/engines/kairos/stages.ts'
-import { systemShell } from '../../src/host/slots/shell.ts'
+import { kairosStages } from '../../src/host/os/engines/kairos/stages.ts'
+import { systemShell } from '../../src/host/os/shell.ts'
 
 let directory: string
 beforeEach(() => {

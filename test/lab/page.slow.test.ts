@@ -6,8 +6,8 @@ import { useDaemon } from '../cli/daemon.ts'
 import { type ServedPage, servePage } from '../cli/visitor.ts'
 import { eventually } from '../eventually.ts'
 import { node, readyStatus } from '../host/api/fixtures.ts'
-import { type Browser, startBrowser } from '../host/page/browser.ts'
-import { busyStatus, longHistory, MARKUP } from '../host/page/busy.ts'
+import { type Browser, startBrowser } from '../host/api/page/browser.ts'
+import { busyStatus, longHistory, MARKUP } from '../host/api/page/busy.ts'
 
 const lab = useDaemon()
 let page: ServedPage

@@ -7,12 +7,12 @@ import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { freePort } from '../../lab/machines/free-port.ts'
-import { nodeId } from '../../src/core/ground/ids.ts'
-import { createMetrics } from '../../src/host/metrics/metrics.ts'
-import { startPageServer } from '../../src/host/page/page-server.ts'
+import { nodeId } from '../../src/core/base/ids.ts'
+import { startPageServer } from '../../src/host/api/page/page-server.ts'
+import { createMetrics } from '../../src/host/observe/metrics/metrics.ts'
 import { eventually } from '../eventually.ts'
 import { FakeDaemon } from '../host/api/fixtures.ts'
-import { busyStatus } from '../host/page/busy.ts'
+import { busyStatus } from '../host/api/page/busy.ts'
 
 const CONFIG = join(import.meta.dirname, '../../config/prometheus')
 

@@ -6,7 +6,7 @@ import { expect, it } from 'vitest'
 import { RandomOperator } from '../../lab/operator/play.ts'
 import { OperatorSite } from '../../lab/operator/site.ts'
 import { drawSteps } from '../../lab/operator/steps.ts'
-import { errorText } from '../../src/core/ground/error-text.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
 import { theProgram } from './cluster.ts'
 
 const SEED = Number(process.env.OPERATOR_SEED ?? 1)

@@ -12,8 +12,8 @@ import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { findProgram } from '../../lab/machines/program.ts'
-import { deriveKeys, parseToken } from '../../src/core/ground/token.ts'
-import { loadOrCreateIdentity } from '../../src/host/identity/identity.ts'
+import { deriveKeys, parseToken } from '../../src/core/base/token.ts'
+import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../src/host/state/store.ts'
 
 /** For what must not survive a reboot. */

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { answerEvent } from '../../src/host/kairos/provider.ts'
+import { answerEvent } from '../../src/tools/kairos-provider/provider.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 let directory: string
@@ -48,7 +48,7 @@ function limitsOf(unit: string): string[] {
 
 const WORK = `
 import { readFileSync, writeFileSync } from 'node:fs'
-import { slotDisk } from '${ROOT}/src/host/slots/engines/kairos/slot-disk.ts'
+import { slotDisk } from '${ROOT}/src/host/os/engines/kairos/slot-disk.ts'
 const [mountPoint] = process.argv.slice(1)
 const mount = () => readFileSync('/proc/self/mounts', 'utf8').split('\\n').find((line) => line.includes(mountPoint))
 const isReadOnly = () => / ro[, ]/.test(mount())

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { Datastore } from '../../sim/datastore.ts'
-import { term } from '../../src/core/ground/ids.ts'
+import { term } from '../../src/core/base/ids.ts'
 import type { DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import { nodeId, term } from '../../src/core/ground/ids.ts'
+import { nodeId, term } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { planIn } from '../core/cast.ts'
 

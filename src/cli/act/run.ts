@@ -10,7 +10,7 @@ import { errandSchema } from '../../core/plan/errand-rollout.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { durationText } from '../../host/api/status-text.ts'
-import { type GatedProcess, startGatedProcess } from '../../host/errands/gated-process.ts'
+import { type GatedProcess, startGatedProcess } from '../../host/os/errands/gated-process.ts'
 import {
   type CommandOptions,
   confirmSendPrint,

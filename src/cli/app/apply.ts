@@ -1,5 +1,5 @@
 import type { Command as Verb } from 'commander'
-import { type AppReport, objectText } from '../../host/apps/app-report.ts'
+import { type AppReport, objectText } from '../../host/observe/apps/app-report.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'

@@ -1,9 +1,9 @@
 /** What `app apply` and `app remove` share: their options, the question, the command, and the wait. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as Verb } from 'commander'
-import { isKubernetes } from '../../core/ground/settings.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
 import { durationText } from '../../host/api/status-text.ts'
-import type { AppReport } from '../../host/apps/app-report.ts'
+import type { AppReport } from '../../host/observe/apps/app-report.ts'
 import {
   type CommandOptions,
   confirmAndSend,

@@ -1,5 +1,5 @@
 /** Says what Kubernetes deletes when a manifest changes or goes. */
-import { type AppObject, type AppReport, objectText } from '../../host/apps/app-report.ts'
+import { type AppObject, type AppReport, objectText } from '../../host/observe/apps/app-report.ts'
 import { plain } from '../terminal/plain.ts'
 
 /** Most kinds have a namespace, and k3s puts objects that name none into `default`. */

@@ -1,10 +1,10 @@
 /** What a change of the cluster's settings deletes in Kubernetes, for the verbs of `muster config`. */
 import { readManifest } from '../../config/manifest/read-manifest.ts'
 import type { LocalManifest } from '../../config/manifests.ts'
-import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import type { AppObject } from '../../host/apps/app-report.ts'
+import type { AppObject } from '../../host/observe/apps/app-report.ts'
 import { deletionLines, inBoth, unknownDeletions, without } from './deletions.ts'
 import { appObjectOf } from './manifest-source.ts'
 

@@ -1,5 +1,5 @@
-import { shellWord } from '../../core/ground/shell-quoted.ts'
-import { type BundledFile, type BundleManifest, filesOf } from '../../host/bundles/manifest.ts'
+import { shellWord } from '../../core/base/shell-quoted.ts'
+import { type BundledFile, type BundleManifest, filesOf } from '../../host/os/bundles/manifest.ts'
 import { sizeText } from '../snapshot/backup-text.ts'
 import { plain } from '../terminal/plain.ts'
 import { table } from '../terminal/table.ts'

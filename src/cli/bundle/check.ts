@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Command } from 'commander'
-import { readBundle } from '../../host/bundles/read.ts'
+import { readBundle } from '../../host/os/bundles/read.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { sizeText } from '../snapshot/backup-text.ts'
 import { plain } from '../terminal/plain.ts'

@@ -3,9 +3,9 @@ import { rename, rm, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
-import { errorCode } from '../../core/ground/error-text.ts'
+import { errorCode } from '../../core/base/error-text.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { sha256Of } from '../../host/files/checksum.ts'
+import { sha256Of } from '../../host/base/files/checksum.ts'
 import {
   type Context,
   type JsonOption,

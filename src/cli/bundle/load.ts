@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import type { StatusDocument } from '../../core/status/status.ts'
-import type { BundleManifest } from '../../host/bundles/manifest.ts'
+import type { BundleManifest } from '../../host/os/bundles/manifest.ts'
 import {
   type Context,
   type JsonOption,

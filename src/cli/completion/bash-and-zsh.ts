@@ -1,5 +1,5 @@
 /** Completion for bash and zsh. */
-import { shellQuoted } from '../../core/ground/shell-quoted.ts'
+import { shellQuoted } from '../../core/base/shell-quoted.ts'
 import type { CompletionOption, CompletionValue, CompletionVerb, CompletionWord } from './completion-words.ts'
 
 /** For `eval` or ~/.local/share/bash-completion/completions. */

@@ -3,7 +3,7 @@
  * versions of all machines.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 import { downgradeIn } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import type { DaemonClient } from '../../host/api/client.ts'

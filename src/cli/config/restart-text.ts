@@ -1,6 +1,6 @@
 /** Says where new settings restart k3s or k0s. Each machine decides that itself, by its restart fingerprint. */
 import { isDeepStrictEqual } from 'node:util'
-import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 
 /**

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { stringify } from 'yaml'
 import { clusterKeys } from '../../config/cluster-keys.ts'
 import { withoutSecrets } from '../../config/secrecy.ts'
-import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 
 export interface SettingChange {
   readonly key: string

@@ -1,7 +1,7 @@
 /** Sends a command about the cluster: who and why, the question, the signature, the answer. */
 import { hostname, userInfo } from 'node:os'
 import type { Command as Verb } from 'commander'
-import { digest } from '../../core/ground/ids.ts'
+import { digest } from '../../core/base/ids.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'

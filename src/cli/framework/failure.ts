@@ -1,10 +1,10 @@
 /** Turns errors into exit codes and messages. */
 import { ConfigError, locationText } from '../../config/config-error.ts'
-import { HintedError } from '../../core/ground/hinted-error.ts'
-import { TokenError } from '../../core/ground/token.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
+import { TokenError } from '../../core/base/token.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
-import { NetworkError } from '../../host/network/errors.ts'
-import { OnTrialError } from '../../host/slots/turn/trial-errors.ts'
+import { NetworkError } from '../../host/net/p2p/errors.ts'
+import { OnTrialError } from '../../host/os/turn/trial-errors.ts'
 import { EXIT, UsageError, VerbError } from './errors.ts'
 
 export interface Failure {

@@ -1,4 +1,4 @@
-import { SERVER_LATENCY_MAX_MS } from '../../core/ground/timing.ts'
+import { SERVER_LATENCY_MAX_MS } from '../../core/base/timing.ts'
 import type { CommandSpec } from '../framework/command-spec.ts'
 
 const NODE = 'its name, or the beginning of its ID'

@@ -1,8 +1,8 @@
 /** `muster operator add`, `remove` and `list`: the keys in the plan, which all members know at once. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as Verb } from 'commander'
-import { type NodeId, nodeId } from '../../core/ground/ids.ts'
-import { type AuthorizedKeys, authorizedKeysIn, authorizedKeysSetting } from '../../core/ground/settings.ts'
+import { type NodeId, nodeId } from '../../core/base/ids.ts'
+import { type AuthorizedKeys, authorizedKeysIn, authorizedKeysSetting } from '../../core/base/settings.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,

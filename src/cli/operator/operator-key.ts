@@ -5,19 +5,19 @@
 import { createPrivateKey, generateKeyPairSync, type KeyObject, sign as signBytes } from 'node:crypto'
 import { closeSync, fstatSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { bytesOf } from '../../core/base/codec.ts'
+import { errorCode } from '../../core/base/error-text.ts'
+import type { Digest, NodeId } from '../../core/base/ids.ts'
 import { type Era, eraStatement } from '../../core/eras/era.ts'
-import { bytesOf } from '../../core/ground/codec.ts'
-import { errorCode } from '../../core/ground/error-text.ts'
-import type { Digest, NodeId } from '../../core/ground/ids.ts'
 import {
   type Command,
   commandSchema,
   commandStatement,
   type SignedCommand,
 } from '../../core/plan/commands.ts'
-import { decodeText } from '../../host/files/text-encoding.ts'
-import { peerIdOf } from '../../host/identity/peer-id.ts'
-import { credentialsOf, type KeyCredentials } from '../../host/remote/certificate.ts'
+import { credentialsOf, type KeyCredentials } from '../../host/api/remote/certificate.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { peerIdOf } from '../../host/state/identity/peer-id.ts'
 import { VerbError } from '../framework/errors.ts'
 
 /** It has 119 bytes. */

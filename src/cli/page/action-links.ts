@@ -6,7 +6,7 @@ import {
   type StatusNode,
   type StatusRollout,
 } from '../../core/status/status.ts'
-import type { Html, PageActions } from '../../host/page/render-page.ts'
+import type { Html, PageActions } from '../../host/api/page/render-page.ts'
 import { PAGE_ACTIONS } from './actions.ts'
 
 type Link = readonly [words: string, label: string, known?: Readonly<Record<string, string>>]

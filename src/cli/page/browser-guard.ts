@@ -12,7 +12,7 @@ import { bodyLimit } from 'hono/body-limit'
 import { getCookie, setCookie } from 'hono/cookie'
 import { csrf } from 'hono/csrf'
 import { html } from 'hono/html'
-import { contentSecurityPolicy } from '../../host/page/content-security-policy.ts'
+import { contentSecurityPolicy } from '../../host/api/page/content-security-policy.ts'
 import { addErrorPages, smallPage } from './layout.ts'
 
 export interface BrowserGuard {

@@ -1,7 +1,7 @@
 /** The first page if there are several clusters. */
 import { html } from 'hono/html'
+import type { Html } from '../../host/api/page/render-page.ts'
 import { ageText } from '../../host/api/status-text.ts'
-import type { Html } from '../../host/page/render-page.ts'
 import type { SiteSummary } from '../sites/sites.ts'
 import { htmlDocument } from './layout.ts'
 

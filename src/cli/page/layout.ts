@@ -1,9 +1,9 @@
 import type { Hono } from 'hono'
 import { html } from 'hono/html'
 import { HTTPException } from 'hono/http-exception'
-import { errorText } from '../../core/ground/error-text.ts'
-import type { Asset } from '../../host/page/assets.ts'
-import type { Html } from '../../host/page/render-page.ts'
+import { errorText } from '../../core/base/error-text.ts'
+import type { Asset } from '../../host/api/page/assets.ts'
+import type { Html } from '../../host/api/page/render-page.ts'
 import { failureOf } from '../framework/failure.ts'
 import { plain } from '../terminal/plain.ts'
 

@@ -1,6 +1,6 @@
 import type { Command as Verb } from 'commander'
 import type { z } from 'zod'
-import { OS_TURN_MS } from '../../core/ground/timing.ts'
+import { OS_TURN_MS } from '../../core/base/timing.ts'
 import { limitsSchema } from '../../core/plan/os.ts'
 import { rolloutKind, type StatusDocument } from '../../core/status/status.ts'
 import {

@@ -1,5 +1,5 @@
 /** Rolls back settings, after a finished or halted rollout. */
-import type { ClusterSettings } from '../../core/ground/settings.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 import { manifestsOf, withManifests } from '../../core/kubernetes/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'

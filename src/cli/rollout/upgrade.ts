@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { InvalidArgumentError, type Command as Verb } from 'commander'
 import type { ZodError } from 'zod'
-import { errorText } from '../../core/ground/error-text.ts'
+import { errorText } from '../../core/base/error-text.ts'
 import {
   DEFAULT_POLICY,
   imageOf,

@@ -1,10 +1,10 @@
 /** `muster context add`: first contact with a cluster. The user decides whether to trust its members. */
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import type { NodeId } from '../../core/ground/ids.ts'
+import type { NodeId } from '../../core/base/ids.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { clientOver } from '../../host/api/client.ts'
-import { memberAddressText, overHttps } from '../../host/remote/https-client.ts'
+import { memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'

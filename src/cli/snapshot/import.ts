@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { stringify } from 'yaml'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
-import { backUpExisting, type ExistingBackup } from '../../host/backups/existing/backup.ts'
+import { backUpExisting, type ExistingBackup } from '../../tools/import/backup.ts'
 import {
   type ConfigOption,
   type Context,

@@ -1,4 +1,4 @@
-import { durationMs } from '../../core/ground/duration.ts'
+import { durationMs } from '../../core/base/duration.ts'
 import { UsageError } from '../framework/errors.ts'
 
 /** A week: more is a typing error. */

@@ -86,13 +86,13 @@ export function processIo(): Io {
         const { runDaemon } = await import('../../host/daemon.ts')
         return await runDaemon(inputs, version)
       } catch (error) {
-        const { afterFailedStart } = await import('../../host/slots/turn/failed-start.ts')
+        const { afterFailedStart } = await import('../../host/os/turn/failed-start.ts')
         const { stateDirectoryOf } = await import('../../config/host-settings.ts')
         throw await afterFailedStart(error, inputs.env, stateDirectoryOf(inputs))
       }
     },
     async answerKairos(event, text, version) {
-      const { answerKairos } = await import('../../host/kairos/process.ts')
+      const { answerKairos } = await import('../../tools/kairos-provider/process.ts')
       return answerKairos(event, text, version)
     },
   }

@@ -3,7 +3,7 @@
  * quote command lines with tokens.
  */
 import { stripVTControlCharacters } from 'node:util'
-import { mapTexts, plainText } from '../../core/ground/redact.ts'
+import { mapTexts, plainText } from '../../core/base/redact.ts'
 
 export function plain(text: string): string {
   return plainText(stripVTControlCharacters(text.toWellFormed()))

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { TOKEN_VERSION, type Token } from '../../core/ground/token.ts'
+import { TOKEN_VERSION, type Token } from '../../core/base/token.ts'
 import {
   type ConfigOption,
   type Context,

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import type { Command } from 'commander'
-import { encodeToken, makeToken } from '../../core/ground/token.ts'
+import { encodeToken, makeToken } from '../../core/base/token.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 

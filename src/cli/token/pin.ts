@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { encodeToken, parseToken, pinToken, type Token } from '../../core/ground/token.ts'
+import { encodeToken, parseToken, pinToken, type Token } from '../../core/base/token.ts'
 import {
   type ConfigOption,
   type Context,

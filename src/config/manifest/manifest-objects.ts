@@ -1,6 +1,6 @@
 /** A manifest's objects with all their fields, for the daemon. */
 import { setImmediate } from 'node:timers/promises'
-import { decodeText } from '../../host/files/text-encoding.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { yamlDocuments } from './kubernetes-yaml.ts'
 import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-manifest.ts'
 

@@ -1,5 +1,5 @@
 /** Reads a manifest as Kubernetes' programs do, and says beforehand what they will not take. */
-import { decodeText } from '../../host/files/text-encoding.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../config-files.ts'
 import { stray } from '../pasted-text.ts'
 import { type Remark, yamlDocuments } from './kubernetes-yaml.ts'

@@ -1,7 +1,7 @@
 /** Leaders publish their election in the DHT, and nodes that find it dial them. */
 
-import { after, log, type Step } from '../ground/step.ts'
-import { PUBLISH_MS } from '../ground/timing.ts'
+import { after, log, type Step } from '../base/step.ts'
+import { PUBLISH_MS } from '../base/timing.ts'
 import { type LeaderRecord, leaderRecordKey, verifyLeaderRecord } from './leader-record.ts'
 import { checkForgottenVote } from './recall.ts'
 import type { Leadership } from './roles.ts'

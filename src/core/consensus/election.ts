@@ -3,7 +3,7 @@
  * terms.ts has compared each message's term before.
  */
 
-import { type Millis, millis, type NodeId, type Term, term } from '../ground/ids.ts'
+import { type Millis, millis, type NodeId, type Term, term } from '../base/ids.ts'
 import {
   after,
   type Deadline,
@@ -15,7 +15,7 @@ import {
   type Step,
   send,
   sendAll,
-} from '../ground/step.ts'
+} from '../base/step.ts'
 import {
   ELECTION_BROKEN_JITTER_MS,
   ELECTION_BROKEN_MIN_MS,
@@ -23,7 +23,7 @@ import {
   LEADER_QUORUM_MS,
   LEADER_RECONNECT_MS,
   LEADERLESS_ELECTION_MIN_MS,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import { isLeaving, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
 import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'

@@ -1,5 +1,5 @@
 /** How often agents send heartbeats, and when silence counts. Large clusters spare the leader. */
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import {
   CONNECTED_SILENT_MS,
   FACTS_REPEAT_MS,
@@ -9,7 +9,7 @@ import {
   LEADER_QUORUM_MS,
   MEMBER_HEARTBEAT_MS,
   SILENT_MS,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
 import { isLargeCluster, planOf, votersOf } from './voters.ts'
 

@@ -3,13 +3,13 @@
  * the leader's. Both get back changes of the leader's view, which lives only in memory.
  */
 
+import { asText, sortedBy } from '../base/codec.ts'
+import type { Millis, NodeId, Term } from '../base/ids.ts'
+import { eraTag, millis, term } from '../base/ids.ts'
+import { MANIFESTS_AT_ONCE_SINCE } from '../base/record.ts'
+import { after, type Deadline, type Step, send } from '../base/step.ts'
+import { FACTS_REPEAT_MS, LEADER_HEARTBEAT_MS, MEMBER_HEARTBEAT_MS, RECONNECT_MS } from '../base/timing.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { asText, sortedBy } from '../ground/codec.ts'
-import type { Millis, NodeId, Term } from '../ground/ids.ts'
-import { eraTag, millis, term } from '../ground/ids.ts'
-import { MANIFESTS_AT_ONCE_SINCE } from '../ground/record.ts'
-import { after, type Deadline, type Step, send } from '../ground/step.ts'
-import { FACTS_REPEAT_MS, LEADER_HEARTBEAT_MS, MEMBER_HEARTBEAT_MS, RECONNECT_MS } from '../ground/timing.ts'
 import { isDataDamaged } from '../plan/damaged-data.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'

@@ -1,6 +1,6 @@
 /** Round trips in milliseconds. Near nodes are not listed, so on a LAN all of this is empty. */
-import type { NodeId } from '../ground/ids.ts'
-import { LATENCY_MEASURED_MS } from '../ground/timing.ts'
+import type { NodeId } from '../base/ids.ts'
+import { LATENCY_MEASURED_MS } from '../base/timing.ts'
 import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { factsOf } from './heartbeats.ts'

@@ -1,9 +1,9 @@
 /** An election's result, in the DHT under `/muster/leader/<era>`. Anyone may write there; votes prove it. */
 import * as z from 'zod'
-import { decode, encode, type Statement, statement } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import type { Digest, NodeId } from '../ground/ids.ts'
-import { digestSchema, nodeIdSchema, termSchema } from '../ground/record.ts'
+import { decode, encode, type Statement, statement } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import type { Digest, NodeId } from '../base/ids.ts'
+import { digestSchema, nodeIdSchema, termSchema } from '../base/record.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
   type EraRoot,

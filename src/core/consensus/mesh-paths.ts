@@ -1,4 +1,4 @@
-import type { Millis, NodeId } from '../ground/ids.ts'
+import type { Millis, NodeId } from '../base/ids.ts'
 import type { MeshFacts, PathKind, RelayFacts } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'

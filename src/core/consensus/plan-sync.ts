@@ -1,9 +1,9 @@
 /** How certified plans spread. A node acts on no others, and never goes back to a lower index (rule 3). */
 
+import type { NodeId } from '../base/ids.ts'
+import { log, persist, refuse, type Step, send } from '../base/step.ts'
+import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PLANS_REMEMBERED } from '../base/timing.ts'
 import { announce } from '../gossip/gossip.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { log, persist, refuse, type Step, send } from '../ground/step.ts'
-import { GOSSIP_FANOUT, IDLE_MEMBER_HEARTBEAT_MS, PLANS_REMEMBERED } from '../ground/timing.ts'
 import { applyCause } from '../plan/changes.ts'
 import { keepPatch, patched, patchTo } from '../plan/patch.ts'
 import { type CertifiedPlan, memberOf, type Plan, planHashOf, verifyCertifiedPlan } from '../plan/plan.ts'

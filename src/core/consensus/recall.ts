@@ -6,10 +6,11 @@
  * most, it does not vote, sign, permit or start its datastore. The limit lets a site come back after a power
  * cut; later proof still stops the voter. An old copy votes no more until a person resets the machine.
  */
+
+import type { Millis, NodeId } from '../base/ids.ts'
+import { after, type Deadline, log, persist, type Step, send } from '../base/step.ts'
+import { RECALL_MS, RECALL_RETRY_MS } from '../base/timing.ts'
 import { cloneDeadlines, seeksClone } from '../gossip/clones.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { after, type Deadline, log, persist, type Step, send } from '../ground/step.ts'
-import { RECALL_MS, RECALL_RETRY_MS } from '../ground/timing.ts'
 import { type CertifiedPlan, planHashOf, planStatement, votersBefore } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'

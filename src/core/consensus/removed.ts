@@ -2,8 +2,8 @@
  * A removed node stops what it runs, and waits for a person. Only a server that was replaced while away comes
  * back by itself, as an agent.
  */
-import { redactedAuthor } from '../ground/redact.ts'
-import { log, type Step } from '../ground/step.ts'
+import { redactedAuthor } from '../base/redact.ts'
+import { log, type Step } from '../base/step.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { type DepartedMember, departedOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'

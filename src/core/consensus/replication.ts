@@ -8,8 +8,8 @@
  * has one pending entry at a time.
  */
 
-import { type Statement, sameItems, sortedBy } from '../ground/codec.ts'
-import type { NodeId } from '../ground/ids.ts'
+import { type Statement, sameItems, sortedBy } from '../base/codec.ts'
+import type { NodeId } from '../base/ids.ts'
 import {
   after,
   type Deadline,
@@ -21,14 +21,14 @@ import {
   send,
   sendAll,
   wallNow,
-} from '../ground/step.ts'
+} from '../base/step.ts'
 import {
   ADMIT_PAUSE_MS,
   CAUSES_MAX,
   PUSH_MAX,
   REPLICATION_RETRY_MS,
   SECOND_VOTER_MS,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
 import type { Cause } from '../plan/causes.ts'
 import { applyCause, applyCauses } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'

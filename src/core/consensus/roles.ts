@@ -12,14 +12,14 @@
  *
  * Only functions that begin with `become` change role, leader, term and leadership.
  */
-import { sortedBy } from '../ground/codec.ts'
-import { type Digest, type Millis, type NodeId, type Term, term } from '../ground/ids.ts'
-import { after, jitter, log, NEVER, persist, type Step } from '../ground/step.ts'
+import { sortedBy } from '../base/codec.ts'
+import { type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
+import { after, jitter, log, NEVER, persist, type Step } from '../base/step.ts'
 import {
   ELECTION_TIMEOUT_MS,
   LEADERLESS_ELECTION_JITTER_MS,
   LEADERLESS_ELECTION_MIN_MS,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
 import type { Cause } from '../plan/causes.ts'
 import type { JointConfig } from '../plan/joint-config.ts'
 import type { CertifiedPlan, PlanSignature, VoterChange } from '../plan/plan.ts'

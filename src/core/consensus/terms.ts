@@ -7,9 +7,9 @@
  *       pre-vote request      no                     would vote or not      the same: nobody enters it yet
  *       answer                too late               count it               enter it
  */
-import { eraTag, type NodeId, type Term, term } from '../ground/ids.ts'
-import { refuse, type Step } from '../ground/step.ts'
-import { TERM_JUMP_MAX } from '../ground/timing.ts'
+import { eraTag, type NodeId, type Term, term } from '../base/ids.ts'
+import { refuse, type Step } from '../base/step.ts'
+import { TERM_JUMP_MAX } from '../base/timing.ts'
 import { everyVoter } from '../plan/joint-config.ts'
 import type { Message, MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'

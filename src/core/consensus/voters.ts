@@ -1,8 +1,8 @@
 /** Who votes, and other reads of the state. */
-import { sameItems } from '../ground/codec.ts'
-import { type Digest, type NodeId, type Term, term } from '../ground/ids.ts'
-import type { Step } from '../ground/step.ts'
-import { LARGE_CLUSTER_FROM, VOTER_CHANGES_MAX } from '../ground/timing.ts'
+import { sameItems } from '../base/codec.ts'
+import { type Digest, type NodeId, type Term, term } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
+import { LARGE_CLUSTER_FROM, VOTER_CHANGES_MAX } from '../base/timing.ts'
 import { everyVoter, type JointConfig } from '../plan/joint-config.ts'
 import {
   type CertifiedPlan,

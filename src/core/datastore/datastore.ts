@@ -1,9 +1,9 @@
 /** For the leader: which server starts the datastore, and which joins next. */
 
+import { compareText, type NodeId } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { compareText, type NodeId } from '../ground/ids.ts'
-import type { Step } from '../ground/step.ts'
 import type { Member } from '../plan/genesis.ts'
 import type { Plan } from '../plan/plan.ts'
 import { newestSettings } from '../plan/revisions.ts'

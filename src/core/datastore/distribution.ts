@@ -4,12 +4,12 @@
  * datastore gets joiners; they join one at a time.
  */
 
+import { assertNever, type NodeId } from '../base/ids.ts'
+import { isKubernetes } from '../base/settings.ts'
+import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
-import { assertNever, type NodeId } from '../ground/ids.ts'
-import { isKubernetes } from '../ground/settings.ts'
-import type { Step } from '../ground/step.ts'
 import { plainEtcdHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownAct } from '../locks/permits.ts'

@@ -3,11 +3,11 @@
  * latency must have lasted.
  */
 
+import { log, type Step } from '../base/step.ts'
+import { HEARTBEAT_FASTER_AFTER_MS, HEARTBEAT_SLOWER_AFTER_MS } from '../base/timing.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { latenciesFrom, longestLatency } from '../consensus/latencies.ts'
 import { propose } from '../consensus/replication.ts'
-import { log, type Step } from '../ground/step.ts'
-import { HEARTBEAT_FASTER_AFTER_MS, HEARTBEAT_SLOWER_AFTER_MS } from '../ground/timing.ts'
 import { heartbeatFor, heartbeatIn } from '../kubernetes/etcd-heartbeat.ts'
 import { releasesWith } from '../kubernetes/releases.ts'
 import { change } from '../plan/changes.ts'

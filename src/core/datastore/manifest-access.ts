@@ -1,8 +1,9 @@
 /** Which members get the texts of manifests. */
+
+import type { NodeId } from '../base/ids.ts'
+import { joinNames } from '../base/join-names.ts'
+import { MANIFESTS_AT_ONCE_SINCE, RELEASE } from '../base/record.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { joinNames } from '../ground/join-names.ts'
-import { MANIFESTS_AT_ONCE_SINCE, RELEASE } from '../ground/record.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { settingsUnderWay } from '../plan/revisions.ts'

@@ -8,14 +8,15 @@
  * that plan itself. By then the lease of a server that heard nothing has ended, even if a deposed leader kept
  * renewing it for LEADER_QUORUM_MS.
  */
+
+import { sameItems } from '../base/codec.ts'
+import { type Millis, millis } from '../base/ids.ts'
+import { isKubernetes } from '../base/settings.ts'
+import type { Deadline, Step } from '../base/step.ts'
+import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../base/timing.ts'
 import { indexOfAllVoters } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { certifiedOf, isLeader, isOldCopy } from '../consensus/voters.ts'
-import { sameItems } from '../ground/codec.ts'
-import { type Millis, millis } from '../ground/ids.ts'
-import { isKubernetes } from '../ground/settings.ts'
-import type { Deadline, Step } from '../ground/step.ts'
-import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS, MANIFEST_STEADY_MS } from '../ground/timing.ts'
 import { type Manifest, manifestsOf } from '../kubernetes/settings.ts'
 import { type CertifiedPlan, isServer, type Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'

@@ -1,5 +1,5 @@
 /** Which server rebuilds a new era's datastore from its data, and who is next if it fails. */
-import { compareText, type NodeId } from '../ground/ids.ts'
+import { compareText, type NodeId } from '../base/ids.ts'
 import { type CertifiedPlan, madeIn, type Plan } from '../plan/plan.ts'
 import { hasDatastore } from './era.ts'
 import type { SurveyAnswer } from './recover.ts'

@@ -9,17 +9,17 @@
  * - Only a node that is in no plan yet follows an era that all survivors confirmed. Others wait for a person.
  */
 
+import { setBounded } from '../base/bounded-map.ts'
+import type { NodeId } from '../base/ids.ts'
+import { term } from '../base/ids.ts'
+import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
+import { ERA_RETRY_MS, ERA_SHOWN_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
 import { beginRecall } from '../consensus/recall.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
 import { certifiedOf, eraOf, isChainFull, isMember } from '../consensus/voters.ts'
 import { announce, renewRecord } from '../gossip/gossip.ts'
-import { setBounded } from '../ground/bounded-map.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { term } from '../ground/ids.ts'
-import { after, type Deadline, log, persist, refuse, type Step, send } from '../ground/step.ts'
-import { ERA_RETRY_MS, ERA_SHOWN_MS } from '../ground/timing.ts'
 import type { EraRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, NodeState } from '../state.ts'

@@ -12,10 +12,10 @@
  *   initialisation counts, too: only the lost servers may know that it was done.
  */
 import * as z from 'zod'
-import { type Statement, statement } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import { compareText, type Digest, digest, type NodeId, term } from '../ground/ids.ts'
-import { countSchema, nodeIdSchema, signatureSchema } from '../ground/record.ts'
+import { type Statement, statement } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import { compareText, type Digest, digest, type NodeId, term } from '../base/ids.ts'
+import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import { settingsAfterGivingUp, withoutBackup } from '../plan/backup.ts'
 import { abortedWith } from '../plan/changes/datastore.ts'
 import { removeMember } from '../plan/changes/membership.ts'

@@ -1,10 +1,10 @@
 /** Which nodes are in other eras, and what to tell them. */
 
+import type { Crypto } from '../base/crypto.ts'
+import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import { after, type Step, send } from '../base/step.ts'
+import { ERA_RETRY_MS } from '../base/timing.ts'
 import { eraOf, isOwnOrEarlierEra } from '../consensus/voters.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import type { Digest, Millis, NodeId } from '../ground/ids.ts'
-import { after, type Step, send } from '../ground/step.ts'
-import { ERA_RETRY_MS } from '../ground/timing.ts'
 import { genesisIdOf } from '../plan/genesis.ts'
 import { type EraRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'

@@ -1,7 +1,7 @@
+import type { Millis } from '../base/ids.ts'
 import { startHeartbeats } from '../consensus/heartbeats.ts'
 import { startRecall } from '../consensus/recall.ts'
 import { startReplication } from '../consensus/roles.ts'
-import type { Millis } from '../ground/ids.ts'
 import { startActs } from '../locks/permits.ts'
 import { startAdmission } from '../membership/admission.ts'
 import type { EraRoot } from '../plan/plan.ts'

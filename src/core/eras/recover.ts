@@ -3,14 +3,14 @@
  * it. An era also ends once its voters have changed too often: then all servers survive.
  */
 
+import { setBounded } from '../base/bounded-map.ts'
+import { compareText, type Digest, type Millis, type NodeId } from '../base/ids.ts'
+import { redactedAuthor } from '../base/redact.ts'
+import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
+import { SURVEY_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { certifiedOf, eraOf, isAfter, isChainFull } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
-import { setBounded } from '../ground/bounded-map.ts'
-import { compareText, type Digest, type Millis, type NodeId } from '../ground/ids.ts'
-import { redactedAuthor } from '../ground/redact.ts'
-import { after, type Deadline, log, type Step, send, wallNow } from '../ground/step.ts'
-import { SURVEY_MS } from '../ground/timing.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import {

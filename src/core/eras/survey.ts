@@ -1,5 +1,5 @@
 /** What a person sees before a new era. */
-import type { Digest } from '../ground/ids.ts'
+import type { Digest } from '../base/ids.ts'
 
 export interface SurveyNode {
   readonly id: string

@@ -2,8 +2,8 @@
  * A command that was to reboot its machine has ended well, and the machine is still up. Only that machine can
  * know, and it tells the others as its trouble (status/troubles.ts). Nothing is decided by it.
  */
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { TROUBLE_GONE_MS } from '../ground/timing.ts'
+import type { Millis, NodeId } from '../base/ids.ts'
+import { TROUBLE_GONE_MS } from '../base/timing.ts'
 import { ownAct } from '../locks/permits.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'

@@ -1,7 +1,7 @@
 /** How far a guarded command is (`muster act run`). */
 
+import type { Millis } from '../base/ids.ts'
 import type { Event } from '../events.ts'
-import type { Millis } from '../ground/ids.ts'
 import type { OwnAct, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 

@@ -3,12 +3,12 @@
  * command asks again.
  */
 
+import type { Millis, NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
+import { ERRAND_FRESH_MS } from '../base/timing.ts'
 import { transferLeadership } from '../consensus/election.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { log, type Step } from '../ground/step.ts'
-import { ERRAND_FRESH_MS } from '../ground/timing.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import { serversChange, successorOf } from '../membership/server-replacement.ts'
 import {

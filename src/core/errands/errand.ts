@@ -5,12 +5,12 @@
  * began (rule 6).
  */
 
+import { millis } from '../base/ids.ts'
+import { after, type Deadline, log, persist, type Step } from '../base/step.ts'
+import { DECLINE_MS, ERRAND_ABANDONED_MS, ERRAND_ASK_MS, OS_STEADY_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
-import { millis } from '../ground/ids.ts'
-import { after, type Deadline, log, persist, type Step } from '../ground/step.ts'
-import { DECLINE_MS, ERRAND_ABANDONED_MS, ERRAND_ASK_MS, OS_STEADY_MS } from '../ground/timing.ts'
 import { ownAct } from '../locks/permits.ts'
 import { isMachineHealthy } from '../os/machine-health.ts'
 import { signErrandResult } from '../plan/causes.ts'
@@ -35,7 +35,7 @@ export function beginErrand(step: Step, asked: Extract<Event, { kind: 'errand.be
     return
   }
   const decided = errandDecision(state, plan, act.attempt)
-  // The daemon died before its answer, and the process still waits (src/host/errands/gated-process.ts).
+  // The daemon died before its answer, and the process still waits (src/host/os/errands/gated-process.ts).
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`act ${act.attempt} is held: go`))
     return

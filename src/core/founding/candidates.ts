@@ -5,9 +5,9 @@
  * and less often, and refusals count only if there is no quorum without them.
  */
 
-import { setBounded } from '../ground/bounded-map.ts'
-import type { Millis, NodeId, Term } from '../ground/ids.ts'
-import { CANDIDACY_PAUSE_MAX_MS, FOUNDING_BACKOFF_MS } from '../ground/timing.ts'
+import { setBounded } from '../base/bounded-map.ts'
+import type { Millis, NodeId, Term } from '../base/ids.ts'
+import { CANDIDACY_PAUSE_MAX_MS, FOUNDING_BACKOFF_MS } from '../base/timing.ts'
 import { foundingQuorum } from '../plan/genesis.ts'
 
 export interface CandidacyCount {

@@ -6,13 +6,10 @@
  * a proposal follows from its promises.
  */
 
-import { latencyKnownAt } from '../consensus/latencies.ts'
-import { isFresh, mayPromise } from '../gossip/gossip.ts'
-import type { KnownRecord } from '../gossip/record-store.ts'
-import { sortedBy } from '../ground/codec.ts'
-import { compareText, type Digest, type Millis, type NodeId, type Term, term } from '../ground/ids.ts'
-import type { NodeRecord } from '../ground/record.ts'
-import { after, type Deadline, jitter, log, NEVER, persist, refuse, type Step, send } from '../ground/step.ts'
+import { sortedBy } from '../base/codec.ts'
+import { compareText, type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
+import type { NodeRecord } from '../base/record.ts'
+import { after, type Deadline, jitter, log, NEVER, persist, refuse, type Step, send } from '../base/step.ts'
 import {
   CANDIDATE_RANK_WAIT_MS,
   FOUNDING_BACKOFF_MAX_MS,
@@ -22,7 +19,10 @@ import {
   FOUNDING_RETRY_MS,
   LATENCY_MEASURED_MS,
   TERM_JUMP_MAX,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
+import { latencyKnownAt } from '../consensus/latencies.ts'
+import { isFresh, mayPromise } from '../gossip/gossip.ts'
+import type { KnownRecord } from '../gossip/record-store.ts'
 import { acceptanceStatement, foundingQuorum, genesisIdOf } from '../plan/genesis.ts'
 import type { FoundingPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'

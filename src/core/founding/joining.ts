@@ -5,12 +5,12 @@
  * the short time in which an honest machine proves it.
  */
 
+import { setBounded } from '../base/bounded-map.ts'
+import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import type { NodeRecord } from '../base/record.ts'
+import { after, log, persist, refuse, type Step, send } from '../base/step.ts'
+import { GENESIS_ASK_MS, GENESIS_PROOF_MS, GENESIS_REFUSED_MS, ORPHAN_DATA_MS } from '../base/timing.ts'
 import { freshUnordered } from '../gossip/gossip.ts'
-import { setBounded } from '../ground/bounded-map.ts'
-import type { Digest, Millis, NodeId } from '../ground/ids.ts'
-import type { NodeRecord } from '../ground/record.ts'
-import { after, log, persist, refuse, type Step, send } from '../ground/step.ts'
-import { GENESIS_ASK_MS, GENESIS_PROOF_MS, GENESIS_REFUSED_MS, ORPHAN_DATA_MS } from '../ground/timing.ts'
 import { type CertifiedGenesis, genesisIdOf, verifyCertifiedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'

@@ -1,6 +1,7 @@
 /** What keeps this node out of a founding: other nodes' records, its own disk, or the host's findings. */
+
+import type { Millis } from '../base/ids.ts'
 import { isFresh } from '../gossip/gossip.ts'
-import type { Millis } from '../ground/ids.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { isDataSeen, isSeen } from './joining.ts'

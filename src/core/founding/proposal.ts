@@ -1,7 +1,7 @@
 /** Proposals of a genesis. All compute the same, so no candidate can ignore an accepted genesis (rule 1). */
-import { encode, type Statement, sameBytes, statement } from '../ground/codec.ts'
-import type { Digest, NodeId, Term } from '../ground/ids.ts'
-import { drawSecret, type Step } from '../ground/step.ts'
+import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
+import type { Digest, NodeId, Term } from '../base/ids.ts'
+import { drawSecret, type Step } from '../base/step.ts'
 import {
   type Founder,
   foundingQuorum,

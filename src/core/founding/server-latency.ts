@@ -2,12 +2,13 @@
  * A machine too far from the others for a datastore says `avoid` in its record, so that every release picks
  * it last as a server. A person's setting wins.
  */
+
+import type { Millis, NodeId } from '../base/ids.ts'
+import type { Claim } from '../base/record.ts'
+import type { Step } from '../base/step.ts'
+import { SERVER_LATENCY_MAX_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { renewRecord } from '../gossip/gossip.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import type { Claim } from '../ground/record.ts'
-import type { Step } from '../ground/step.ts'
-import { SERVER_LATENCY_MAX_MS } from '../ground/timing.ts'
 import { isMajorityOf } from '../plan/quorum.ts'
 import { serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'

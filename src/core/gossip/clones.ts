@@ -3,11 +3,11 @@
  * different plans, so both stop taking part.
  */
 
-import { setBounded } from '../ground/bounded-map.ts'
-import { type Millis, millis, type NodeId } from '../ground/ids.ts'
-import type { SignedRecord } from '../ground/record.ts'
-import { type Deadline, log, type Step, send } from '../ground/step.ts'
-import { CLONE_GONE_MS, CLONE_SOUGHT_MS } from '../ground/timing.ts'
+import { setBounded } from '../base/bounded-map.ts'
+import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import type { SignedRecord } from '../base/record.ts'
+import { type Deadline, log, type Step, send } from '../base/step.ts'
+import { CLONE_GONE_MS, CLONE_SOUGHT_MS } from '../base/timing.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'

@@ -1,20 +1,10 @@
 /** Spreads records by push-pull anti-entropy. Nodes first compare one hash over all versions. */
 
-import { setBounded } from '../ground/bounded-map.ts'
-import { sameItems, sortedBy } from '../ground/codec.ts'
-import { compareText, type Millis, millis, type NodeId, term } from '../ground/ids.ts'
-import { type NodeRecord, RELEASE, type SignedRecord, signRecord, verifyRecord } from '../ground/record.ts'
-import {
-  after,
-  type Deadline,
-  jitter,
-  log,
-  persist,
-  refuse,
-  type Step,
-  send,
-  sendAll,
-} from '../ground/step.ts'
+import { setBounded } from '../base/bounded-map.ts'
+import { sameItems, sortedBy } from '../base/codec.ts'
+import { compareText, type Millis, millis, type NodeId, term } from '../base/ids.ts'
+import { type NodeRecord, RELEASE, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
+import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
 import {
   GOSSIP_FANOUT,
   GOSSIP_FORMED_MS,
@@ -34,7 +24,7 @@ import {
   RESTARTS_ASKED_MAX,
   SHARED_WORK_FROM,
   TIMER_SLACK_MS,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
 import { rankOf } from '../plan/genesis.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'

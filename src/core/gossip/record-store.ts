@@ -1,9 +1,9 @@
 /** A node's records. Two nodes compare theirs by one hash, or by one for each bucket. */
-import { hashOf, sortedBy } from '../ground/codec.ts'
-import { compareText, type Millis, type NodeId } from '../ground/ids.ts'
-import type { SignedRecord } from '../ground/record.ts'
-import type { Step } from '../ground/step.ts'
-import { LARGE_CLUSTER_FROM, RECORD_BUCKETS } from '../ground/timing.ts'
+import { hashOf, sortedBy } from '../base/codec.ts'
+import { compareText, type Millis, type NodeId } from '../base/ids.ts'
+import type { SignedRecord } from '../base/record.ts'
+import type { Step } from '../base/step.ts'
+import { LARGE_CLUSTER_FROM, RECORD_BUCKETS } from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
 
 export interface KnownRecord {

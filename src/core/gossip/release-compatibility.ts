@@ -2,9 +2,9 @@
  * Which releases work together: this one, the one before it and the next. Others are only shown the
  * cluster, so that they found no second one: a vote, a permit or a cause may mean something else there.
  */
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { joinNames } from '../ground/join-names.ts'
-import { RELEASE } from '../ground/record.ts'
+import type { Millis, NodeId } from '../base/ids.ts'
+import { joinNames } from '../base/join-names.ts'
+import { RELEASE } from '../base/record.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'

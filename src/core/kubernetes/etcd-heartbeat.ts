@@ -3,8 +3,8 @@
  * distribution's default is too short, the plan has it: for k3s and k0s as an environment variable, for plain
  * etcd in `operators`, as a key that nobody has. Older releases could not read another setting.
  */
-import { type NodeId, nodeId } from '../ground/ids.ts'
-import type { ClusterSettings, DistributionKind } from '../ground/settings.ts'
+import { type NodeId, nodeId } from '../base/ids.ts'
+import type { ClusterSettings, DistributionKind } from '../base/settings.ts'
 import type { KubernetesSettings } from './settings.ts'
 
 /**

@@ -1,6 +1,6 @@
 /** Features that older releases of k3s and k0s lack. They form a cluster all the same. */
 
-import type { KubernetesKind } from '../ground/settings.ts'
+import type { KubernetesKind } from '../base/settings.ts'
 import { type K3sVersion, k3sVersion } from './settings.ts'
 
 /** First patch release for each minor version. Every later minor has it. */

@@ -2,7 +2,7 @@
  * Parses arguments as k3s and k0s do, and lists what muster reserves. Configuration and start are both
  * checked against it, so what passes here runs there.
  */
-import type { KubernetesKind } from '../ground/settings.ts'
+import type { KubernetesKind } from '../base/settings.ts'
 
 export interface Flag {
   /** Long, without dashes. */

@@ -3,9 +3,9 @@
  * them.
  */
 import * as z from 'zod'
-import { encode, sameBytes } from '../ground/codec.ts'
-import { NAME_PATTERN } from '../ground/record.ts'
-import type { KubernetesKind } from '../ground/settings.ts'
+import { encode, sameBytes } from '../base/codec.ts'
+import { NAME_PATTERN } from '../base/record.ts'
+import type { KubernetesKind } from '../base/settings.ts'
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 const urlSchema = z.string().min(1).max(1_024)

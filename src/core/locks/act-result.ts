@@ -7,10 +7,11 @@
  * Time alone ends nothing that may have taken a server down (rule 6): the leader gives up only an
  * initialisation or a join (act-deadline.ts); other acts wait for a person.
  */
+
+import type { NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
 import { factsOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { log, type Step } from '../ground/step.ts'
 import { type ActResult, isValidResult } from '../plan/causes.ts'
 import type { RebootResult } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'

@@ -17,10 +17,11 @@
  * gets its permits all the same, a majority is healthy without this one. So two isolated servers may roll
  * back at once.
  */
+
+import { type Millis, millis } from '../base/ids.ts'
+import type { Deadline, Step } from '../base/step.ts'
+import { DATASTORE_SILENT_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_TURN_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
-import { type Millis, millis } from '../ground/ids.ts'
-import type { Deadline, Step } from '../ground/step.ts'
-import { DATASTORE_SILENT_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_TURN_MS } from '../ground/timing.ts'
 import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import { canDatastoreSpare, isDowntimeAccepted } from './permits.ts'

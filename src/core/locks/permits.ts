@@ -4,12 +4,12 @@
  * that an old plan on a node that slept does no harm.
  */
 
+import { type Statement, statement } from '../base/codec.ts'
+import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import { after, log, refuse, type Step, send } from '../base/step.ts'
+import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { eraOf, planOf } from '../consensus/voters.ts'
-import { type Statement, statement } from '../ground/codec.ts'
-import type { Digest, Millis, NodeId } from '../ground/ids.ts'
-import { after, log, refuse, type Step, send } from '../ground/step.ts'
-import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../ground/timing.ts'
 import type { ActResult } from '../plan/causes.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import { isDatastoreInternal, isServer, nameOf, type OwnAct, type Plan } from '../plan/plan.ts'

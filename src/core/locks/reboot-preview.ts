@@ -3,10 +3,10 @@
  * what no voter would permit. permits.ts decides, by a majority.
  */
 
+import type { NodeId } from '../base/ids.ts'
 import { livingVoters } from '../consensus/election.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
-import type { NodeId } from '../ground/ids.ts'
 import { isDatastoreInternal, nameOf, type Plan, quorumMembersOf } from '../plan/plan.ts'
 import { type QuorumLack, quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'

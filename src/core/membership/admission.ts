@@ -1,12 +1,13 @@
 /** How a machine joins after the founding, or comes back: the leader adds it as an agent (rule 9). */
+
+import type { Millis, NodeId } from '../base/ids.ts'
+import { verifyRecord } from '../base/record.ts'
+import { after, type Deadline, log, refuse, type Step, send } from '../base/step.ts'
+import { JOIN_RETRY_MS, RETURN_RETRY_MS, SHARED_WORK_FROM } from '../base/timing.ts'
 import { sharePlan } from '../consensus/plan-sync.ts'
 import { isProposed, isQueueFull, propose } from '../consensus/replication.ts'
 import { certifiedOf, connectedServer, isLeader, isMember, planOf } from '../consensus/voters.ts'
 import { recordOf, workShare } from '../gossip/gossip.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { verifyRecord } from '../ground/record.ts'
-import { after, type Deadline, log, refuse, type Step, send } from '../ground/step.ts'
-import { JOIN_RETRY_MS, RETURN_RETRY_MS, SHARED_WORK_FROM } from '../ground/timing.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'

@@ -1,9 +1,9 @@
 /** How members treat a removed node (rule 10): nobody serves it, and it is told why. */
 
+import type { Millis, NodeId } from '../base/ids.ts'
+import { after, type Step, send } from '../base/step.ts'
+import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../base/timing.ts'
 import { certifiedOf, eraOf, planOf } from '../consensus/voters.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { after, type Step, send } from '../ground/step.ts'
-import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../ground/timing.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf } from '../plan/plan.ts'
 import type { Message } from '../protocol.ts'

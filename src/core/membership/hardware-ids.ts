@@ -3,8 +3,8 @@
  * small boards have no DMI. One replaced part alone proves nothing.
  */
 import * as z from 'zod'
-import type { Digest } from '../ground/ids.ts'
-import { digestSchema } from '../ground/record.ts'
+import type { Digest } from '../base/ids.ts'
+import { digestSchema } from '../base/record.ts'
 
 export const HARDWARE_IDS_MAX = 32
 

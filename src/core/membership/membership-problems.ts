@@ -1,7 +1,7 @@
+import type { Millis, NodeId } from '../base/ids.ts'
+import { ACT_LONG_MS, HOLDER_SILENT_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { ACT_LONG_MS, HOLDER_SILENT_MS } from '../ground/timing.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import {
   type Act,

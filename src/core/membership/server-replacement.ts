@@ -3,15 +3,9 @@
  * step needs both quorums, the plan's and the datastore's, before and after it (rule 6).
  */
 
-import { lackOfVoters, livingVoters, transferLeadership } from '../consensus/election.ts'
-import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
-import { factsOf, isAlive } from '../consensus/heartbeats.ts'
-import { isProposed, propose } from '../consensus/replication.ts'
-import { certifiedOf, isEraFull, isLeader, planOf } from '../consensus/voters.ts'
-import { recordOf } from '../gossip/gossip.ts'
-import { compareText, type Millis, type NodeId, type Term, term } from '../ground/ids.ts'
-import { isKubernetes } from '../ground/settings.ts'
-import { after, type Deadline, log, type Step } from '../ground/step.ts'
+import { compareText, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
+import { isKubernetes } from '../base/settings.ts'
+import { after, type Deadline, log, type Step } from '../base/step.ts'
 import {
   FACTS_REPEAT_MS,
   MEMBERSHIP_MS,
@@ -19,7 +13,13 @@ import {
   REMOVAL_UNSAFE_MS,
   REPLACE_BACKOFF_FACTOR,
   REPLACE_BACKOFF_MAX_MS,
-} from '../ground/timing.ts'
+} from '../base/timing.ts'
+import { lackOfVoters, livingVoters, transferLeadership } from '../consensus/election.ts'
+import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
+import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isProposed, propose } from '../consensus/replication.ts'
+import { certifiedOf, isEraFull, isLeader, planOf } from '../consensus/voters.ts'
+import { recordOf } from '../gossip/gossip.ts'
 import type { Cause } from '../plan/causes.ts'
 import { isCounted, SERVERS_MAX, wantsNameOf } from '../plan/changes/membership.ts'
 import { isDataDamaged } from '../plan/damaged-data.ts'

@@ -7,12 +7,12 @@
  * that renewed their record in them.
  */
 import * as z from 'zod'
+import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import { countSchema, nodeIdSchema } from '../base/record.ts'
+import { after, type Step, wallNow } from '../base/step.ts'
+import { MEMBERSHIP_MS, SILENCE_GAP_MAX_MS, SILENCE_KEPT_MS, SILENT_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { type Millis, millis, type NodeId } from '../ground/ids.ts'
-import { countSchema, nodeIdSchema } from '../ground/record.ts'
-import { after, type Step, wallNow } from '../ground/step.ts'
-import { MEMBERSHIP_MS, SILENCE_GAP_MAX_MS, SILENCE_KEPT_MS, SILENT_MS } from '../ground/timing.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 

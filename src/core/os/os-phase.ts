@@ -18,8 +18,8 @@
  * goes down only in its maintenance window, except to give up a sick image.
  */
 
-import type { Millis } from '../ground/ids.ts'
-import { OS_STEADY_MS, REBOOT_PERMIT_MS } from '../ground/timing.ts'
+import type { Millis } from '../base/ids.ts'
+import { OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import type { LastingCondition } from '../locks/isolated.ts'
 import { type ActStep, hasDeclined } from '../locks/permits.ts'
 import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osTurnOf } from '../plan/os.ts'

@@ -1,6 +1,6 @@
+import type { Millis } from '../base/ids.ts'
+import { ISOLATED_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
-import type { Millis } from '../ground/ids.ts'
-import { ISOLATED_MS } from '../ground/timing.ts'
 import { isPermitted } from '../locks/permits.ts'
 import { whyNotSpared } from '../locks/reboot-preview.ts'
 import type { SteeringVerb } from '../plan/changes/steer.ts'

@@ -1,5 +1,5 @@
+import type { Millis } from '../base/ids.ts'
 import { isLargeCluster, planOf } from '../consensus/voters.ts'
-import type { Millis } from '../ground/ids.ts'
 import { bootsWantedImage, type OsFacts, type OsReport } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'

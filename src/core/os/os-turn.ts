@@ -1,9 +1,9 @@
 /** A node's part in a rollout of an OS image (rule 7). os-phase.ts has the phases. */
 
+import { assertNever, type Millis, millis } from '../base/ids.ts'
+import type { Deadline, Step } from '../base/step.ts'
+import { OS_STEADY_MS } from '../base/timing.ts'
 import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
-import { assertNever, type Millis, millis } from '../ground/ids.ts'
-import type { Deadline, Step } from '../ground/step.ts'
-import { OS_STEADY_MS } from '../ground/timing.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
 import { type ActStep, ownAct } from '../locks/permits.ts'
 import { signRebootResult } from '../plan/causes.ts'

@@ -7,9 +7,10 @@
  * - **Reset in its turn**, and perhaps in another cluster, which had no rollout. Its trial is kept once
  *   healthy, and an armed image is disarmed, or a later power cut would boot another system.
  */
+
+import type { Millis } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
 import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
-import type { Millis } from '../ground/ids.ts'
-import type { Step } from '../ground/step.ts'
 import { DEFAULT_POLICY, type OsFacts, type OsOrder } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'

@@ -10,11 +10,12 @@
  *
  * Why no other server goes down meanwhile: isolated.ts.
  */
+
+import type { Millis } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
+import { ISOLATED_MS } from '../base/timing.ts'
 import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
-import type { Millis } from '../ground/ids.ts'
-import type { Step } from '../ground/step.ts'
-import { ISOLATED_MS } from '../ground/timing.ts'
 import { isDatastoreUnaffected, watchDatastoreLeader } from '../locks/isolated.ts'
 import type { OsOrder } from '../plan/os.ts'
 import { isServer } from '../plan/plan.ts'

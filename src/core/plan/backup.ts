@@ -6,7 +6,7 @@
  * k3s and k0s delete the objects that a manifest no longer has. So data and manifests change in the same entry of
  * the plan: no server ever has the one without the other.
  */
-import type { Digest, NodeId } from '../ground/ids.ts'
+import type { Digest, NodeId } from '../base/ids.ts'
 import { type Manifest, manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import type { Command } from './commands.ts'
 import { isOsUnderWay } from './os.ts'

@@ -1,9 +1,9 @@
 /** What changes a plan, and the signed results that end acts, under their released names. */
 import * as z from 'zod'
-import { type Statement, statement } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import type { Digest, NodeId } from '../ground/ids.ts'
-import { countSchema, nodeIdSchema, signatureSchema, signedRecordSchema } from '../ground/record.ts'
+import { type Statement, statement } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import type { Digest, NodeId } from '../base/ids.ts'
+import { countSchema, nodeIdSchema, signatureSchema, signedRecordSchema } from '../base/record.ts'
 import { orderedCommandSchema } from './commands.ts'
 import { ERRAND_FAULT_MAX } from './errand-rollout.ts'
 import { sealedSecretSchema } from './genesis.ts'

@@ -1,7 +1,7 @@
 /** `plan × cause → plan`: a pure function that every voter computes before it signs. */
 
-import type { Crypto } from '../ground/crypto.ts'
-import { assertNever } from '../ground/ids.ts'
+import type { Crypto } from '../base/crypto.ts'
+import { assertNever } from '../base/ids.ts'
 import { type ActResult, type Cause, isValidResult } from './causes.ts'
 import { admit } from './changes/admission.ts'
 import { applyCommand } from './changes/commands.ts'

@@ -1,5 +1,5 @@
 /** Who may command the cluster (rule 9): people on a server, and operators by their signature. The token is not enough. */
-import type { Crypto } from '../ground/crypto.ts'
+import type { Crypto } from '../base/crypto.ts'
 import { commandStatement, isSigned, type OrderedCommand } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 

@@ -3,10 +3,10 @@
  * the token alone commands nothing). Each runs once, and expires after {@link COMMAND_WINDOW} plan indexes.
  */
 import * as z from 'zod'
-import { type Statement, statement } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import type { Digest, NodeId } from '../ground/ids.ts'
-import { countSchema, digestSchema, nodeIdSchema, signatureSchema } from '../ground/record.ts'
+import { type Statement, statement } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import type { Digest, NodeId } from '../base/ids.ts'
+import { countSchema, digestSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
 import { errandSchema } from './errand-rollout.ts'
 import { clusterSettingsSchema, sharedAddressSchema } from './genesis.ts'

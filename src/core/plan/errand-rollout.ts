@@ -1,9 +1,9 @@
 /** `muster act run --all` in the plan. Absent while there is none, as in stored plans. */
 
 import * as z from 'zod'
-import { countSchema, nodeIdSchema } from '../ground/record.ts'
-import { redactedText } from '../ground/redact.ts'
-import { shellWord } from '../ground/shell-quoted.ts'
+import { countSchema, nodeIdSchema } from '../base/record.ts'
+import { redactedText } from '../base/redact.ts'
+import { shellWord } from '../base/shell-quoted.ts'
 
 /** Longer commands belong in a script on the machines. */
 export const WORDS_MAX = 4_096

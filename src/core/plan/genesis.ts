@@ -1,8 +1,8 @@
 /** Members, servers and addresses, computed once from the founders' promises. */
 import * as z from 'zod'
-import { hashOf, type Statement, sortedBy, statement } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import { compareText, type Digest, digest, type NodeId } from '../ground/ids.ts'
+import { hashOf, type Statement, sortedBy, statement } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import { compareText, type Digest, digest, type NodeId } from '../base/ids.ts'
 import {
   bytesSchema,
   type Claim,
@@ -14,8 +14,8 @@ import {
   NAME_PATTERN,
   nodeIdSchema,
   signatureSchema,
-} from '../ground/record.ts'
-import type { ClusterSettings } from '../ground/settings.ts'
+} from '../base/record.ts'
+import type { ClusterSettings } from '../base/settings.ts'
 import { kubernetesSettingsSchema } from '../kubernetes/settings.ts'
 import { addressFor, firstAddressNumber } from './mesh-addresses.ts'
 import { uniqueName } from './node-names.ts'

@@ -3,7 +3,7 @@
  * while the voters change, those before and those after must each agree by a majority. Why: docs/protocol.md,
  * "When the voters change".
  */
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import { isMajorityOf } from './quorum.ts'
 
 export interface JointConfig {

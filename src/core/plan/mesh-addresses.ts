@@ -1,7 +1,7 @@
 /** Mesh addresses: a counter in the plan, so that none is used twice (rule 5). */
-import { ipv4FromNumber, ipv4ToNumber } from '../ground/ipv4.ts'
-import type { Claim } from '../ground/record.ts'
-import type { ClusterSettings } from '../ground/settings.ts'
+import { ipv4FromNumber, ipv4ToNumber } from '../base/ipv4.ts'
+import type { Claim } from '../base/record.ts'
+import type { ClusterSettings } from '../base/settings.ts'
 
 export const firstAddressNumber = 1
 

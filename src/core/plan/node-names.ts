@@ -1,5 +1,5 @@
 /** The host name, with part of the ID if it is taken: nobody is refused for a name. */
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 
 /** @returns a DNS label */
 export function uniqueName(wish: string, id: NodeId, taken: ReadonlySet<string>): string {

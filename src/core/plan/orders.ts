@@ -1,6 +1,6 @@
 /** An order is the whole wanted state, and idempotent. */
-import type { Digest, Millis, NodeId } from '../ground/ids.ts'
-import type { KubernetesKind, VpnMode } from '../ground/settings.ts'
+import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import type { KubernetesKind, VpnMode } from '../base/settings.ts'
 import type { KubernetesSettings, Manifest } from '../kubernetes/settings.ts'
 
 export interface HostProblem {

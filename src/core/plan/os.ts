@@ -1,7 +1,7 @@
 /** OS images in the plan: the rollout, reports on A/B slots, and orders to hosts (rules 6 and 7). */
 import * as z from 'zod'
-import type { NodeId } from '../ground/ids.ts'
-import { countSchema, nodeIdSchema, signatureSchema } from '../ground/record.ts'
+import type { NodeId } from '../base/ids.ts'
+import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { Plan } from './plan.ts'
 
 /** A SHA-256, or the system's own name of a deployment. */

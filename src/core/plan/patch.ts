@@ -3,10 +3,10 @@
  * every member. It needs no trust, as the signatures are over the whole plan.
  */
 import * as z from 'zod'
-import { encode, sameBytes, sortedBy } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import type { Digest } from '../ground/ids.ts'
-import { countSchema, digestSchema, nodeIdSchema } from '../ground/record.ts'
+import { encode, sameBytes, sortedBy } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import type { Digest } from '../base/ids.ts'
+import { countSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import { type Member, memberSchema } from './genesis.ts'
 import { HISTORY_MAX, historySchema, type Plan, planHashOf, planSchema } from './plan.ts'
 

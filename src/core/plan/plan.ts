@@ -3,10 +3,10 @@
  * changes it, changes.ts how.
  */
 import * as z from 'zod'
-import { hashOf, type Statement, statement } from '../ground/codec.ts'
-import type { Crypto } from '../ground/crypto.ts'
-import { type Digest, type NodeId, term } from '../ground/ids.ts'
-import { countSchema, digestSchema, nodeIdSchema, signatureSchema, termSchema } from '../ground/record.ts'
+import { hashOf, type Statement, statement } from '../base/codec.ts'
+import type { Crypto } from '../base/crypto.ts'
+import { type Digest, type NodeId, term } from '../base/ids.ts'
+import { countSchema, digestSchema, nodeIdSchema, signatureSchema, termSchema } from '../base/record.ts'
 import { errandRolloutSchema } from './errand-rollout.ts'
 import {
   clusterSettingsSchema,

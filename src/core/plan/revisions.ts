@@ -1,5 +1,5 @@
 /** Numbered settings of k3s or k0s: which node has which, and what may be rolled out. */
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import { type KubernetesSettings, k3sVersion, sameKubernetes } from '../kubernetes/settings.ts'
 import type { DistributionFacts } from './orders.ts'
 import { isServer, type Plan } from './plan.ts'

@@ -5,7 +5,7 @@
  * and joins. This file decides who keeps out of the datastore meanwhile.
  */
 
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import type { NodeState } from '../state.ts'
 import { bootsWantedImage, isImageOf, type OsRollout, osTurnOf } from './os.ts'
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'

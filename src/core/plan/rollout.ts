@@ -1,7 +1,7 @@
 /**
  * One view of all rollouts, which the plan stores in their released forms. Their states: changes/rollout.ts.
  */
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import { osLeft } from './os.ts'
 import type { Plan } from './plan.ts'
 import { agentsLeft, serversLeft } from './revisions.ts'

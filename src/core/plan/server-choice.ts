@@ -1,6 +1,6 @@
-import type { NodeId } from '../ground/ids.ts'
-import type { Claim } from '../ground/record.ts'
-import type { ServerTarget } from '../ground/settings.ts'
+import type { NodeId } from '../base/ids.ts'
+import type { Claim } from '../base/record.ts'
+import type { ServerTarget } from '../base/settings.ts'
 
 const SIZES = [7, 5, 3, 1] as const
 

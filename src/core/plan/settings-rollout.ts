@@ -1,6 +1,6 @@
 /** New settings in the plan. revisions.ts says which node has which meanwhile. */
 import * as z from 'zod'
-import { countSchema, nodeIdSchema } from '../ground/record.ts'
+import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { kubernetesSettingsSchema } from '../kubernetes/settings.ts'
 
 const nodesSchema = z.array(nodeIdSchema).max(4_096)

@@ -2,7 +2,7 @@
  * A server that joins k3s during a rollout crashes if some settings differ from those of the server that it
  * goes through ("critical configuration value mismatch between servers"). As a member it gets the newest.
  */
-import type { NodeId } from '../ground/ids.ts'
+import type { NodeId } from '../base/ids.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { Plan } from './plan.ts'
 import { newestSettings, revisionFor, revisionsInUse } from './revisions.ts'

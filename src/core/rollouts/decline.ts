@@ -6,12 +6,12 @@
  * Time alone does not free the turn (rule 6): the holder first writes down never to go down for this attempt.
  */
 
+import { type Millis, millis } from '../base/ids.ts'
+import { type Deadline, log, persist, type Step } from '../base/step.ts'
+import { DECLINE_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
-import { type Millis, millis } from '../ground/ids.ts'
-import { type Deadline, log, persist, type Step } from '../ground/step.ts'
-import { DECLINE_MS } from '../ground/timing.ts'
 import { hasDeclined, ownAct } from '../locks/permits.ts'
 import { isBeforeReboot, osPhase } from '../os/os-phase.ts'
 import { signDecline } from '../plan/causes.ts'

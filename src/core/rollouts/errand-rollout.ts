@@ -2,11 +2,12 @@
  * `muster act run --all`: who is next. A machine that is off runs the command once it is back, and no other
  * waits for it.
  */
+
+import type { NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { handOver } from '../errands/errand-queue.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { log, type Step } from '../ground/step.ts'
 import { errandFault } from '../plan/changes/errand.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'

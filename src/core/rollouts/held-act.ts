@@ -1,10 +1,11 @@
 /** The act that this node holds: asks for permits, and signs the result for datastore and settings. */
+
+import type { Millis } from '../base/ids.ts'
+import { isKubernetes } from '../base/settings.ts'
+import { type Deadline, log, type Step } from '../base/step.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import { wantsErrandPermit } from '../errands/errand-phase.ts'
-import type { Millis } from '../ground/ids.ts'
-import { isKubernetes } from '../ground/settings.ts'
-import { type Deadline, log, type Step } from '../ground/step.ts'
 import { type ActStep, askForPermits, hasDeclined, ownAct } from '../locks/permits.ts'
 import { stepToPermit } from '../os/os-phase.ts'
 import { type ActOutcome, beginsDatastore, outcomeStatement, signedResult } from '../plan/causes.ts'

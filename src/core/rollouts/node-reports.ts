@@ -2,10 +2,11 @@
  * The leader knows the others by their reports, everybody else by the leader's view, which is older and has
  * less. So status shows what the leader does.
  */
+
+import type { NodeId } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
 import { factsOf, isAlive, isReporting } from '../consensus/heartbeats.ts'
 import { isLeader } from '../consensus/voters.ts'
-import type { NodeId } from '../ground/ids.ts'
-import type { Step } from '../ground/step.ts'
 import { datastoreSeen, hasReported } from '../locks/reboot-preview.ts'
 import { osReport } from '../os/os-report.ts'
 import type { OsReport } from '../plan/os.ts'

@@ -3,12 +3,12 @@
  * staged there. Time never takes an act away: a lost holder halts the rollout, and a person decides.
  */
 
+import { compareText, type NodeId } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
+import { OS_TURN_MS } from '../base/timing.ts'
 import { livingVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { compareText, type NodeId } from '../ground/ids.ts'
-import type { Step } from '../ground/step.ts'
-import { OS_TURN_MS } from '../ground/timing.ts'
 import { whyNotSpared } from '../locks/reboot-preview.ts'
 import { steerText } from '../os/os-problems.ts'
 import type { Cause } from '../plan/causes.ts'

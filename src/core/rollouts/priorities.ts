@@ -3,13 +3,14 @@
  * removes one needs the plan's one act. Removals and people's commands take the act themselves; their lines
  * only hold back those below.
  */
+
+import type { Step } from '../base/step.ts'
 import { tellAhead } from '../consensus/heartbeats.ts'
 import { isProposed } from '../consensus/replication.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { beginDatastore, nameJoiner } from '../datastore/datastore.ts'
 import { followLatency } from '../datastore/etcd-heartbeat.ts'
 import { errandDue, forgetErrands, watchReboots } from '../errands/errand-queue.ts'
-import type { Step } from '../ground/step.ts'
 import { takeActResult } from '../locks/act-result.ts'
 import { serversChange } from '../membership/server-replacement.ts'
 import type { Plan } from '../plan/plan.ts'

@@ -2,12 +2,13 @@
  * Rollout of new settings: who is next, and what is in the way. A node gets its turn only once binary and
  * images are on its disk. The leader's k3s restarts, not its muster, so leadership stays.
  */
+
+import type { NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
+import { UPGRADE_DEADLINE_MS } from '../base/timing.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { isLeader } from '../consensus/voters.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { log, type Step } from '../ground/step.ts'
-import { UPGRADE_DEADLINE_MS } from '../ground/timing.ts'
 import { isOsUnderWay, osTurnOf } from '../plan/os.ts'
 import { type Act, isServer, type Plan } from '../plan/plan.ts'
 import { newestSettings, revisionOf, serversLeft } from '../plan/revisions.ts'

@@ -1,4 +1,4 @@
-import type { Step } from '../ground/step.ts'
+import type { Step } from '../base/step.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { errandStrategy } from './errand-rollout.ts'

@@ -4,12 +4,12 @@
  * first.
  */
 
+import type { Millis, NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
+import { UPGRADE_FAULT_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { awaitsReboot } from '../errands/awaited-reboot.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { log, type Step } from '../ground/step.ts'
-import { UPGRADE_FAULT_MS } from '../ground/timing.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import type { Cause } from '../plan/causes.ts'
 import { ERRAND_FAULT_MAX } from '../plan/errand-rollout.ts'

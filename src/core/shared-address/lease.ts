@@ -18,15 +18,16 @@
  *
  * To hand over, the holder drops the address, hears from its host that it is gone, then tells the voters.
  */
+
+import { sameItems } from '../base/codec.ts'
+import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
+import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/timing.ts'
 import { tellAddressHolder } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { eraOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
 import { errandDecision } from '../errands/errand-phase.ts'
-import { sameItems } from '../ground/codec.ts'
-import { type Millis, millis, type NodeId } from '../ground/ids.ts'
-import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../ground/step.ts'
-import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../ground/timing.ts'
 import { isPermitted, ownAct } from '../locks/permits.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { AddressFacts, AddressOrder } from '../plan/orders.ts'

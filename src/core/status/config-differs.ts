@@ -1,6 +1,6 @@
 /** Compares what this machine's own files say with the cluster's settings, which count. */
-import { CLUSTER_KEYS } from '../ground/setting-keys.ts'
-import type { Settings } from '../ground/settings.ts'
+import { CLUSTER_KEYS } from '../base/setting-keys.ts'
+import type { Settings } from '../base/settings.ts'
 import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
 import { k3sDifferences } from '../kubernetes/settings.ts'
 import type { HostProblem } from '../plan/orders.ts'

@@ -2,7 +2,7 @@
  * Not in the plan: members ask each other while a person is looking (host/health). Null never counts as
  * trouble.
  */
-import { joinNames } from '../ground/join-names.ts'
+import { joinNames } from '../base/join-names.ts'
 import type { StatusDocument } from './status.ts'
 
 export interface DiskHealth {

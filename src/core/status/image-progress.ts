@@ -1,5 +1,5 @@
+import type { NodeId } from '../base/ids.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import type { NodeId } from '../ground/ids.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osTurnOf } from '../plan/os.ts'

@@ -1,7 +1,7 @@
 /** The last command for all machines. The plan drops it when it is done or aborted, the history does not. */
-import { sortedBy } from '../ground/codec.ts'
-import type { NodeId } from '../ground/ids.ts'
-import { redactedText } from '../ground/redact.ts'
+import { sortedBy } from '../base/codec.ts'
+import type { NodeId } from '../base/ids.ts'
+import { redactedText } from '../base/redact.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { StatusRollout } from './status.ts'
 

@@ -1,6 +1,6 @@
 /** Kubernetes gives each machine 256 pod addresses. Machines beyond the range never become ready. */
 
-import { isKubernetes } from '../ground/settings.ts'
+import { isKubernetes } from '../base/settings.ts'
 import { foundingValue, POD_RANGE } from '../kubernetes/founding-flags.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
 import type { HostProblem } from '../plan/orders.ts'

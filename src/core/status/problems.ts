@@ -1,3 +1,16 @@
+import { sortedBy } from '../base/codec.ts'
+import { type Millis, millis } from '../base/ids.ts'
+import { after, type Deadline, log, type Step } from '../base/step.ts'
+import {
+  DISCOVERY_MS,
+  ELECTING_MS,
+  LEADERLESS_MS,
+  MESH_PATIENCE_MS,
+  PROBLEMS_MS,
+  RECORD_FORMED_RENEW_MS,
+  SILENT_MS,
+  TIMER_SLACK_MS,
+} from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -11,19 +24,6 @@ import { isDataSeen, isSeen, visibleGeneses } from '../founding/joining.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { freshUnordered, recordOf } from '../gossip/gossip.ts'
 import { releaseProblems } from '../gossip/release-compatibility.ts'
-import { sortedBy } from '../ground/codec.ts'
-import { type Millis, millis } from '../ground/ids.ts'
-import { after, type Deadline, log, type Step } from '../ground/step.ts'
-import {
-  DISCOVERY_MS,
-  ELECTING_MS,
-  LEADERLESS_MS,
-  MESH_PATIENCE_MS,
-  PROBLEMS_MS,
-  RECORD_FORMED_RENEW_MS,
-  SILENT_MS,
-  TIMER_SLACK_MS,
-} from '../ground/timing.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'

@@ -2,12 +2,12 @@
  * Status and history for whoever reaches the open page, which every pod does. A command of `act run --all`
  * may hold a password of any shape, so neither its words nor its output are there.
  */
-import { mapTexts } from '../ground/redact.ts'
+import { mapTexts } from '../base/redact.ts'
 import type { HistoryEntry, StatusDocument, StatusProblem, StatusRollout } from './status.ts'
 
 const A_COMMAND = 'a command'
 
-/** How host/errands/errand-runner.ts says that a command failed, and then the command's last output. */
+/** How host/os/errands/errand-runner.ts says that a command failed, and then the command's last output. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
 export function publicStatus(status: StatusDocument): StatusDocument {

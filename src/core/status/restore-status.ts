@@ -1,6 +1,7 @@
 /** A restore lasts from its command until the servers have joined the restored datastore. */
+
+import type { Millis } from '../base/ids.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import type { Millis } from '../ground/ids.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import type { StatusDocument } from './status.ts'

@@ -1,6 +1,6 @@
+import type { NodeId } from '../base/ids.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot, rebootHint } from '../errands/awaited-reboot.ts'
-import type { NodeId } from '../ground/ids.ts'
 import { lostText, osTargetText, savedText, steerText } from '../os/os-problems.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'

@@ -1,9 +1,9 @@
 /** What each machine of a rollout does, or waits for. */
 
+import { sortedBy } from '../base/codec.ts'
+import type { NodeId } from '../base/ids.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot } from '../errands/awaited-reboot.ts'
-import { sortedBy } from '../ground/codec.ts'
-import type { NodeId } from '../ground/ids.ts'
 import { osTargetText, steerText } from '../os/os-problems.ts'
 import { shownCommand } from '../plan/errand-rollout.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'

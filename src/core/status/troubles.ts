@@ -1,12 +1,12 @@
 /** Shows what blocks one machine in everyone's status. Nothing is decided by it. */
 
+import { setBounded } from '../base/bounded-map.ts'
+import type { Millis, NodeId } from '../base/ids.ts'
+import { after, type Step, sendAll } from '../base/step.ts'
+import { TROUBLE_GONE_MS, TROUBLE_REPEAT_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { awaitedReboot } from '../errands/awaited-reboot.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { setBounded } from '../ground/bounded-map.ts'
-import type { Millis, NodeId } from '../ground/ids.ts'
-import { after, type Step, sendAll } from '../ground/step.ts'
-import { TROUBLE_GONE_MS, TROUBLE_REPEAT_MS } from '../ground/timing.ts'
 import type { HostProblem } from '../plan/orders.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'

@@ -9,9 +9,14 @@
  */
 import { isAbsolute } from 'node:path'
 import * as z from 'zod'
-import { parseToken } from '../../core/ground/token.ts'
-import { type Backups, type RestorableBackup, refusalOf, type SavedBackup } from '../backups/backups.ts'
-import type { ListedBackup } from '../backups/list-backups.ts'
+import { parseToken } from '../../core/base/token.ts'
+import {
+  type Backups,
+  type RestorableBackup,
+  refusalOf,
+  type SavedBackup,
+} from '../distribution/backups/backups.ts'
+import type { ListedBackup } from '../distribution/backups/list-backups.ts'
 import type { BackupAnswer, BackupDocument, BackupList } from './answer-schemas.ts'
 import { FILES_OF_MACHINE } from './remote-access.ts'
 import { json, post, type Routes } from './routing.ts'

@@ -4,18 +4,18 @@
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import * as z from 'zod'
+import type { Digest } from '../../core/base/ids.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
-import type { Digest } from '../../core/ground/ids.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
-import { type AppReport, appsSchema } from '../apps/app-report.ts'
-import type { BundleAnswer, BundleFileAnswer, FileWanted } from '../bundles/loaded-bundles.ts'
-import { textLines } from '../files/text-lines.ts'
-import type { LogEvent } from '../journal/log.ts'
-import type { PeerTraffic } from '../mesh/wg.ts'
-import type { CommandIssuer, ErrandBegin } from '../process/core-driver.ts'
+import { textLines } from '../base/files/text-lines.ts'
+import type { LogEvent } from '../base/log/log.ts'
+import type { PeerTraffic } from '../net/mesh/wg.ts'
+import { type AppReport, appsSchema } from '../observe/apps/app-report.ts'
+import type { BundleAnswer, BundleFileAnswer, FileWanted } from '../os/bundles/loaded-bundles.ts'
+import type { CommandIssuer, ErrandBegin } from '../state/core-driver.ts'
 import {
   type BackupAnswer,
   type BackupList,

@@ -1,12 +1,12 @@
 /** API requests that take more than one call to a part of the daemon. */
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
-import { ContentError } from '../content/errors.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/distribution.ts'
-import type { CommandIssuer, CoreDriver } from '../process/core-driver.ts'
-import type { OsUpdater } from '../slots/os-updater.ts'
-import { SlotError } from '../slots/slot-engine.ts'
+import { ContentError } from '../downloads/errors.ts'
+import type { OsUpdater } from '../os/os-updater.ts'
+import { SlotError } from '../os/slot-engine.ts'
+import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
 import type { ImageAnswer, ImageRequest, Kubeconfig, MachineCommand, TakenFile } from './view.ts'
 

@@ -1,4 +1,4 @@
-import { HintedError } from '../../core/ground/hinted-error.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
 
 export class ApiServerError extends HintedError<'MUSTER_E_SOCKET' | 'MUSTER_E_SOCKET_IN_USE'> {
   override readonly name = 'ApiServerError'

@@ -10,8 +10,8 @@
  */
 import { Readable } from 'node:stream'
 import * as z from 'zod'
-import { InquiryError, type InquiryQuestion } from '../inquiry/protocol.ts'
-import { LOG_LINES_MAX } from '../journal/journal.ts'
+import { InquiryError, type InquiryQuestion } from '../observe/inquiry/protocol.ts'
+import { LOG_LINES_MAX } from '../observe/journal/journal.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { errorResponse, ndjsonResponse, type RequestContext, type Routes } from './routing.ts'
 import type { DaemonView } from './view.ts'

@@ -1,6 +1,6 @@
 /** Streams the daemon's log. A slow client loses lines; the daemon never waits. */
 import { Readable } from 'node:stream'
-import type { LogEvent } from '../journal/log.ts'
+import type { LogEvent } from '../base/log/log.ts'
 import type { DaemonView } from './view.ts'
 
 const QUEUE_MAX = 256

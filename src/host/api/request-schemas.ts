@@ -1,7 +1,7 @@
 /** Schemas of API requests. The daemon need not load those of answers. */
 import * as z from 'zod'
+import { countSchema, digestSchema, nodeIdSchema } from '../../core/base/record.ts'
 import type { Era } from '../../core/eras/era.ts'
-import { countSchema, digestSchema, nodeIdSchema } from '../../core/ground/record.ts'
 import { commandSchema, type SignedCommand } from '../../core/plan/commands.ts'
 
 export const imageWantedSchema = z.strictObject({

@@ -38,9 +38,9 @@
  *
  * An answer with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
  */
-import { mapTexts, plainText } from '../../core/ground/redact.ts'
+import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { type CommandAnswer, commandSchema, yes } from '../../core/plan/commands.ts'
-import { METRICS_CONTENT_TYPE } from '../metrics/metrics.ts'
+import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { addBackupRoutes } from './backup-routes.ts'
 import { addInquiryRoutes } from './inquiry-routes.ts'

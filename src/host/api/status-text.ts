@@ -1,6 +1,6 @@
 /** Parts of the status document as text for terminals and browsers. */
 
-import { compareText } from '../../core/ground/ids.ts'
+import { compareText } from '../../core/base/ids.ts'
 import { stageWord } from '../../core/plan/plan.ts'
 import { appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'

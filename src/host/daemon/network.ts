@@ -1,9 +1,9 @@
 /** Connects network and core. Parts that registered join now; the rendezvous comes last. */
 import { leaderRecordFault, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
-import { removeNftablesRules } from '../mesh/nat-traversal/nftables-leftovers.ts'
-import { keepPeersFile, readRememberedPeers } from '../network/discovery/remembered-peers.ts'
-import { startNetwork } from '../network/network.ts'
-import { startRendezvousIfConfigured } from '../rendezvous/start-if-configured.ts'
+import { removeNftablesRules } from '../net/mesh/nat-traversal/nftables-leftovers.ts'
+import { keepPeersFile, readRememberedPeers } from '../net/p2p/discovery/remembered-peers.ts'
+import { startNetwork } from '../net/p2p/network.ts'
+import { startRendezvousIfConfigured } from '../net/rendezvous/start-if-configured.ts'
 import type { DaemonContext } from './context.ts'
 import type { Core } from './core.ts'
 import type { MeshParts } from './parts.ts'

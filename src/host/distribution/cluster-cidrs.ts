@@ -1,5 +1,5 @@
 /** The CIDRs of pods and services; empty without Kubernetes. */
-import { type ClusterSettings, isKubernetes } from '../../core/ground/settings.ts'
+import { type ClusterSettings, isKubernetes } from '../../core/base/settings.ts'
 import { K0S_CIDRS } from './k0s/cidrs.ts'
 import { k3sCidrs } from './k3s/cidrs.ts'
 import type { CidrOverlap } from './kubernetes/machine/cidr-overlap.ts'

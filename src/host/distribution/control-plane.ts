@@ -2,7 +2,7 @@
 
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { type DistributionKind, isKubernetes } from '../../core/ground/settings.ts'
+import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
 import { isSpaceAlarm } from '../../core/plan/space-alarm.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { ClientCredentials } from './kubernetes/api.ts'

@@ -2,9 +2,9 @@
 import { constants, existsSync, readdirSync } from 'node:fs'
 import { cp, lstat, readdir, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { errorCode } from '../../core/ground/error-text.ts'
-import { makeDirectoryDurably, syncDirectory, syncTree } from '../files/durable-file.ts'
-import { freeBytes, inMebibytes } from '../files/free-space.ts'
+import { errorCode } from '../../core/base/error-text.ts'
+import { makeDirectoryDurably, syncDirectory, syncTree } from '../base/files/durable-file.ts'
+import { freeBytes, inMebibytes } from '../base/files/free-space.ts'
 import { noSpace } from './datastore-problems.ts'
 import type { Marker } from './marker.ts'
 

@@ -1,7 +1,7 @@
 /** Problems of the datastore on this machine, each with cause and cure. */
 
-import { errorCode, errorText } from '../../core/ground/error-text.ts'
-import type { KubernetesKind } from '../../core/ground/settings.ts'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import type { KubernetesKind } from '../../core/base/settings.ts'
 import { DATA_DAMAGED } from '../../core/plan/damaged-data.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import { SPACE_ALARM } from '../../core/plan/space-alarm.ts'

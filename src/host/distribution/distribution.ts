@@ -3,8 +3,8 @@
  * the program ends, and its data stays.
  */
 import { resolve } from 'node:path'
+import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
 import type { LogFields } from '../../core/events.ts'
-import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/ground/settings.ts'
 import type { DistributionFacts, DistributionOrder } from '../../core/plan/orders.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import { meshOnlyCluster } from './datastore-problems.ts'

@@ -1,7 +1,7 @@
 /** Checks a port before etcd or Kubernetes starts, which would crash without it. */
 import { once } from 'node:events'
 import { createServer } from 'node:net'
-import { errorCode } from '../../core/ground/error-text.ts'
+import { errorCode } from '../../core/base/error-text.ts'
 import { addressMissing, portTaken } from './datastore-problems.ts'
 
 export async function checkPortFree(address: string, port: number): Promise<void> {

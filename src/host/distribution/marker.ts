@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import * as z from 'zod'
-import { type Digest, digest } from '../../core/ground/ids.ts'
-import { makeDirectoryDurably, writeDurably } from '../files/durable-file.ts'
+import { type Digest, digest } from '../../core/base/ids.ts'
+import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.ts'
 
 export interface Marker {
   readonly genesis: Digest

@@ -8,7 +8,7 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
-import type { Digest } from '../../core/ground/ids.ts'
+import type { Digest } from '../../core/base/ids.ts'
 import { backupMissing } from './datastore-problems.ts'
 
 export const backupSecretsSchema = z.record(z.string().max(64), z.string().max(4_096))

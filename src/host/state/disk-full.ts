@@ -3,9 +3,9 @@
  * messages, refuses commands, and tries to save again.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
 import type { Event } from '../../core/events.ts'
-import { errorText } from '../../core/ground/error-text.ts'
-import { HintedError } from '../../core/ground/hinted-error.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 
 /** A person frees a full disk in minutes. */

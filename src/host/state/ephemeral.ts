@@ -3,7 +3,7 @@
  */
 import { existsSync, readFileSync, realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { mountOf, parseMountInfo } from '../files/mounts.ts'
+import { mountOf, parseMountInfo } from '../base/files/mounts.ts'
 
 /** From Kairos without persistent storage. */
 const MODES: readonly (readonly [file: string, what: string])[] = [

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type HardwareIds, hardwareIdsSchema } from '../../core/membership/hardware-ids.ts'
-import { writeDurably } from '../files/durable-file.ts'
+import { writeDurably } from '../base/files/durable-file.ts'
 
 const FILE = 'machine.json'
 

@@ -4,9 +4,9 @@
  */
 import { mkdir, readdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
-import { errorCode } from '../../core/ground/error-text.ts'
-import { compareText } from '../../core/ground/ids.ts'
-import { syncDirectory } from '../files/durable-file.ts'
+import { errorCode } from '../../core/base/error-text.ts'
+import { compareText } from '../../core/base/ids.ts'
+import { syncDirectory } from '../base/files/durable-file.ts'
 import { takeLock } from './lock.ts'
 import { IDENTITY_FILE, LOCK_FILE, STATE_FILE } from './store.ts'
 import { storeErrorOf } from './store-errors.ts'

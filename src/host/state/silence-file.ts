@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type KeptSilence, keptSilenceSchema } from '../../core/membership/silence.ts'
-import { writeDurably } from '../files/durable-file.ts'
+import { writeDurably } from '../base/files/durable-file.ts'
 
 const FILE = 'silence.json'
 

@@ -1,5 +1,5 @@
-import { errorCode, errorText } from '../../core/ground/error-text.ts'
-import { HintedError } from '../../core/ground/hinted-error.ts'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
 
 export type StoreErrorCode =
   | 'MUSTER_E_STATE_IN_USE'

@@ -7,10 +7,15 @@
  */
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { decode, encode } from '../../core/ground/codec.ts'
-import { errorCode, errorText } from '../../core/ground/error-text.ts'
-import { compareText } from '../../core/ground/ids.ts'
-import { makeDirectoryDurably, syncDirectory, temporaryPath, writeDurably } from '../files/durable-file.ts'
+import { decode, encode } from '../../core/base/codec.ts'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { compareText } from '../../core/base/ids.ts'
+import {
+  makeDirectoryDurably,
+  syncDirectory,
+  temporaryPath,
+  writeDurably,
+} from '../base/files/durable-file.ts'
 import { envelop, FILE_MAX, openEnvelope } from './envelope.ts'
 import { takeLock } from './lock.ts'
 import { StoreError, storeErrorOf } from './store-errors.ts'

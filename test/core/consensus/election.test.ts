@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
-import { millis, nodeId, term } from '../../../src/core/ground/ids.ts'
+import { millis, nodeId, term } from '../../../src/core/base/ids.ts'
 import {
   ELECTION_TIMEOUT_MS,
   LEADER_QUORUM_MS,
   LEADERLESS_ELECTION_JITTER_MS,
   LEADERLESS_ELECTION_MIN_MS,
   TERM_JUMP_MAX,
-} from '../../../src/core/ground/timing.ts'
+} from '../../../src/core/base/timing.ts'
 import { step } from '../../../src/core/node.ts'
 import type { Message, MessageOf } from '../../../src/core/protocol.ts'
 import {

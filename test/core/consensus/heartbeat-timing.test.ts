@@ -1,6 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { livingVoters } from '../../../src/core/consensus/election.ts'
-import { millis, nodeId } from '../../../src/core/ground/ids.ts'
+import { millis, nodeId } from '../../../src/core/base/ids.ts'
 import {
   FULL_RATE_HEARTBEATS_MAX,
   LARGE_CLUSTER_FROM,
@@ -9,7 +8,8 @@ import {
   LEADER_RECONNECT_MS,
   MEMBER_HEARTBEAT_MS,
   SILENT_MS,
-} from '../../../src/core/ground/timing.ts'
+} from '../../../src/core/base/timing.ts'
+import { livingVoters } from '../../../src/core/consensus/election.ts'
 import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
 
 const TIMES = 8

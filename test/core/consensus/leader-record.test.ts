@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest'
+import { nodeId, term } from '../../../src/core/base/ids.ts'
 import {
   decodeLeaderRecord,
   encodeLeaderRecord,
@@ -8,7 +9,6 @@ import {
   newestLeaderRecord,
   verifyLeaderRecord,
 } from '../../../src/core/consensus/leader-record.ts'
-import { nodeId, term } from '../../../src/core/ground/ids.ts'
 import { genesisRoot } from '../../../src/core/plan/plan.ts'
 import { formed, genesisIn, leaderOf, logged, planIn } from '../cast.ts'
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { RECALL_MS } from '../../../src/core/ground/timing.ts'
+import { RECALL_MS } from '../../../src/core/base/timing.ts'
 import type { Cause } from '../../../src/core/plan/causes.ts'
 import { type CertifiedPlan, planHashOf, planStatement } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, formed, logged, planIn, sent, statusIn } from '../cast.ts'

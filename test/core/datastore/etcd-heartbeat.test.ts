@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { term } from '../../../src/core/ground/ids.ts'
-import { HEARTBEAT_SLOWER_AFTER_MS } from '../../../src/core/ground/timing.ts'
+import { term } from '../../../src/core/base/ids.ts'
+import { HEARTBEAT_SLOWER_AFTER_MS } from '../../../src/core/base/timing.ts'
 import { heartbeatIn, kubernetesHeartbeat } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
 import { kubernetesSettingsSchema, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { type Actor, type Cast, cast, formed, genesisIn, leaderOf, planIn, statusIn } from '../cast.ts'

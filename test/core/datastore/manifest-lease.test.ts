@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
+import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/base/timing.ts'
 import { mayHaveManifests } from '../../../src/core/datastore/manifest-access.ts'
-import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/ground/timing.ts'
 import { type Actor, type Cast, followersOf, leaderOf, planIn, sent, statusIn } from '../cast.ts'
 import { agentsOf, configure, orderOf, running, serversOf, work } from '../k3s-stage.ts'
 

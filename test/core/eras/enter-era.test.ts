@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
+import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
+import { ERA_BEHIND_MS, ERA_RETRY_MS, ERA_SHOWN_MS } from '../../../src/core/base/timing.ts'
 import { eraStatement } from '../../../src/core/eras/era.ts'
-import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/ground/ids.ts'
-import { ERA_BEHIND_MS, ERA_RETRY_MS, ERA_SHOWN_MS } from '../../../src/core/ground/timing.ts'
 import { type Actor, type Cast, cast, logged, planIn, sent, statusIn } from '../cast.ts'
 import {
   answerTo,

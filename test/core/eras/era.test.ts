@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest'
+import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import {
   addressGap,
   type Era,
@@ -10,7 +11,6 @@ import {
   rootOf,
   withConfirmations,
 } from '../../../src/core/eras/era.ts'
-import { digest, type NodeId } from '../../../src/core/ground/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Digest, digest, eraTag, term } from '../../../src/core/ground/ids.ts'
+import { type Digest, digest, eraTag, term } from '../../../src/core/base/ids.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'

@@ -1,7 +1,8 @@
 /** Clusters whose quorum is lost for good: survey, confirmation, and made-up answers of other nodes. */
+
+import type { Digest } from '../../../src/core/base/ids.ts'
 import { type Era, type EraStart, eraStatement, rootOf } from '../../../src/core/eras/era.ts'
 import type { RecoverySurvey } from '../../../src/core/eras/survey.ts'
-import type { Digest } from '../../../src/core/ground/ids.ts'
 import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { EraRoot } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'

@@ -1,14 +1,14 @@
 import { describe, expect, test } from 'vitest'
-import { errandDecision, isOver } from '../../../src/core/errands/errand-phase.ts'
-import { errandActFault } from '../../../src/core/errands/errand-queue.ts'
-import type { Effect, Event } from '../../../src/core/events.ts'
 import {
   DECLINE_MS,
   ERRAND_ABANDONED_MS,
   ERRAND_ASK_MS,
   HOLDER_SILENT_MS,
   OS_STEADY_MS,
-} from '../../../src/core/ground/timing.ts'
+} from '../../../src/core/base/timing.ts'
+import { errandDecision, isOver } from '../../../src/core/errands/errand-phase.ts'
+import { errandActFault } from '../../../src/core/errands/errand-queue.ts'
+import type { Effect, Event } from '../../../src/core/events.ts'
 import { type Cause, signErrandResult } from '../../../src/core/plan/causes.ts'
 import { applyCause } from '../../../src/core/plan/changes.ts'
 import { type Command, commandStatement } from '../../../src/core/plan/commands.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { signRecord } from '../../../src/core/ground/record.ts'
+import { signRecord } from '../../../src/core/base/record.ts'
 import { type Actor, type Cast, cast, formed, genesisIn, logged, planIn, sent, statusIn } from '../cast.ts'
 
 /** And the genesis of another cluster in the same network. */

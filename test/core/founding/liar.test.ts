@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
-import { type NodeId, term } from '../../../src/core/ground/ids.ts'
-import { type NodeRecord, signRecord } from '../../../src/core/ground/record.ts'
-import { GENESIS_PROOF_MS, ORPHAN_DATA_MS } from '../../../src/core/ground/timing.ts'
+import { type NodeId, term } from '../../../src/core/base/ids.ts'
+import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
+import { GENESIS_PROOF_MS, ORPHAN_DATA_MS } from '../../../src/core/base/timing.ts'
 import type { Message } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, cast, statusIn } from '../cast.ts'
 

@@ -1,13 +1,13 @@
 /** Only what follows from true promises of a quorum is accepted (rule 1). */
 import { describe, expect, test } from 'vitest'
+import { digest, term } from '../../../src/core/base/ids.ts'
+import type { Step } from '../../../src/core/base/step.ts'
 import {
   promiseStatement,
   proposalFault,
   proposalStatement,
   provesAccepted,
 } from '../../../src/core/founding/proposal.ts'
-import { digest, term } from '../../../src/core/ground/ids.ts'
-import type { Step } from '../../../src/core/ground/step.ts'
 import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
 import type { FoundingPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, cast, logged, sent } from '../cast.ts'

@@ -1,8 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { sha256, symbolicKeymaker } from '../../../sim/crypto.ts'
 import { randomFrom } from '../../../sim/random.ts'
-import { recordOf } from '../../../src/core/gossip/gossip.ts'
-import { type NodeRecord, type SignedRecord, signRecord } from '../../../src/core/ground/record.ts'
+import { type NodeRecord, type SignedRecord, signRecord } from '../../../src/core/base/record.ts'
 import {
   CLONE_GONE_MS,
   LARGE_CLUSTER_FROM,
@@ -10,7 +9,8 @@ import {
   RECORD_SEQ_BLOCK,
   RECORDS_ASK_MS,
   RECORDS_MAX,
-} from '../../../src/core/ground/timing.ts'
+} from '../../../src/core/base/timing.ts'
+import { recordOf } from '../../../src/core/gossip/gossip.ts'
 import { type Actor, type Cast, cast, formed, leaderOf, logged, sent, statusIn } from '../cast.ts'
 
 const keymaker = symbolicKeymaker()

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { RELEASE } from '../../../src/core/ground/record.ts'
+import { RELEASE } from '../../../src/core/base/record.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../cast.ts'
 
 /** To all others, one of them is of that release. */

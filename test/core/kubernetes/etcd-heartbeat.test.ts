@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { CLUSTER } from '../../../sim/ordinary.ts'
-import type { ClusterSettings } from '../../../src/core/ground/settings.ts'
+import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import {
   heartbeatFor,
   heartbeatIn,

@@ -5,7 +5,7 @@ import {
   ISOLATED_MS,
   OS_TURN_MS,
   RECALL_MS,
-} from '../../../src/core/ground/timing.ts'
+} from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
 import { type Actor, amend, leaderOf, planIn, sent, statusIn } from '../cast.ts'

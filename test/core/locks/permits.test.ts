@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { millis } from '../../../src/core/ground/ids.ts'
-import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/ground/timing.ts'
+import { millis } from '../../../src/core/base/ids.ts'
+import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, amend, type Cast, cast, leaderOf, logged, planIn, sent } from '../cast.ts'

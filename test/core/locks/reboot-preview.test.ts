@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Step } from '../../../src/core/ground/step.ts'
+import type { Step } from '../../../src/core/base/step.ts'
 import { whyNotSpared } from '../../../src/core/locks/reboot-preview.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/turns.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { signRecord } from '../../../src/core/ground/record.ts'
-import { CAUSES_MAX } from '../../../src/core/ground/timing.ts'
+import { signRecord } from '../../../src/core/base/record.ts'
+import { CAUSES_MAX } from '../../../src/core/base/timing.ts'
 import {
   type Actor,
   amend,

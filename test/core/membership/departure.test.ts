@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { nodeId } from '../../../src/core/ground/ids.ts'
-import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../../../src/core/ground/timing.ts'
+import { nodeId } from '../../../src/core/base/ids.ts'
+import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../../../src/core/base/timing.ts'
 import { type Actor, amend, formed, leaderOf, planIn, sent } from '../cast.ts'
 
 test('a node that left hears why, and can still read the plan that says so', async () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { digest } from '../../../src/core/ground/ids.ts'
-import { HOLDER_SILENT_MS } from '../../../src/core/ground/timing.ts'
+import { digest } from '../../../src/core/base/ids.ts'
+import { HOLDER_SILENT_MS } from '../../../src/core/base/timing.ts'
 import { actLine, membershipProblems, turnAgeMs } from '../../../src/core/membership/membership-problems.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { DISCOVERY_MS, LEADER_HEARTBEAT_MS, PROBLEMS_MS } from '../../../src/core/ground/timing.ts'
+import { DISCOVERY_MS, LEADER_HEARTBEAT_MS, PROBLEMS_MS } from '../../../src/core/base/timing.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, type Cast, formed, leaderOf, planIn, statusIn } from '../cast.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { digest } from '../../../src/core/ground/ids.ts'
+import { digest } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { amend, type Casting, formed, leaderOf, logged, planIn, sent } from '../cast.ts'
 

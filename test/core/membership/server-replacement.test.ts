@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { term } from '../../../src/core/ground/ids.ts'
+import { term } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import {
   endRemoval,

@@ -2,8 +2,8 @@
  * The leader's picture and plan are made up. How servers really come and go is in server-replacement.test.ts.
  */
 import { describe, expect, test } from 'vitest'
-import { millis, type NodeId, nodeId } from '../../../src/core/ground/ids.ts'
-import { FACTS_REPEAT_MS, REMOVAL_UNSAFE_MS } from '../../../src/core/ground/timing.ts'
+import { millis, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
+import { FACTS_REPEAT_MS, REMOVAL_UNSAFE_MS } from '../../../src/core/base/timing.ts'
 import {
   deadServers,
   promotionFault,

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { SILENCE_GAP_MAX_MS, SILENCE_KEPT_MS } from '../../../src/core/ground/timing.ts'
+import { SILENCE_GAP_MAX_MS, SILENCE_KEPT_MS } from '../../../src/core/base/timing.ts'
 import { silentMs } from '../../../src/core/membership/silence.ts'
 import { type Actor, type Cast, followersOf, formed, isFormed, leaderOf, planIn } from '../cast.ts'
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { OS_STEADY_MS } from '../../../src/core/ground/timing.ts'
+import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
 import { DEFAULT_POLICY, type OsFacts } from '../../../src/core/plan/os.ts'
 import { type Actor, leaderOf } from '../cast.ts'

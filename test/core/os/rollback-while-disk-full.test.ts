@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { ISOLATED_MS } from '../../../src/core/ground/timing.ts'
+import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { type Actor, amend, leaderOf, planIn } from '../cast.ts'

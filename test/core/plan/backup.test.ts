@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { digest } from '../../../src/core/ground/ids.ts'
+import { digest } from '../../../src/core/base/ids.ts'
 import { type Manifest, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, leaderOf, planIn, statusIn } from '../cast.ts'

@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test } from 'vitest'
-import { type NodeId, nodeId } from '../../../src/core/ground/ids.ts'
+import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { removeMember } from '../../../src/core/plan/changes/membership.ts'
 import { breakTurn } from '../../../src/core/plan/changes/rollout.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'

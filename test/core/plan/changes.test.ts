@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
-import { digest, type NodeId, nodeId } from '../../../src/core/ground/ids.ts'
-import type { SignedRecord } from '../../../src/core/ground/record.ts'
+import { digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
+import type { SignedRecord } from '../../../src/core/base/record.ts'
 import type { CommandCause } from '../../../src/core/plan/causes.ts'
 import { change } from '../../../src/core/plan/changes.ts'
 import { COMMAND_WINDOW, type Command } from '../../../src/core/plan/commands.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { nodeId } from '../../../src/core/ground/ids.ts'
+import { nodeId } from '../../../src/core/base/ids.ts'
 import {
   everyVoter,
   type JointConfig,

@@ -1,6 +1,6 @@
 /** What every voter checks in a person's command before it signs the change (rule 9). */
 import { beforeAll, describe, expect, test } from 'vitest'
-import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/ground/ids.ts'
+import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { CommandCause } from '../../../src/core/plan/causes.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'

@@ -3,7 +3,7 @@
  * the others.
  */
 import { beforeAll, describe, expect, test } from 'vitest'
-import type { NodeId } from '../../../src/core/ground/ids.ts'
+import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { Cause } from '../../../src/core/plan/causes.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { DECLINE_MS, OS_TURN_MS, UPGRADE_FAULT_MS } from '../../../src/core/ground/timing.ts'
+import { DECLINE_MS, OS_TURN_MS, UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
 import { type Actor, type Cast, followersOf, leaderOf, planIn, statusIn } from '../cast.ts'
 import { orderOf } from '../k3s-stage.ts'

@@ -1,6 +1,6 @@
 /** A plan with something in every part of it. */
-import type { NodeId } from '../../../src/core/ground/ids.ts'
-import type { SignedRecord } from '../../../src/core/ground/record.ts'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import type { SignedRecord } from '../../../src/core/base/record.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { Cause } from '../../../src/core/plan/causes.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { UPGRADE_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../../src/core/ground/timing.ts'
+import { UPGRADE_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { type ActOutcome, type Cause, outcomeStatement } from '../../../src/core/plan/causes.ts'
 import { haltedWithoutAct } from '../../../src/core/plan/changes/rollout.ts'

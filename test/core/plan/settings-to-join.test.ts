@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { UPGRADE_FAULT_MS } from '../../../src/core/ground/timing.ts'
+import { UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
 import { type Actor, type Cast, formed, planIn } from '../cast.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
+import { UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
 import { rolloutFacts } from '../../../src/core/datastore/distribution.ts'
 import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
-import { UPGRADE_FAULT_MS } from '../../../src/core/ground/timing.ts'
 import { type Actor, planIn, statusIn } from '../cast.ts'
 import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-stage.ts'
 
@@ -37,7 +37,8 @@ test('what a distribution only warns of halts no rollout', async () => {
 test('a full datastore is not healthy on any machine, and does not halt the rollout that raises its quota', async () => {
   const stage = await running({ count: 4, cluster: { servers: 3 } })
   const agents = agentsOf(stage)
-  const isSlow = (actor: Actor): boolean => stage.now < since + 2 * UPGRADE_FAULT_MS && !agents.includes(actor)
+  const isSlow = (actor: Actor): boolean =>
+    stage.now < since + 2 * UPGRADE_FAULT_MS && !agents.includes(actor)
   const full = (actor: Actor) => ({
     ...(agents.includes(actor) ? {} : { problems: [spaceAlarm('k3s')] }),
     ...(isSlow(actor) ? { prepared: null } : {}),

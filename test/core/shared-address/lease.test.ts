@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { millis } from '../../../src/core/ground/ids.ts'
-import { NEVER } from '../../../src/core/ground/step.ts'
+import { millis } from '../../../src/core/base/ids.ts'
+import { NEVER } from '../../../src/core/base/step.ts'
 import type { AddressOrder } from '../../../src/core/plan/orders.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { ClusterSettings } from '../../../src/core/ground/settings.ts'
+import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { configDiffers } from '../../../src/core/status/config-differs.ts'
 import { makeFiles, read, TOKEN } from '../../config/config-files.ts'

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { type AppHealth, type ClusterHealth, verdictOf } from '../../../src/core/status/health.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { formingStatus, node, readyStatus } from '../../host/api/fixtures.ts'
-import { healthOf, STOCK, TILL_DOWN } from '../../host/health/fixtures.ts'
+import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 
 const WELL: ClusterHealth = { ...healthOf(STOCK), machines: [] }
 const said = (status: StatusDocument, health: ClusterHealth | null = WELL): string => {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { DistributionKind } from '../../../src/core/ground/settings.ts'
+import type { DistributionKind } from '../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { podRangeProblems } from '../../../src/core/status/pod-range.ts'
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { CLUSTER, NO_DATASTORE } from '../../../sim/ordinary.ts'
-import { digest, nodeId } from '../../../src/core/ground/ids.ts'
-import { DISCOVERY_MS, LEADERLESS_MS, SILENT_MS } from '../../../src/core/ground/timing.ts'
+import { digest, nodeId } from '../../../src/core/base/ids.ts'
+import { DISCOVERY_MS, LEADERLESS_MS, SILENT_MS } from '../../../src/core/base/timing.ts'
 import {
   type Actor,
   amend,

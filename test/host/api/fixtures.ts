@@ -1,8 +1,8 @@
 /** Documents and a fake daemon for tests of API and command. */
 
+import type { Digest } from '../../../src/core/base/ids.ts'
 import type { Era } from '../../../src/core/eras/era.ts'
 import type { RecoverySurvey } from '../../../src/core/eras/survey.ts'
-import type { Digest } from '../../../src/core/ground/ids.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
@@ -17,14 +17,14 @@ import type {
   PlanSettings,
   TakenFile,
 } from '../../../src/host/api/view.ts'
-import type { AppReport } from '../../../src/host/apps/app-report.ts'
-import { BackupError } from '../../../src/host/backups/backup-errors.ts'
-import type { BackupListing } from '../../../src/host/backups/list-backups.ts'
-import type { Takeover } from '../../../src/host/backups/takeover.ts'
-import { InquiryError, type InquiryQuestion } from '../../../src/host/inquiry/protocol.ts'
-import type { LogEvent } from '../../../src/host/journal/log.ts'
-import type { PeerTraffic } from '../../../src/host/mesh/wg.ts'
-import type { CommandIssuer, ErrandBegin } from '../../../src/host/process/core-driver.ts'
+import type { LogEvent } from '../../../src/host/base/log/log.ts'
+import { BackupError } from '../../../src/host/distribution/backups/backup-errors.ts'
+import type { BackupListing } from '../../../src/host/distribution/backups/list-backups.ts'
+import type { Takeover } from '../../../src/host/distribution/backups/takeover.ts'
+import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
+import type { AppReport } from '../../../src/host/observe/apps/app-report.ts'
+import { InquiryError, type InquiryQuestion } from '../../../src/host/observe/inquiry/protocol.ts'
+import type { CommandIssuer, ErrandBegin } from '../../../src/host/state/core-driver.ts'
 
 const ids = ['12D3KooWAlpha', '12D3KooWBravo', '12D3KooWCharlie', '12D3KooWDelta', '12D3KooWEcho'] as const
 const ALPHA = ids[0]

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { startDistribution } from '../../../src/host/distribution/distribution.ts'
-import { distributionPaths } from '../../../src/host/process/left-running.ts'
+import { distributionPaths } from '../../../src/host/observe/left-running.ts'
 
 it('a cluster that is a mesh alone says so where a kubeconfig is wanted, and speaks of no etcd', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-mesh-alone-'))

@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { loadOrCreateIdentity } from '../../../src/host/identity/identity.ts'
+import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { resetDirectory } from '../../../src/host/state/reset.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
 

@@ -4,8 +4,8 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { OstreeTool } from '../../../src/host/slots/engines/ostree.ts'
-import { systemShell } from '../../../src/host/slots/shell.ts'
+import { OstreeTool } from '../../../src/host/os/engines/ostree.ts'
+import { systemShell } from '../../../src/host/os/shell.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'muster-ostree-'))
 const sysroot = join(directory, 'sysroot')

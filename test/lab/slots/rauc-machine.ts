@@ -11,12 +11,12 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
 import { execa } from 'execa'
-import { RaucTool } from '../../../src/host/slots/engines/rauc.ts'
-import { ToolEngine } from '../../../src/host/slots/engines/tool-engine.ts'
-import { systemShell } from '../../../src/host/slots/shell.ts'
-import type { SlotEngine, StageTarget } from '../../../src/host/slots/slot-engine.ts'
-import { named } from '../../host/slots/engines/double.ts'
-import type { TestMachine, Version } from '../../host/slots/slot-engine.ts'
+import { RaucTool } from '../../../src/host/os/engines/rauc.ts'
+import { ToolEngine } from '../../../src/host/os/engines/tool-engine.ts'
+import { systemShell } from '../../../src/host/os/shell.ts'
+import type { SlotEngine, StageTarget } from '../../../src/host/os/slot-engine.ts'
+import { named } from '../../host/os/engines/double.ts'
+import type { TestMachine, Version } from '../../host/os/slot-engine.ts'
 
 const SLOT_BYTES = 1024 * 1024
 /** It takes less than a second on a quiet machine. */

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll } from 'vitest'
-import { slotContract } from '../../host/slots/slot-engine.ts'
+import { slotContract } from '../../host/os/slot-engine.ts'
 import { makeBundles, RaucMachine } from './rauc-machine.ts'
 
 const bundles = mkdtempSync(join(tmpdir(), 'muster-bundles-'))

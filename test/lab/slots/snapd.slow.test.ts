@@ -4,8 +4,8 @@ import { chmodSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll } from 'vitest'
-import { snapFacts } from '../../host/slots/engines/snap-facts.ts'
-import { realSnap } from '../../host/slots/engines/snap-real.ts'
+import { snapFacts } from '../../host/os/engines/snap-facts.ts'
+import { realSnap } from '../../host/os/engines/snap-real.ts'
 
 let directory: string
 beforeAll(() => {

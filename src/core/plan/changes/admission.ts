@@ -1,9 +1,9 @@
 /** Each newcomer gets its name and address once, for ever (rule 5). */
 
-import { sortedBy } from '../../ground/codec.ts'
-import type { Crypto } from '../../ground/crypto.ts'
-import type { NodeId } from '../../ground/ids.ts'
-import { type SignedRecord, verifyRecord } from '../../ground/record.ts'
+import { sortedBy } from '../../base/codec.ts'
+import type { Crypto } from '../../base/crypto.ts'
+import type { NodeId } from '../../base/ids.ts'
+import { type SignedRecord, verifyRecord } from '../../base/record.ts'
 import type { Member } from '../genesis.ts'
 import { addressCapacity, addressFor } from '../mesh-addresses.ts'
 import { uniqueName } from '../node-names.ts'

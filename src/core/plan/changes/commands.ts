@@ -1,10 +1,10 @@
 /** What a person's command does to the plan, and who may give it (rule 9). */
 
-import type { Crypto } from '../../ground/crypto.ts'
-import { assertNever, type NodeId } from '../../ground/ids.ts'
-import type { SignedRecord } from '../../ground/record.ts'
-import { isKubernetes } from '../../ground/settings.ts'
-import { withoutUndefined } from '../../ground/without-undefined.ts'
+import type { Crypto } from '../../base/crypto.ts'
+import { assertNever, type NodeId } from '../../base/ids.ts'
+import type { SignedRecord } from '../../base/record.ts'
+import { isKubernetes } from '../../base/settings.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
 import {
   type KubernetesSettings,

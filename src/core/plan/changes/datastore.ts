@@ -1,6 +1,6 @@
 /** Who initialises the datastore, who joins, and how these acts end (rule 4). */
 
-import { assertNever, type NodeId } from '../../ground/ids.ts'
+import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
 import type { ActOutcome, Decline } from '../causes.ts'
 import { isOsUnderWay } from '../os.ts'

@@ -1,5 +1,5 @@
 /** `muster act run --all`: each machine holds the act in its turn (errand.ts). */
-import type { NodeId } from '../../ground/ids.ts'
+import type { NodeId } from '../../base/ids.ts'
 import type { ErrandResult } from '../causes.ts'
 import type { Command } from '../commands.ts'
 import { commandText, type ErrandRollout, shownCommand } from '../errand-rollout.ts'

@@ -3,7 +3,7 @@
  * a rollout. Only the holder's signed result ends the act (rule 6).
  */
 
-import type { NodeId } from '../../ground/ids.ts'
+import type { NodeId } from '../../base/ids.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
 import { actWord, isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'

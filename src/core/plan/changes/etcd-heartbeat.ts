@@ -1,6 +1,6 @@
 /** Changes etcd's heartbeat in the plan: for k3s and k0s by a rollout, for plain etcd with the next start. */
 
-import type { ClusterSettings } from '../../ground/settings.ts'
+import type { ClusterSettings } from '../../base/settings.ts'
 import {
   heartbeatIn,
   heartbeatsOf,

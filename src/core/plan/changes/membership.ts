@@ -2,8 +2,8 @@
  * Promotes and removes servers: one voter, one act at a time (rules 3 and 6). First the datastore drops a
  * server, then the voters and the plan do. A revoked one leaves the plan first, so that nobody serves it.
  */
-import { sortedBy } from '../../ground/codec.ts'
-import { compareText, type NodeId } from '../../ground/ids.ts'
+import { sortedBy } from '../../base/codec.ts'
+import { compareText, type NodeId } from '../../base/ids.ts'
 import type { Member, SealedSecret } from '../genesis.ts'
 import { uniqueName } from '../node-names.ts'
 import { osTurnOf, withoutRestore } from '../os.ts'

@@ -3,8 +3,8 @@
  * that later machines follow.
  */
 
-import type { NodeId } from '../../ground/ids.ts'
-import { isKubernetes } from '../../ground/settings.ts'
+import type { NodeId } from '../../base/ids.ts'
+import { isKubernetes } from '../../base/settings.ts'
 import {
   isImageOf,
   type OsRelease,

@@ -5,7 +5,7 @@
  *     running, paused ──▶ halted ──resume──▶ running     a machine failed
  *     any ──▶ aborted                                    a person gave it up
  */
-import type { NodeId } from '../../ground/ids.ts'
+import type { NodeId } from '../../base/ids.ts'
 import { FAILED_MAX } from '../os.ts'
 import { type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { withNewest } from '../revisions.ts'

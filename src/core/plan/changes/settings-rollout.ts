@@ -1,5 +1,5 @@
 /** Rollout of new settings: one server at a time, the leader's own last, then agents. */
-import type { NodeId } from '../../ground/ids.ts'
+import type { NodeId } from '../../base/ids.ts'
 import { sameKubernetes } from '../../kubernetes/settings.ts'
 import type { NextPlan, Plan } from '../plan.ts'
 import {

@@ -3,8 +3,8 @@
  * cannot be undone.
  */
 
-import { assertNever } from '../../ground/ids.ts'
-import { withoutUndefined } from '../../ground/without-undefined.ts'
+import { assertNever } from '../../base/ids.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Command } from '../commands.ts'
 import type { RolloutPolicy } from '../os.ts'
 import type { Plan } from '../plan.ts'

@@ -1,8 +1,8 @@
 /** Plain etcd: machines that share a datastore, without Kubernetes. */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import type { Digest } from '../../../core/base/ids.ts'
 import type { LogFields } from '../../../core/events.ts'
-import type { Digest } from '../../../core/ground/ids.ts'
 import type { DistributionOrder, HostProblem } from '../../../core/plan/orders.ts'
 import { asideOf, moveAside, replaceData } from '../data-directory.ts'
 import {

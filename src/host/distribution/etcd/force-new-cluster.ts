@@ -3,13 +3,13 @@
  * they join again. Repeatable until the marker gets the new epoch. A copy of the old data stays.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { OutputLog } from '../../base/log/output-log.ts'
 import { copyAside } from '../data-directory.ts'
 import { type DatastoreError, foreignData, noData } from '../datastore-problems.ts'
 import { type DataState, isEarlierEpoch, writeMarker } from '../marker.ts'
 import type { MemberOrder, ReconcilerHandle } from '../reconciler/backend.ts'
 import { adoptDetached, startDetached } from '../service/detached.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
-import { OutputLog } from '../service/output-log.ts'
 import type { Launch } from '../service/service.ts'
 import { END_GRACE_MS, POLL_FAST_MS, RESET_MS } from '../timing.ts'
 import { exitReason } from './exit-problem.ts'

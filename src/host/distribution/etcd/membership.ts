@@ -1,6 +1,6 @@
 /** Adds, promotes and removes members. Each step reads the member list first, so it can be repeated. */
-import { errorText } from '../../../core/ground/error-text.ts'
-import { K3S_DEADLINE_MS } from '../../../core/ground/timing.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { K3S_DEADLINE_MS } from '../../../core/base/timing.ts'
 import type { DatastoreMember } from '../../../core/plan/orders.ts'
 import {
   changeRefused,

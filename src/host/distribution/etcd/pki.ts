@@ -11,7 +11,7 @@ import { p256 } from '@noble/curves/nist.js'
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import * as x509 from '@peculiar/x509'
-import { writeDurably } from '../../files/durable-file.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
 import type { ClientCredentials } from '../kubernetes/api.ts'
 import { credentialPaths } from './credentials.ts'
 

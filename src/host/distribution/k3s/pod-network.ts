@@ -9,8 +9,8 @@ import { readFileSync, statSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { isZero, parseKernelRoutes, readKernelRoutes } from '../../mesh/pod-routes.ts'
-import { interfaceAttribute } from '../../network/addresses/interfaces.ts'
+import { isZero, parseKernelRoutes, readKernelRoutes } from '../../net/mesh/pod-routes.ts'
+import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
 
 const DEVICE = 'flannel.1'
 /** A restarted k3s makes the network within seconds, and flannel retries every 30 s. */

@@ -1,7 +1,7 @@
 /** A client of the Kubernetes API, and of what shares its port. kubectl would be a process for each poll. */
 import { Agent } from 'node:https'
 import * as z from 'zod'
-import { errorText } from '../../../core/ground/error-text.ts'
+import { errorText } from '../../../core/base/error-text.ts'
 import { REQUEST_MS } from '../timing.ts'
 import { type HttpsRequest, type HttpsResponse, sendRequest } from './https-request.ts'
 import { type Pod, podListSchema } from './nodes/pods.ts'

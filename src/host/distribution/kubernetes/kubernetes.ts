@@ -1,10 +1,11 @@
 /** The backend for k3s and k0s, which differ in their Distro. */
+
+import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { LogFields } from '../../../core/events.ts'
-import type { KubernetesKind } from '../../../core/ground/settings.ts'
 import type { DistributionFacts, HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
-import { makeDirectoryDurably } from '../../files/durable-file.ts'
-import { clearManifests } from '../../manifests/files.ts'
+import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
+import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'

@@ -1,10 +1,10 @@
 /** Files that muster writes for k3s and k0s. Their first line marks them. */
 import { readFile, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { errorCode } from '../../../core/ground/error-text.ts'
-import type { KubernetesKind } from '../../../core/ground/settings.ts'
+import { errorCode } from '../../../core/base/error-text.ts'
+import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
-import { makeDirectoryDurably, writeDurably } from '../../files/durable-file.ts'
+import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { fileMovedAside } from './problems/kubernetes-problems.ts'
 
 export async function writeIfChanged(path: string, text: string, mode = 0o600): Promise<boolean> {

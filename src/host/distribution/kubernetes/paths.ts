@@ -1,4 +1,4 @@
-import type { KubernetesKind } from '../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { ProgramInfo } from './program/program-info.ts'
 
 export const API_PORT = 6443

@@ -9,8 +9,8 @@
  * only for another role or revision, because the plan counts its servers (rule 6).
  */
 import { isDeepStrictEqual } from 'node:util'
+import { isKubernetes } from '../../../core/base/settings.ts'
 import type { LogFields } from '../../../core/events.ts'
-import { isKubernetes } from '../../../core/ground/settings.ts'
 import { DATA_DAMAGED } from '../../../core/plan/damaged-data.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { OnBug } from '../../../core/status/guard.ts'

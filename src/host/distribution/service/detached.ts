@@ -7,9 +7,9 @@ import { once } from 'node:events'
 import { closeSync, readFileSync } from 'node:fs'
 import { readdir, readlink, stat } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { errorCode } from '../../../core/ground/error-text.ts'
+import { errorCode } from '../../../core/base/error-text.ts'
+import type { OutputLog } from '../../base/log/output-log.ts'
 import { PRESENCE_MS } from '../timing.ts'
-import type { OutputLog } from './output-log.ts'
 
 export interface DetachedProcess {
   readonly pid: number

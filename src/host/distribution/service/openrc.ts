@@ -2,12 +2,12 @@
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
-import type { KubernetesKind } from '../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../core/base/settings.ts'
+import { OutputLog } from '../../base/log/output-log.ts'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import { pidByOutput } from './detached-service.ts'
 import { environmentFilePath, type InitSystem } from './managed-service.ts'
-import { OutputLog } from './output-log.ts'
 import { openrcScript, unitSettings } from './unit.ts'
 
 export function openrc(paths: KubernetesPaths, root: string): InitSystem {

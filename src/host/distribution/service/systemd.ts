@@ -2,7 +2,7 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import type { KubernetesKind } from '../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import { environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'

@@ -6,7 +6,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSy
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
-import { digest } from '../../../../src/core/ground/ids.ts'
+import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
 import {

@@ -3,7 +3,7 @@
  * options and the order. It prints the name of every event.
  */
 import * as z from 'zod'
-import { digest, nodeId } from '../../../../src/core/ground/ids.ts'
+import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import { startDistribution } from '../../../../src/host/distribution/distribution.ts'
 
 const memberSchema = z.object({ id: z.string().transform(nodeId), name: z.string(), address: z.string() })

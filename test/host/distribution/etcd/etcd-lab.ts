@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { until } from '../../../../lab/machines/until.ts'
-import { digest, nodeId } from '../../../../src/core/ground/ids.ts'
+import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import type {
   DatastoreMember,
   DistributionFacts,

@@ -2,8 +2,8 @@ import { appendFileSync, closeSync, mkdtempSync, readFileSync, rmSync, writeSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { OutputLog } from '../../../../src/host/base/log/output-log.ts'
 import { exitReason } from '../../../../src/host/distribution/etcd/exit-problem.ts'
-import { OutputLog } from '../../../../src/host/distribution/service/output-log.ts'
 
 const said = (level: string, msg: string, error?: string): string =>
   `${JSON.stringify({ level, ts: '2026-11-25T00:00:00Z', caller: 'x.go:1', msg, error })}\n`

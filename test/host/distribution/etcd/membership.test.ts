@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { nodeId } from '../../../../src/core/ground/ids.ts'
+import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { DatastoreMember } from '../../../../src/core/plan/orders.ts'
 import { type EtcdClient, EtcdError, type EtcdMember } from '../../../../src/host/distribution/etcd/client.ts'
 import {

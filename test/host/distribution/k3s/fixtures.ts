@@ -1,6 +1,6 @@
 /** Orders, paths and Nodes for tests of the distribution. */
 import { join } from 'node:path'
-import { digest, nodeId } from '../../../../src/core/ground/ids.ts'
+import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { DatastoreMember, KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import { type K3sPaths, k3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'

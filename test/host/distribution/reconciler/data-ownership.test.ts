@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
-import { digest } from '../../../../src/core/ground/ids.ts'
+import { digest } from '../../../../src/core/base/ids.ts'
 import {
   type DataState,
   type Marker,

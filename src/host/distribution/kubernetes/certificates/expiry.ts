@@ -3,7 +3,7 @@
  * one day.
  */
 import { X509Certificate } from 'node:crypto'
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { HostProblem, KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'

@@ -1,13 +1,13 @@
 /** Addresses and interfaces of this machine, as k3s and k0s must know them. */
 import { isIPv4 } from 'node:net'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
-import { parseKernelRoutes, readKernelRoutes } from '../../../mesh/pod-routes.ts'
+import { parseKernelRoutes, readKernelRoutes } from '../../../net/mesh/pod-routes.ts'
 import {
   type Interfaces,
   interfaceAttribute,
   isVirtualOrTunnel,
-} from '../../../network/addresses/interfaces.ts'
-import { isPrivateIp } from '../../../network/addresses/other-sites.ts'
+} from '../../../net/p2p/addresses/interfaces.ts'
+import { isPrivateIp } from '../../../net/p2p/addresses/other-sites.ts'
 
 export interface MachineNetwork {
   /** With the node's address. */

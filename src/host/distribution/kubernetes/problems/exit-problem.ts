@@ -1,4 +1,4 @@
-import { assertNever } from '../../../../core/ground/ids.ts'
+import { assertNever } from '../../../../core/base/ids.ts'
 import type { HostProblem, KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { damagedData, noSpace, unwritable } from '../../datastore-problems.ts'
 import { type ExitReason, flagIn } from '../../service/exit-reason.ts'

@@ -1,6 +1,6 @@
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { HostProblem, KubernetesOrder } from '../../../../core/plan/orders.ts'
-import type { ContentError } from '../../../content/errors.ts'
+import type { ContentError } from '../../../downloads/errors.ts'
 import { DatastoreError, howToRejoin, RESTORE_HINT } from '../../datastore-problems.ts'
 import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 

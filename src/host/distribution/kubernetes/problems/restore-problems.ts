@@ -1,4 +1,4 @@
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { HostProblem } from '../../../../core/plan/orders.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import { failure } from './kubernetes-problems.ts'

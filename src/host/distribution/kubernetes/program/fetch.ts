@@ -1,10 +1,10 @@
 /** Gets large files from their URL, another machine or a bundle. */
 import { stat } from 'node:fs/promises'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { Artefact } from '../../../../core/file-sources.ts'
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
 import type { HostProblem } from '../../../../core/plan/orders.ts'
-import type { Content } from '../../../content/content.ts'
-import { sha256Of } from '../../../files/checksum.ts'
+import { sha256Of } from '../../../base/files/checksum.ts'
+import type { Content } from '../../../downloads/content.ts'
 import { notFetched } from '../problems/kubernetes-problems.ts'
 
 export type ArtefactStore = Pick<Content, 'ensure' | 'offer' | 'keep' | 'find'>

@@ -1,9 +1,9 @@
 /** Inspects a k3s or k0s binary that a person names: architecture, version, checksum. */
 import { access, constants } from 'node:fs/promises'
 import { execa } from 'execa'
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
-import { sha256Of } from '../../../files/checksum.ts'
+import { sha256Of } from '../../../base/files/checksum.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
 import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'

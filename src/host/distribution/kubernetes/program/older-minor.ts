@@ -2,7 +2,7 @@
  * Keeps settings that name no version from taking this machine back a minor version. Only the machine knows
  * which binary it came with, so the servers cannot refuse that beforehand.
  */
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { isStepBack } from '../../../../core/plan/revisions.ts'
 import type { Revision } from '../../../../core/plan/settings-rollout.ts'
 import { failure } from '../problems/kubernetes-problems.ts'

@@ -1,4 +1,4 @@
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { ExitReason } from '../../service/exit-reason.ts'
 import type { KubernetesPaths, NodeRole } from '../paths.ts'
 

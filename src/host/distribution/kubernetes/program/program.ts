@@ -20,10 +20,10 @@ import {
 } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
-import type { KubernetesKind } from '../../../../core/ground/settings.ts'
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
-import type { Progress } from '../../../content/content.ts'
-import { syncDirectory } from '../../../files/durable-file.ts'
+import { syncDirectory } from '../../../base/files/durable-file.ts'
+import type { Progress } from '../../../downloads/content.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import type { KubernetesPaths } from '../paths.ts'
 import {

@@ -8,7 +8,7 @@ import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
-import { writeDurably } from '../../../files/durable-file.ts'
+import { writeDurably } from '../../../base/files/durable-file.ts'
 
 const startedSchema = z.object({
   version: z.literal(1),

@@ -1,6 +1,6 @@
 /** Adds the cluster's machines to NO_PROXY: k3s and k0s would look for each other at a proxy for images. */
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
-import { isInCidr } from '../../../network/addresses/addresses.ts'
+import { isInCidr } from '../../../net/p2p/addresses/addresses.ts'
 import type { MachineNetwork } from '../machine/machine-network.ts'
 
 type Environment = Readonly<Record<string, string>>

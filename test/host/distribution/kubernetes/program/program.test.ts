@@ -16,7 +16,6 @@ import { gzipSync } from 'node:zlib'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { HostProblem } from '../../../../../src/core/plan/orders.ts'
-import { ContentError } from '../../../../../src/host/content/errors.ts'
 import type { KubernetesPaths } from '../../../../../src/host/distribution/kubernetes/paths.ts'
 import { ownArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
@@ -31,6 +30,7 @@ import {
   install,
   type ProgramSources,
 } from '../../../../../src/host/distribution/kubernetes/program/program.ts'
+import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { pathsIn } from '../../k3s/fixtures.ts'
 
 let root: string

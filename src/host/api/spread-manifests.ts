@@ -1,0 +1,57 @@
+/**
+ * The plan names a manifest only by its checksum. So before a command does that, the text goes to a majority of
+ * the servers, and outlives the one that a person gave it to.
+ */
+
+import { errorText } from '../../core/base/error-text.ts'
+import type { Artefact } from '../../core/file-sources.ts'
+import type { StatusNode } from '../../core/status/status.ts'
+import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
+import { InquiryError } from '../observe/inquiry/protocol.ts'
+import type { TakenFile } from './view.ts'
+
+/** Less than a client waits: 8 MiB at 1 Mbit/s. A repeated command goes on where the last one stopped. */
+const SPREAD_MS = 90_000
+
+interface Servers {
+  readonly status: {
+    readonly self: Pick<StatusNode, 'id'>
+    readonly nodes: readonly Pick<StatusNode, 'id' | 'name' | 'role'>[]
+  }
+  readonly ask: InquiryRouter['ask']
+}
+
+/** Servers store nothing at an agent's word: they fetch the text from it once the plan names it. */
+export async function spreadManifest(
+  { name, sha256 }: Pick<Artefact, 'name' | 'sha256'>,
+  { status: { self, nodes }, ask }: Servers,
+): Promise<TakenFile> {
+  const servers = nodes.filter(({ role }) => role === 'server')
+  const others = servers.filter(({ id }) => id !== self.id)
+  if (others.length === servers.length) return { ok: true, sha256 }
+  const signal = AbortSignal.timeout(SPREAD_MS)
+  const faults: string[] = []
+  const store = async (server: (typeof others)[number]): Promise<boolean> => {
+    try {
+      for await (const _ of await ask(server.id, { about: 'store', name, sha256 }, signal)) return true
+      faults.push(`${server.name} did not get it in time`)
+    } catch (error) {
+      // That release fetches it before its turn in the rollout. @until 14
+      if (error instanceof InquiryError && error.code === 'MUSTER_E_OLDER') return true
+      faults.push(errorText(error))
+    }
+    return false
+  }
+  let missing = Math.floor(servers.length / 2)
+  const enough = Promise.withResolvers<void>()
+  const all = others.map(async (server) => {
+    if ((await store(server)) && --missing === 0) enough.resolve()
+  })
+  await Promise.race([enough.promise, Promise.all(all)])
+  if (missing <= 0) return { ok: true, sha256 }
+  return {
+    ok: false,
+    message: `too few servers could store the manifest ${name}: ${faults.join('; ')}`,
+    hint: 'nothing was changed; see `muster status` for the servers, then repeat the command',
+  }
+}

@@ -1,0 +1,47 @@
+/** Shows exceptions in what only describes (core/status/guard.ts) as problems, and logs each once. */
+import { errorText } from '../../core/base/error-text.ts'
+import { redactedText } from '../../core/base/redact.ts'
+import type { OnBug } from '../../core/status/guard.ts'
+import type { StatusProblem } from '../../core/status/status.ts'
+import { stackOf } from './as-error.ts'
+import type { Log } from './log/log.ts'
+
+export interface Bugs {
+  readonly note: OnBug
+  problems(): StatusProblem[]
+}
+
+/** A bug is shown for this long after it last happened: that of a page happens only when somebody looks. */
+export const BUG_SHOWN_MS = 10 * 60_000
+const TEXT_MAX = 300
+
+export function createBugs(log: Log['write'], withoutSecrets: (text: string) => string): Bugs {
+  const seen = new Map<string, { readonly problem: StatusProblem; lastAt: number }>()
+  const forgetOld = (): void => {
+    for (const [part, { lastAt }] of seen) if (performance.now() - lastAt >= BUG_SHOWN_MS) seen.delete(part)
+  }
+  return {
+    note(part, error) {
+      forgetOld()
+      const known = seen.get(part)
+      if (known !== undefined) {
+        known.lastAt = performance.now()
+        return
+      }
+      const why = redactedText(withoutSecrets(errorText(error))).slice(0, TEXT_MAX)
+      const problem: StatusProblem = {
+        code: `bug.${part}`,
+        severity: 'warning',
+        since: new Date().toISOString(),
+        message: `a bug in muster keeps it from showing a part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
+        hint: 'the cluster goes on; please report this with the event `bug.found` of `muster logs`',
+      }
+      seen.set(part, { problem, lastAt: performance.now() })
+      log('error', 'bug.found', { message: problem.message, stack: withoutSecrets(stackOf(error)) })
+    },
+    problems() {
+      forgetOld()
+      return [...seen.values()].map(({ problem }) => problem)
+    },
+  }
+}

@@ -1,0 +1,178 @@
+/**
+ * Fetches the plan's manifests on a server, and keeps those that are due where k3s or k0s finds them
+ * (core/datastore/manifest-lease.ts). It works beside the reconciler, whose pass may take minutes.
+ */
+
+import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
+import type { LogFields } from '../../../core/events.ts'
+import type { Manifest } from '../../../core/kubernetes/settings.ts'
+import type { HostProblem, ManifestsOrder } from '../../../core/plan/orders.ts'
+import { pollEvery } from '../../base/shared-timer.ts'
+import type { Content } from '../../downloads/content.ts'
+import { problemOf } from '../datastore-problems.ts'
+import { ChecksumCache, fetchArtefact } from '../kubernetes/program/fetch.ts'
+import { POLL_BLOCKED_MS } from '../timing.ts'
+import {
+  type ManifestDirectory,
+  manifestDirectory,
+  manifestNames,
+  manifestPath,
+  placeManifest,
+  removeManifest,
+  withdrawManifest,
+} from './files.ts'
+import { type ManifestGuard, startManifestGuard } from './guard.ts'
+
+export interface ManifestKeeperOptions {
+  /** Whose manifests an earlier daemon may have left. */
+  readonly expected: DistributionKind
+  readonly dataDirectory: string | null
+  readonly content: Pick<Content, 'ensure' | 'find' | 'withhold'>
+  log(level: 'info', event: string, fields: LogFields): void
+}
+
+interface Fetch {
+  readonly abort: AbortController
+  problem: HostProblem | null
+  hasEnded: boolean
+}
+
+export class ManifestKeeper {
+  readonly #options: ManifestKeeperOptions
+  readonly #checksums = new ChecksumCache()
+  /** By checksum and URL. */
+  readonly #fetches = new Map<string, Fetch>()
+  readonly #endRetries: () => void
+  #order: ManifestsOrder | null
+  #guard: ManifestGuard | null = null
+  #failure: HostProblem | null = null
+  #work: Promise<void> = Promise.resolve()
+  #isQueued = false
+  #isStopped = false
+
+  constructor(options: ManifestKeeperOptions) {
+    this.#options = options
+    const { expected: kind } = options
+    this.#order = isKubernetes(kind) ? noManifests(kind) : null
+    this.#endRetries = pollEvery(POLL_BLOCKED_MS, () => {
+      if (this.problems().length > 0) this.#queue()
+    })
+    this.#queue()
+  }
+
+  apply(order: ManifestsOrder): void {
+    if (this.#isStopped) return
+    this.#order = order
+    for (const { sha256 } of order.planned) this.#options.content.withhold(sha256)
+    if (order.due.length > 0) this.#guard?.renew()
+    this.#queue()
+  }
+
+  problems(): HostProblem[] {
+    const all = [this.#failure, ...[...this.#fetches.values()].map(({ problem }) => problem)]
+    return all.filter((problem) => problem !== null).slice(0, 1)
+  }
+
+  /** The program may run on, so it is left without manifests. */
+  async stop(): Promise<void> {
+    if (this.#order !== null) this.apply(noManifests(this.#order.kind))
+    this.#isStopped = true
+    this.#endRetries()
+    await this.#work
+    this.#guard?.release()
+  }
+
+  #queue(): void {
+    if (this.#isQueued) return
+    this.#isQueued = true
+    this.#work = this.#work.then(async () => {
+      this.#isQueued = false
+      const order = this.#order
+      if (order === null) return
+      const directory = manifestDirectory(order.kind, this.#options.dataDirectory)
+      this.#failure = await this.#carryOut(order, directory).then(
+        () => null,
+        (error: unknown) => problemOf(error, directory.path),
+      )
+    })
+  }
+
+  async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
+    const wanted = order.isWanted ? order.planned : []
+    const placed = new Set<string>()
+    // Former versions go first: other servers count on that being quick.
+    for (const name of await manifestNames(directory)) {
+      const manifest = order.planned.find((planned) => planned.name === name)
+      const onDisk = await this.#checksums.sha256(manifestPath(directory, name))
+      if (manifest === undefined && this.#holds(order)) await removeManifest(directory, name)
+      else if (onDisk === manifest?.sha256 && this.#isDue(manifest)) placed.add(name)
+      else await withdrawManifest(directory, name)
+    }
+    for (const [key, { abort }] of this.#fetches) {
+      if (wanted.some((manifest) => keyOf(manifest) === key)) continue
+      abort.abort()
+      this.#fetches.delete(key)
+    }
+    for (const [index, manifest] of wanted.entries()) {
+      const { name, sha256 } = manifest
+      if (placed.has(name)) continue
+      const source = await this.#options.content.find(sha256)
+      if (source === null) this.#fetch(order.kind, manifest, index)
+      else this.#fetches.delete(keyOf(manifest))
+      if (source === null || !this.#isDue(manifest)) continue
+      this.#keepGuard(directory)
+      await placeManifest(directory, name, source)
+      this.#options.log('info', 'manifest.placed', { name, sha256 })
+    }
+    if (placed.size > 0) this.#keepGuard(directory)
+  }
+
+  /** Whether this is still the newest order, and its lease has not ended. */
+  #holds(order: ManifestsOrder): boolean {
+    return order === this.#order && order.until !== null && performance.now() < order.until
+  }
+
+  /** By the newest order, which may have come during this pass. */
+  #isDue({ name, sha256 }: Manifest): boolean {
+    const order = this.#order
+    if (order === null || !this.#holds(order) || !order.due.includes(name)) return false
+    return order.planned.some((planned) => planned.name === name && planned.sha256 === sha256)
+  }
+
+  #keepGuard(directory: ManifestDirectory): void {
+    if (this.#guard?.isRunning !== true) this.#guard = startManifestGuard(directory)
+  }
+
+  #fetch(kind: KubernetesKind, manifest: Manifest, index: number): void {
+    const last = this.#fetches.get(keyOf(manifest))
+    if (last?.hasEnded === false) return
+    const fetch: Fetch = { abort: new AbortController(), problem: last?.problem ?? null, hasEnded: false }
+    this.#fetches.set(keyOf(manifest), fetch)
+    const onProblem = (problem: HostProblem | null): void => {
+      fetch.problem = problem
+    }
+    const key = `muster.distribution.manifests.${index}`
+    const { content, dataDirectory } = this.#options
+    void fetchArtefact(kind, content, { ...manifest, size: null }, key, {
+      signal: fetch.abort.signal,
+      onProblem,
+    })
+      .then(
+        () => this.#queue(),
+        (error: unknown) => onProblem(problemOf(error, manifestDirectory(kind, dataDirectory).path)),
+      )
+      .finally(() => {
+        fetch.hasEnded = true
+      })
+  }
+}
+
+const keyOf = ({ sha256, url }: Manifest): string => `${sha256} ${url}`
+
+const noManifests = (kind: KubernetesKind): ManifestsOrder => ({
+  kind,
+  planned: [],
+  isWanted: false,
+  due: [],
+  until: null,
+})

@@ -1,0 +1,82 @@
+/** Keeps the machines' names in /etc/hosts, which cloud-init, for one, rewrites at each boot. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { LogFields } from '../../../core/events.ts'
+import type { MeshName } from '../../../core/mesh-order.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'
+
+const LOOK_MS = 60_000
+
+interface MachineNamesOptions {
+  readonly path?: string
+  readonly interfaceName: string
+  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+}
+
+export interface MachineNames {
+  update(names: readonly MeshName[]): void
+  current(): readonly MeshName[] | null
+  problems(): readonly HostProblem[]
+  /** @param keep the mesh stays up, and with it the names */
+  stop(keep: boolean): Promise<void>
+}
+
+export function startMachineNames({
+  path = HOSTS_FILE,
+  interfaceName,
+  log,
+}: MachineNamesOptions): MachineNames {
+  let wanted: readonly MeshName[] | null = null
+  let problem: HostProblem | null = null
+  let isStopped = false
+  let wake = new AbortController()
+  let settled: { readonly names: readonly MeshName[]; readonly file: string } | null = null
+
+  const settle = async (names: readonly MeshName[]): Promise<void> => {
+    const file = await fileFingerprint(path)
+    if (settled?.names === names && settled.file === file) return
+    try {
+      const isWritten = await writeHostNames(path, interfaceName, names)
+      // Another program may have written it since: check once more.
+      settled = isWritten ? null : { names, file }
+      if (isWritten) log('info', 'names.written', { count: names.length })
+      problem = null
+    } catch (error) {
+      const message = errorText(error)
+      if (problem === null) log('warn', 'names.unwritten', { message })
+      problem = unwritten(path, message)
+    }
+  }
+  const run = async (): Promise<void> => {
+    while (!isStopped) {
+      wake = new AbortController()
+      const names = wanted
+      if (names !== null) await settle(names)
+      if (names === wanted && !isStopped)
+        await sleep(LOOK_MS, null, { signal: wake.signal, ref: false }).catch(() => undefined)
+    }
+  }
+  const running = run()
+  return {
+    update(names) {
+      wanted = names
+      wake.abort()
+    },
+    current: () => wanted,
+    problems: () => (problem === null ? [] : [problem]),
+    async stop(keep) {
+      isStopped = true
+      wake.abort()
+      await running
+      if (!keep) await settle([])
+    },
+  }
+}
+
+const unwritten = (path: string, reason: string): HostProblem => ({
+  code: 'names.unwritten',
+  severity: 'info',
+  message: `cannot write the machines’ names into ${path}, so this machine does not know them: ${reason}`,
+  hint: 'make the file writable, or set muster.vpn.names to false',
+})

@@ -1,0 +1,250 @@
+/** Binaries and images for every node: downloaded once from their origin, then passed from node to node. */
+import { createHash } from 'node:crypto'
+import { basename } from 'node:path'
+import { Readable } from 'node:stream'
+import type { NodeId } from '../../core/base/ids.ts'
+import { type Artefact, artefactSchema } from '../../core/file-sources.ts'
+import type { HostProblem } from '../../core/plan/orders.ts'
+import { LogThrottle } from '../base/log/log-throttle.ts'
+import { ByteRateLimit } from './byte-rate-limit.ts'
+import { Download } from './download.ts'
+import type { ContentNetwork, LogAndCount, Progress } from './download-options.ts'
+import { checksumMismatch, problemOf } from './errors.ts'
+import { FILE_PROTOCOL } from './file-protocol.ts'
+import type { OriginOptions } from './origin.ts'
+import { type FileStatus, type ServedFile, serveFiles } from './serve-files.ts'
+import { ContentStore } from './store.ts'
+
+export type { ContentNetwork, Progress } from './download-options.ts'
+
+/** More would slow each other down. */
+const ACTIVE_MAX = 2
+
+export interface ContentOptions extends LogAndCount {
+  /** Its own, within the state directory. */
+  readonly directory: string
+  /** For sending and receiving each. */
+  readonly bytesPerSecond: number | null
+  readonly origin: OriginOptions
+}
+
+export interface EnsureOptions {
+  readonly signal?: AbortSignal
+  readonly progress?: (progress: Progress) => void
+}
+
+export interface Content {
+  join(network: ContentNetwork): Promise<void>
+  /** Keeps trying; obstacles are in `progress` and {@link problems}. */
+  ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
+  /** For peers too. */
+  adoptLocal(path: string): Promise<Artefact>
+  /** A manifest, for servers too. */
+  adoptText(name: string, text: string): Promise<Artefact>
+  /** A manifest that another server has, and that the plan is about to name. */
+  adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
+  /** This file is a manifest, and may hold Secrets. To an agent this machine then seems not to have it. */
+  withhold(sha256: string): void
+  /** For peers. @throws ContentError also for a wrong checksum */
+  offer(sha256: string, path: string): Promise<void>
+  /**
+   * For peers too, while an owner keeps it. Reads nothing if it is there already.
+   * @returns the actual checksum; if wrong, nothing was stored
+   */
+  take(
+    artefact: { readonly name: string; readonly sha256: string; readonly size: number },
+    pieces: AsyncIterable<Uint8Array>,
+    signal: AbortSignal,
+  ): Promise<string>
+  find(sha256: string): Promise<string | null>
+  /**
+   * Once all {@link ARTEFACT_OWNERS} have called it, removes all others, except those stored in this run or
+   * being downloaded.
+   */
+  keep(sha256s: Iterable<string>, keeper?: ArtefactOwner): Promise<string[]>
+  facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
+  problems(): HostProblem[]
+  stop(): Promise<void>
+}
+
+const ARTEFACT_OWNERS = ['distribution', 'os', 'bundles'] as const
+export type ArtefactOwner = (typeof ARTEFACT_OWNERS)[number]
+
+interface ActiveDownload {
+  readonly download: Download
+  readonly controller: AbortController
+  readonly path: Promise<string>
+  readonly listeners: Set<(progress: Progress) => void>
+  waiting: number
+}
+
+export async function startContent(options: ContentOptions): Promise<Content> {
+  const store = await ContentStore.open(options.directory)
+  const sending = new ByteRateLimit(options.bytesPerSecond)
+  const receiving = new ByteRateLimit(options.bytesPerSecond)
+  const downloads = new Map<string, ActiveDownload>()
+  const adopted = new Set<string>()
+  const withheld = new Set<string>()
+  const stopping = new AbortController()
+  const throttle = new LogThrottle()
+  const queue: (() => void)[] = []
+  let active = 0
+  const wanted = new Map<ArtefactOwner, readonly string[]>()
+  let network: ContentNetwork | null = null
+
+  const open = async (sha256: string): Promise<ServedFile | null> => {
+    try {
+      return await store.whole(sha256)
+    } catch (error) {
+      options.log('warn', 'content.unreadable', { sha256, message: String(error) })
+      return null
+    }
+  }
+  const look = async ({ file: sha256 }: { readonly file: string }, peer: NodeId): Promise<FileStatus> => {
+    const isWithheld = withheld.has(sha256) && network?.mayHaveManifests(peer) !== true
+    const given = isWithheld ? null : await open(sha256)
+    const nothing = { given, wants: false, asks: false, follows: false, failed: false, wrong: null }
+    return given === null && !isWithheld ? (downloads.get(sha256)?.download.said ?? nothing) : nothing
+  }
+
+  const onBreach = (peer: NodeId, why: string): void => {
+    options.count('content.breach')
+    if (throttle.mayLog(peer, performance.now())) options.log('warn', 'content.breach', { peer, why })
+  }
+
+  const turn = async (): Promise<void> => {
+    if (active >= ACTIVE_MAX) await new Promise<void>((resolve) => queue.push(resolve))
+    else active += 1
+  }
+  const pass = (): void => {
+    const next = queue.shift()
+    if (next === undefined) active -= 1
+    else next()
+  }
+
+  const collect = async (): Promise<string[]> => {
+    if (ARTEFACT_OWNERS.some((keeper) => !wanted.has(keeper))) return []
+    const kept = [...wanted.values()].flat()
+    const gone = await store.collect(new Set([...kept, ...adopted, ...downloads.keys()]))
+    for (const sha256 of gone) options.log('info', 'content.removed', { sha256 })
+    return gone
+  }
+
+  const begin = (artefact: Artefact): ActiveDownload => {
+    const { sha256 } = artefact
+    const controller = new AbortController()
+    const listeners = new Set<(progress: Progress) => void>()
+    const download = new Download(artefact, controller.signal, {
+      store,
+      origin: options.origin,
+      pace: receiving,
+      network: () => network,
+      makeRoom: async () => void (await collect()),
+      onProgress: (progress) => {
+        for (const listener of listeners) listener(progress)
+      },
+      log: (...line) => options.log(...line),
+      count: (...what) => options.count(...what),
+    })
+    const run = async (): Promise<string> => {
+      await turn()
+      try {
+        return await download.run()
+      } finally {
+        pass()
+        downloads.delete(sha256)
+      }
+    }
+    const under: ActiveDownload = { download, controller, path: run(), listeners, waiting: 0 }
+    under.path.catch(() => undefined)
+    downloads.set(sha256, under)
+    return under
+  }
+
+  const join = async (under: ActiveDownload, { signal, progress }: EnsureOptions): Promise<string> => {
+    under.waiting += 1
+    if (progress !== undefined) under.listeners.add(progress)
+    const given = signal ?? stopping.signal
+    const left = Promise.withResolvers<never>()
+    const leave = (): void => left.reject(given.reason)
+    given.addEventListener('abort', leave)
+    if (given.aborted) leave()
+    try {
+      return await Promise.race([under.path, left.promise])
+    } finally {
+      given.removeEventListener('abort', leave)
+      if (progress !== undefined) under.listeners.delete(progress)
+      under.waiting -= 1
+      // The next download resumes this one.
+      if (under.waiting === 0) under.controller.abort(given.reason)
+    }
+  }
+
+  const content: Content = {
+    join: async (joined) => {
+      network = joined
+      const giving = { pace: sending, look, mayHave: joined.isMember, onBreach }
+      await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...giving })
+    },
+    ensure: async (given, ensuring = {}) => {
+      const artefact = artefactSchema.parse(given)
+      stopping.signal.throwIfAborted()
+      ensuring.signal?.throwIfAborted()
+      if ((await open(artefact.sha256)) !== null) return store.path(artefact.sha256)
+      for (let under = downloads.get(artefact.sha256); ; under = downloads.get(artefact.sha256)) {
+        if (under === undefined) return await join(begin(artefact), ensuring)
+        if (!under.controller.signal.aborted) return await join(under, ensuring)
+        // Nobody wanted it any more: it is just ending.
+        await under.path.catch(() => undefined)
+      }
+    },
+    adoptLocal: async (path) => {
+      const { found, size } = await store.adopt(path, null, stopping.signal)
+      adopted.add(found)
+      return { sha256: found, size, url: null, name: basename(path) }
+    },
+    adoptText: async (name, text) => {
+      const bytes = Buffer.from(text)
+      const sha256 = createHash('sha256').update(bytes).digest('hex')
+      withheld.add(sha256)
+      await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
+      adopted.add(sha256)
+      return { sha256, size: bytes.length, url: null, name }
+    },
+    adoptFromPeer: async ({ name, sha256 }, signal) => {
+      withheld.add(sha256)
+      adopted.add(sha256)
+      await content.ensure({ name, sha256, size: null, url: null }, { signal })
+    },
+    withhold: (sha256) => void withheld.add(sha256),
+    offer: async (sha256, path) => {
+      if ((await store.names()).whole.includes(sha256)) return
+      const { found } = await store.adopt(path, sha256, stopping.signal)
+      if (found !== sha256) throw checksumMismatch({ name: basename(path), sha256 }, path, found)
+    },
+    take: async (artefact, pieces, signal) => {
+      return await store.take(artefact, pieces, AbortSignal.any([signal, stopping.signal]))
+    },
+    find: async (sha256) => ((await open(sha256)) === null ? null : store.path(sha256)),
+    keep: async (sha256s, keeper = 'distribution') => {
+      wanted.set(keeper, [...sha256s])
+      return await collect()
+    },
+    facts: () =>
+      [...downloads.values()].map(({ download: { artefact, progress } }) => ({ artefact, progress })),
+    problems: () =>
+      [...downloads.values()].flatMap(({ download: { problem } }) =>
+        problem === null ? [] : [problemOf(problem)],
+      ),
+    stop: async () => {
+      const reason = new Error('content has stopped')
+      stopping.abort(reason)
+      const all = [...downloads.values()]
+      for (const { controller } of all) controller.abort(reason)
+      for (const next of queue.splice(0)) next()
+      await Promise.allSettled(all.map(({ path }) => path))
+      await store.close()
+    },
+  }
+  return content
+}

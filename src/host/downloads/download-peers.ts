@@ -1,0 +1,209 @@
+/** Asks members about one artefact again and again, except those that sent nothing good. */
+
+import { millis, type NodeId } from '../../core/base/ids.ts'
+import { type FileHolder, FOLLOWERS_MAX } from '../../core/file-sources.ts'
+import { shuffled } from '../base/shuffled.ts'
+import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
+import type { DownloadOptions } from './download-options.ts'
+import { FILE_PROTOCOL, type FileInfo } from './file-protocol.ts'
+import { type FileResponse, getFile } from './get-file.ts'
+import type { WrongFileReport } from './origin-record.ts'
+
+/** Enough to find one that has something. */
+const ASKED_MAX = 16
+/** It reads the whole file before its first report. */
+const ANSWER_MS = 60_000
+/** One that has reported it starts at once. */
+const BEGIN_MS = 10_000
+/** After a failure to send what it has, doubling. */
+const RETRY_MS = 1_000
+const RETRY_MAX_MS = 5 * 60_000
+/** After a wrong file, or a broken protocol. */
+const BAN_MS = 10 * 60_000
+/** For a release that does not know the request. */
+const OLDER_MS = 30_000
+const SLOW_MS = 10 * 60_000
+
+interface DownloadPeer {
+  answer: FileInfo | null
+  /** When it last had more. */
+  movedAt: number
+  askedAt: number
+  isAsked: boolean
+  /** Until then it is neither asked nor believed. */
+  bannedUntil: number
+  /** Until then nothing is downloaded from it. */
+  restsUntil: number
+  failures: number
+  slowUntil: number
+  isOlder: boolean
+}
+
+type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'pace' | 'log' | 'count'>
+
+export class DownloadPeers {
+  readonly #sha256: string
+  readonly #name: string
+  readonly #ports: DownloadPeersOptions
+  readonly #signal: AbortSignal
+  readonly #onNews: () => void
+  readonly #all = new Map<NodeId, DownloadPeer>()
+
+  constructor(
+    { sha256, name }: { readonly sha256: string; readonly name: string },
+    ports: DownloadPeersOptions,
+    signal: AbortSignal,
+    onNews: () => void,
+  ) {
+    this.#sha256 = sha256
+    this.#name = name
+    this.#ports = ports
+    this.#signal = signal
+    this.#onNews = onNews
+  }
+
+  look(everyMs: number, source: NodeId | null): void {
+    const network = this.#ports.network()
+    if (network === null) return
+    const now = performance.now()
+    const connected = new Set(network.connected().filter((id) => network.isMember(id)))
+    for (const id of this.#all.keys()) {
+      const peer = this.#of(id)
+      if (!connected.has(id)) peer.answer = null
+    }
+    const due = [...connected].filter((id) => {
+      const { isAsked, askedAt, bannedUntil, isOlder } = this.#of(id)
+      return !isAsked && askedAt + (isOlder ? OLDER_MS : everyMs) <= now && bannedUntil <= now
+    })
+    const asked = due.length <= ASKED_MAX ? due : shuffled(due).slice(0, ASKED_MAX)
+    if (source !== null && due.includes(source) && !asked.includes(source)) asked.push(source)
+    for (const id of asked) void this.#ask(id)
+  }
+
+  /** Sources, and members that ask the origin too. */
+  holders(): FileHolder[] {
+    const now = performance.now()
+    const members = new Map(
+      this.#ports
+        .network()
+        ?.members()
+        .map((member) => [member.id, member]),
+    )
+    return [...this.#all].flatMap(([id, { answer, ...peer }]): FileHolder[] => {
+      const member = members.get(id)
+      if (answer === null || member === undefined || peer.bannedUntil > now) return []
+      const { bytes, isWhole, wants, asks, follows, failed, followers } = answer
+      return [
+        {
+          ...{ id, bytes, isWhole, wants, asks, follows, failed },
+          followers: peer.restsUntil > now ? FOLLOWERS_MAX : followers,
+          isFar: member.isFar === true,
+          isSlow: peer.slowUntil > now,
+          movedAt: millis(Math.round(peer.movedAt)),
+        },
+      ]
+    })
+  }
+
+  /** Enough members have answered. */
+  get isComplete(): boolean {
+    const alive =
+      this.#ports
+        .network()
+        ?.members()
+        .filter((member) => member.alive) ?? []
+    const now = performance.now()
+    const known = alive.filter(({ id }) => {
+      const { answer, isOlder, bannedUntil } = this.#of(id)
+      return answer !== null || isOlder || bannedUntil > now
+    })
+    return known.length >= Math.min(alive.length, ASKED_MAX)
+  }
+
+  /** Older releases cannot send files. */
+  get hasOlder(): boolean {
+    return (
+      this.#ports
+        .network()
+        ?.connected()
+        .some((id) => this.#all.get(id)?.isOlder === true) ?? false
+    )
+  }
+
+  wrong(): WrongFileReport[] {
+    return [...this.#all].flatMap(([id, { answer }]) =>
+      answer === null || answer.wrong === null ? [] : [{ id, found: answer.wrong }],
+    )
+  }
+
+  /** `gives` is false if it has enough other receivers. */
+  async take(id: NodeId, from: number, others: number, signal: AbortSignal): Promise<FileResponse> {
+    const asked = await this.#question(id, from, others, signal)
+    this.#heard(id, asked)
+    return asked
+  }
+
+  /** Though it had more. */
+  failed(id: NodeId, error: unknown): void {
+    if (error instanceof ProtocolViolation) this.ban(id, error.message)
+    const peer = this.#of(id)
+    peer.failures += 1
+    peer.restsUntil = performance.now() + Math.min(RETRY_MAX_MS, RETRY_MS * 2 ** peer.failures)
+    this.#ports.log('debug', 'content.unfollowed', { peer: id, name: this.#name, why: String(error) })
+  }
+
+  gave(id: NodeId): void {
+    this.#of(id).failures = 0
+  }
+
+  slow(id: NodeId): void {
+    this.#of(id).slowUntil = performance.now() + SLOW_MS
+  }
+
+  ban(id: NodeId, why: string, share = 1): void {
+    this.#of(id).bannedUntil = performance.now() + share * BAN_MS
+    this.#ports.count('content.liar')
+    this.#ports.log('warn', 'content.liar', { peer: id, name: this.#name, why })
+  }
+
+  #of(id: NodeId): DownloadPeer {
+    const never = Number.NEGATIVE_INFINITY
+    const peer = this.#all.get(id) ?? {
+      ...{ answer: null, movedAt: never, askedAt: never, isAsked: false, isOlder: false },
+      ...{ failures: 0, restsUntil: never, slowUntil: never, bannedUntil: never },
+    }
+    this.#all.set(id, peer)
+    return peer
+  }
+
+  async #ask(id: NodeId): Promise<void> {
+    const peer = this.#of(id)
+    peer.isAsked = true
+    peer.askedAt = performance.now()
+    try {
+      this.#heard(id, await this.#question(id, null, 0, this.#signal))
+    } catch (error) {
+      if (error instanceof ProtocolViolation) this.ban(id, error.message)
+      peer.answer = null
+      peer.isOlder = error instanceof Error && error.name === 'UnsupportedProtocolError'
+    } finally {
+      peer.isAsked = false
+      this.#onNews()
+    }
+  }
+
+  #heard(id: NodeId, answer: FileInfo): void {
+    const peer = this.#of(id)
+    const { answer: before } = peer
+    const begins = answer.asks && before?.asks !== true
+    if (begins || before === null || answer.bytes > before.bytes) peer.movedAt = performance.now()
+    Object.assign(peer, { answer, isOlder: false })
+  }
+
+  #question(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
+    const network = this.#ports.network()
+    if (network === null) return Promise.reject(new Error('there is no network yet'))
+    const to = { peer: id, protocol: FILE_PROTOCOL, answerMs: from === null ? ANSWER_MS : BEGIN_MS }
+    return getFile(network.streams, to, { file: this.#sha256, from, others }, this.#ports.pace, signal)
+  }
+}

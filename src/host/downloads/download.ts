@@ -1,0 +1,411 @@
+/**
+ * Downloads one artefact from the source that core/file-sources.ts chooses: a member, or the origin. Data
+ * stays when the source changes.
+ *
+ * Only the whole's SHA-256 decides. If it is wrong, the download restarts without those who supplied it.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { type Millis, millis, type NodeId, nodeId } from '../../core/base/ids.ts'
+import {
+  ARTEFACT_BYTES_MAX,
+  type Artefact,
+  chooseSource,
+  type FileHolder,
+  type FileSource,
+} from '../../core/file-sources.ts'
+import { ProtocolViolation } from '../net/p2p/streams/typed-stream.ts'
+import type { DownloadOptions, Progress } from './download-options.ts'
+import { DownloadPeers } from './download-peers.ts'
+import { type ContentError, checksumMismatch, diskError, nobodyHas } from './errors.ts'
+import { redactedUrl } from './origin.ts'
+import { fetchFromOrigin } from './origin-fetch.ts'
+import { OriginRecord } from './origin-record.ts'
+import type { PartialFile } from './partial-file.ts'
+import type { FileStatus } from './serve-files.ts'
+
+const TICK_MS = 250
+/** Between requests to the others, without and with a source. */
+const SEEK_MS = 500
+const LOOK_MS = 2_000
+const DISK_RETRY_MS = 5_000
+/** They need time to connect. */
+const NOBODY_MS = 10_000
+/** For a source that nobody else uses. */
+const PATIENCE_MS = 15_000
+const TRIAL_MS = 10_000
+/** Single bytes are no sign of life. */
+const DEAD_BYTES = 16 * 1024
+/** Any other source is better. */
+const SLOW_BYTES = 640 * 1024
+/** Between checks of the disk's free space. */
+const UNMEASURED_BYTES = 16 * 1024 ** 2
+/** Then only the origin is asked. */
+const WRONG_COPIES_MAX = 2
+
+type BytesFrom = NodeId | 'origin' | 'an earlier run'
+
+interface CurrentSource {
+  readonly source: NodeId | 'origin'
+  readonly leaving: AbortController
+  trial: { readonly since: number; readonly from: number }
+}
+
+const clock = (): Millis => millis(Math.round(performance.now()))
+
+export class Download {
+  readonly artefact: Artefact
+  readonly #ports: DownloadOptions
+  readonly #signal: AbortSignal
+  readonly #peers: DownloadPeers
+  readonly #origin: OriginRecord
+  readonly #begunAt = clock()
+  readonly #from = { origin: 0, peers: 0 }
+  readonly #givers = new Set<BytesFrom>()
+  #part: PartialFile | null = null
+  #taking: CurrentSource | null = null
+  #idleSince: Millis = this.#begunAt
+  #isPatient = true
+  #progressAt: Millis = this.#begunAt
+  #size: number | null
+  #wrongCopies = 0
+  #problem: ContentError | null = null
+  #toldBytes = -1
+  #wake = (): void => undefined
+
+  constructor(artefact: Artefact, signal: AbortSignal, ports: DownloadOptions) {
+    this.artefact = artefact
+    this.#signal = signal
+    this.#ports = ports
+    this.#size = artefact.size
+    this.#peers = new DownloadPeers(artefact, ports, signal, () => this.look())
+    // The origin's data does not matter while somebody has the right file.
+    const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
+    this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
+  }
+
+  get problem(): ContentError | null {
+    return this.#problem
+  }
+
+  get said(): FileStatus {
+    const now = clock()
+    const source = this.#taking?.source ?? null
+    return {
+      given: this.#part,
+      wants: true,
+      asks: source === 'origin',
+      follows: source !== null && source !== 'origin',
+      failed: this.#origin.hasFailed(now),
+      wrong: this.#origin.wrong(now),
+    }
+  }
+
+  get progress(): Progress {
+    const bytes = this.#part?.bytes ?? 0
+    return { bytes, size: this.#size, from: { ...this.#from }, problem: this.#problem }
+  }
+
+  /** @throws the signal's reason, and nothing else */
+  async run(): Promise<string> {
+    const wake = (): void => this.#wake()
+    this.#signal.addEventListener('abort', wake)
+    const timer = setInterval(() => this.#tick(), TICK_MS)
+    try {
+      for (let isHere = false; !isHere; ) {
+        this.#signal.throwIfAborted()
+        isHere = await this.#goOn().catch((error: unknown) => this.#restFromDisk(error))
+      }
+      return this.#ports.store.path(this.artefact.sha256)
+    } finally {
+      clearInterval(timer)
+      this.#signal.removeEventListener('abort', wake)
+      await this.#part?.close()
+    }
+  }
+
+  /** For a better source, or if the artefact came another way. */
+  look(): void {
+    const { sha256 } = this.artefact
+    if (this.#taking !== null) {
+      const choice = this.#choose()
+      const isBest = (choice.kind === 'member' ? choice.id : choice.kind) === this.#taking.source
+      const isNeeded = this.#ports.store.known(sha256) === null && !this.#origin.isReported
+      if (!isBest || !isNeeded) this.#taking.leaving.abort()
+    }
+    this.#wake()
+  }
+
+  #tick(): void {
+    this.#judge()
+    const source = this.#taking?.source ?? null
+    this.#peers.look(source === null ? SEEK_MS : LOOK_MS, source === 'origin' ? null : source)
+    const { bytes } = this.progress
+    if (bytes !== this.#toldBytes) {
+      this.#toldBytes = bytes
+      this.#ports.onProgress(this.progress)
+    }
+    const isLost = this.artefact.url === null && clock() - this.#progressAt > NOBODY_MS
+    if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes))
+      this.#fail(nobodyHas(this.artefact, this.#peers.hasOlder))
+    this.look()
+  }
+
+  /** @returns whether the artefact is here */
+  async #goOn(): Promise<boolean> {
+    const { store } = this.#ports
+    const { sha256, size, url } = this.artefact
+    if ((await store.whole(sha256)) !== null) {
+      await this.#part?.discard()
+      return this.#finished()
+    }
+    const part = this.#part ?? (await store.partial(sha256))
+    if (this.#part === null && part.bytes > 0) this.#givers.add('an earlier run')
+    this.#part = part
+    if (part.bytes === size) return await this.#seal(part)
+
+    const isLocal = url?.startsWith('file:') === true
+    const report = this.#origin.hear(clock())
+    if (report !== null) {
+      this.#ports.count('content.origin.heard-wrong')
+      this.#fail(report)
+      await this.#beginAgain(part)
+    } else if (isLocal && !this.#origin.hasFailed(clock())) {
+      await this.#adopt(url)
+    } else {
+      const choice = this.#choose()
+      if (choice.kind !== 'none') return (await this.#take(part, choice)) && (await this.#seal(part))
+      if (clock() - this.#idleSince > PATIENCE_MS) this.#isPatient = false
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve
+      })
+    }
+    return false
+  }
+
+  #others(): FileHolder[] {
+    const { size } = this.artefact
+    return this.#peers.holders().filter(({ bytes }) => size === null || bytes <= size)
+  }
+
+  #choose(): FileSource {
+    const { sha256, url } = this.artefact
+    const hasOrigin = url !== null && !url.startsWith('file:')
+    const isAlone = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
+    return chooseSource({
+      sha256,
+      // Without a network, nobody takes turns.
+      self: this.#ports.network()?.id ?? nodeId(''),
+      now: clock(),
+      bytes: this.#part?.bytes ?? 0,
+      size: this.#size,
+      source: this.#taking?.source ?? null,
+      idleSince: this.#idleSince,
+      isPatient: this.#isPatient,
+      originAt: hasOrigin ? this.#origin.askableAt : null,
+      others: isAlone ? [] : this.#others(),
+      isComplete: isAlone || this.#peers.isComplete,
+    })
+  }
+
+  async #take(part: PartialFile, choice: Exclude<FileSource, { kind: 'none' }>): Promise<boolean> {
+    const source = choice.kind === 'member' ? choice.id : 'origin'
+    const leaving = new AbortController()
+    const signal = AbortSignal.any([this.#signal, leaving.signal])
+    const from = part.bytes
+    this.#taking = { source, leaving, trial: { since: clock(), from } }
+    try {
+      const pieces =
+        choice.kind === 'member'
+          ? await this.#fromMember(choice, from, signal)
+          : this.#fromOrigin(from, signal)
+      if (pieces !== null) await this.#store(part, pieces, source, signal)
+      return pieces !== null
+    } catch (error) {
+      if (error instanceof WriteError) throw error.cause
+      if (signal.aborted) return false
+      if (source !== 'origin') this.#peers.failed(source, error)
+      else this.#originFailed(diskError(error, `cannot get ${this.artefact.name}`))
+      return false
+    } finally {
+      this.#taking = null
+      if (part.bytes > from) this.#idleSince = clock()
+    }
+  }
+
+  async #fromMember(
+    { id, others }: Extract<FileSource, { kind: 'member' }>,
+    from: number,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<Uint8Array> | null> {
+    const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
+    this.#size = this.artefact.size ?? (isWhole ? bytes : null)
+    if (gives) return pieces
+    // Another node was quicker, and soon has something for this one.
+    await sleep(TICK_MS, undefined, { signal })
+    return null
+  }
+
+  #fromOrigin(from: number, signal: AbortSignal): AsyncIterable<Uint8Array> {
+    const { name, url } = this.artefact
+    if (url === null) throw new RangeError('it has no origin')
+    this.#ports.count('content.origin.asked')
+    this.#ports.log('info', 'content.origin.asked', { name, url: redactedUrl(url), offset: from })
+    const onSize = (size: number | null): void => {
+      this.#size = this.artefact.size ?? size
+    }
+    return fetchFromOrigin({ ...this.artefact, url }, from, this.#ports.origin, onSize, signal)
+  }
+
+  async #store(
+    part: PartialFile,
+    pieces: AsyncIterable<Uint8Array>,
+    source: NodeId | 'origin',
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { size } = this.artefact
+    let measuredAt = Number.NEGATIVE_INFINITY
+    for await (const piece of pieces) {
+      signal.throwIfAborted()
+      if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX))
+        throw new ProtocolViolation('it sends more than the file has')
+      try {
+        if (part.bytes - measuredAt >= UNMEASURED_BYTES) {
+          measuredAt = part.bytes
+          // A member can claim any size.
+          const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
+          await this.#needSpace(Math.max(0, end - part.bytes))
+        }
+        await part.append(piece)
+      } catch (error) {
+        throw new WriteError('the disk refuses it', { cause: error })
+      }
+      this.#givers.add(source)
+      this.#got(source === 'origin' ? 'origin' : 'peers', piece.length)
+      if (source === 'origin') await this.#ports.pace.spend(piece.length)
+    }
+  }
+
+  async #needSpace(bytes: number): Promise<void> {
+    const { store, makeRoom } = this.#ports
+    try {
+      await store.needSpace(bytes, this.artefact.name)
+    } catch {
+      await makeRoom()
+      await store.needSpace(bytes, this.artefact.name)
+    }
+  }
+
+  #got(from: keyof Progress['from'], bytes: number): void {
+    this.#from[from] += bytes
+    this.#progressAt = clock()
+    // New bytes do not disprove a wrong checksum.
+    if (this.#problem?.code !== 'MUSTER_E_CONTENT_CHECKSUM') this.#problem = null
+  }
+
+  /** Leaves a member that has more, but sends little. */
+  #judge(): void {
+    const [taking, part] = [this.#taking, this.#part]
+    if (taking === null || taking.source === 'origin' || part === null) return
+    const { source, trial } = taking
+    if (clock() - trial.since < TRIAL_MS) return
+    const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
+    const got = part.bytes - trial.from
+    if (got < Math.min(DEAD_BYTES, had)) {
+      this.#peers.failed(source, new Error('it sends nothing'))
+      taking.leaving.abort()
+    } else if (got < Math.min(SLOW_BYTES, had)) this.#peers.slow(source)
+    else this.#peers.gave(source)
+    taking.trial = { since: clock(), from: part.bytes }
+  }
+
+  /** Each machine has its own file. */
+  async #adopt(url: string): Promise<void> {
+    try {
+      const path = fileURLToPath(url)
+      const { found } = await this.#ports.store.adopt(path, this.artefact.sha256, this.#signal)
+      if (found !== this.artefact.sha256) throw checksumMismatch(this.artefact, path, found)
+    } catch (error) {
+      if (!this.#signal.aborted)
+        this.#originFailed(diskError(error, `cannot read ${this.artefact.name} at ${url}`))
+    }
+  }
+
+  async #seal(part: PartialFile): Promise<boolean> {
+    const found = part.sum()
+    if (found === this.artefact.sha256) {
+      await this.#ports.store.complete(found, part)
+      return this.#finished()
+    }
+    this.#ports.count('content.wrong')
+    const givers = [...this.#givers]
+    await this.#beginAgain(part)
+    await this.#blame(givers, found)
+    return false
+  }
+
+  #finished(): true {
+    this.#part = null
+    this.#problem = null
+    const { name, sha256 } = this.artefact
+    this.#ports.log('info', 'content.fetched', {
+      ...{ name, sha256, bytes: this.#ports.store.known(sha256)?.bytes ?? 0 },
+      fromOrigin: this.#from.origin,
+      fromPeers: this.#from.peers,
+      tookMs: clock() - this.#begunAt,
+    })
+    return true
+  }
+
+  async #beginAgain(part: PartialFile): Promise<void> {
+    this.#part = null
+    this.#givers.clear()
+    await part.discard()
+    this.#idleSince = clock()
+  }
+
+  /** The origin's fault, a member's or, for data of an earlier run, the disk's. */
+  async #blame(givers: readonly BytesFrom[], found: string): Promise<void> {
+    const { url } = this.artefact
+    const peers = givers.filter((giver): giver is NodeId => giver !== 'origin' && giver !== 'an earlier run')
+    if (url !== null && givers.every((giver) => giver === 'origin'))
+      return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
+    if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
+    this.#wrongCopies += 1
+    // Any of them may have lied. Different times keep them from meeting again.
+    const share = (): number => (peers.length === 1 ? 1 : Math.random())
+    for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
+  }
+
+  #originFailed(error: ContentError, wrong: string | null = null): void {
+    const hasOthers = (this.#ports.network()?.members().length ?? 0) > 0
+    this.#origin.failed(error, wrong, hasOthers, clock())
+    this.#ports.count('content.origin.failed')
+    this.#fail(error)
+  }
+
+  #fail(error: ContentError): void {
+    const isNews = this.#problem?.message !== error.message
+    this.#problem = error
+    if (!isNews) return
+    const { code, message } = error
+    this.#ports.log('warn', 'content.failed', { name: this.artefact.name, code, message })
+    this.#ports.onProgress(this.progress)
+  }
+
+  async #restFromDisk(error: unknown): Promise<false> {
+    this.#signal.throwIfAborted()
+    const fault = diskError(error, `cannot store ${this.artefact.name}`)
+    // A broken disk may not have what was written.
+    if (fault.code !== 'MUSTER_E_CONTENT_SPACE') {
+      await this.#part?.close().catch(() => undefined)
+      this.#part = null
+    }
+    this.#fail(fault)
+    await sleep(DISK_RETRY_MS, undefined, { signal: this.#signal })
+    return false
+  }
+}
+
+/** To tell them from a source's errors. */
+class WriteError extends Error {}

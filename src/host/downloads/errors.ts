@@ -1,0 +1,97 @@
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
+import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import type { HostProblem } from '../../core/plan/orders.ts'
+
+export type ContentErrorCode =
+  | 'MUSTER_E_CONTENT_CHECKSUM'
+  | 'MUSTER_E_CONTENT_ORIGIN'
+  | 'MUSTER_E_CONTENT_FILE'
+  | 'MUSTER_E_CONTENT_SPACE'
+  | 'MUSTER_E_CONTENT_NOBODY'
+  | 'MUSTER_E_CONTENT_SIGNATURE'
+
+export class ContentError extends HintedError<ContentErrorCode> {
+  override readonly name = 'ContentError'
+}
+
+const PROBLEM_CODES: Readonly<Record<ContentErrorCode, string>> = {
+  MUSTER_E_CONTENT_CHECKSUM: 'content.checksum',
+  MUSTER_E_CONTENT_ORIGIN: 'content.origin',
+  MUSTER_E_CONTENT_FILE: 'content.file',
+  MUSTER_E_CONTENT_SPACE: 'content.no-space',
+  MUSTER_E_CONTENT_NOBODY: 'content.nobody-has',
+  MUSTER_E_CONTENT_SIGNATURE: 'content.signature',
+}
+
+export const problemOf = (error: ContentError): HostProblem => ({
+  code: PROBLEM_CODES[error.code],
+  severity: 'error',
+  message: error.message,
+  hint: error.hint,
+})
+
+export const checksumMismatch = (
+  artefact: { readonly name: string; readonly sha256: string },
+  source: string,
+  found: string,
+): ContentError =>
+  new ContentError(
+    'MUSTER_E_CONTENT_CHECKSUM',
+    `${artefact.name} from ${source} has the SHA-256 ${found}, but ${artefact.sha256} is expected`,
+    'correct the checksum or the address in the configuration, or put the right file there',
+  )
+
+export const sizeMismatch = (
+  artefact: { readonly name: string; readonly size: number | null },
+  source: string,
+  found: number,
+): ContentError =>
+  found > ARTEFACT_BYTES_MAX
+    ? tooLarge(`${artefact.name} from ${source}`, found)
+    : new ContentError(
+        'MUSTER_E_CONTENT_CHECKSUM',
+        `${artefact.name} from ${source} has ${found} bytes or more, but ${artefact.size} are expected`,
+        'correct the size or the address in the configuration, or put the right file there',
+      )
+
+export const tooLarge = (what: string, bytes: number): ContentError =>
+  new ContentError(
+    'MUSTER_E_CONTENT_FILE',
+    `${what} has ${(bytes / 1024 ** 3).toFixed(1)} GiB, but machines share only files of up to ${ARTEFACT_BYTES_MAX / 1024 ** 3} GiB`,
+    'make it smaller: leave out what can be downloaded later, such as container images',
+  )
+
+/** @param hasOlder machines of another release are connected, and may have it */
+export const nobodyHas = (
+  artefact: { readonly name: string; readonly sha256: string },
+  hasOlder = false,
+): ContentError =>
+  new ContentError(
+    'MUSTER_E_CONTENT_NOBODY',
+    `no connected machine has ${artefact.name} (SHA-256 ${artefact.sha256}), and it has no download address`,
+    hasOlder
+      ? 'machines with an older muster may have it, but cannot send it to this one: update muster there, or load the file here with `muster bundle load`'
+      : 'load the file on one of the machines with `muster bundle load`, or add its address to the configuration',
+  )
+
+/** A person can free a full disk, so it has its own code. */
+export function diskError(error: unknown, what: string): ContentError {
+  if (error instanceof ContentError) return error
+  const errno = errorCode(error)
+  const reason = errorText(error)
+  if (errno === 'ENOSPC' || errno === 'EDQUOT' || errno === 'EFBIG') return noSpace(what, reason)
+  return new ContentError(
+    'MUSTER_E_CONTENT_FILE',
+    `${what}: ${reason}`,
+    'check that file, its disk and `dmesg`; muster repeats failed downloads by itself',
+    { cause: error },
+  )
+}
+
+export const noSpace = (what: string, why: string): ContentError =>
+  new ContentError(
+    'MUSTER_E_CONTENT_SPACE',
+    `${what}: not enough space (${why})`,
+    'free some space on the file system of the state directory; muster then continues by itself',
+  )

@@ -1,0 +1,28 @@
+import { errorText } from '../../core/base/error-text.ts'
+import { type OriginOptions, openOrigin, redactedUrl } from './origin.ts'
+
+const BYTES_MAX = 262_144
+
+export const fetchText = async (url: string, options: OriginOptions, signal: AbortSignal): Promise<string> =>
+  (await fetchBytes(url, options, signal, BYTES_MAX)).toString('utf8')
+
+export async function fetchBytes(
+  url: string,
+  options: OriginOptions,
+  signal: AbortSignal,
+  bytesMax: number,
+): Promise<Buffer> {
+  const chunks: Uint8Array[] = []
+  let length = 0
+  try {
+    const { pieces } = await openOrigin(url, 0, options, signal)
+    for await (const piece of pieces) {
+      length += piece.length
+      if (length > bytesMax) throw new Error('it is too long')
+      chunks.push(piece)
+    }
+  } catch (error) {
+    throw new Error(`${redactedUrl(url)}: ${errorText(error)}`, { cause: error })
+  }
+  return Buffer.concat(chunks)
+}

@@ -1,0 +1,159 @@
+/** Serves files to other machines, also while they grow. */
+import { type FileHandle, open } from 'node:fs/promises'
+import type { Stream } from '@libp2p/interface'
+import type { NodeId } from '../../core/base/ids.ts'
+import { ARTEFACT_BYTES_MAX, FOLLOWERS_MAX } from '../../core/file-sources.ts'
+import { asError } from '../base/as-error.ts'
+import { KeyedRateLimits } from '../base/rate-limit.ts'
+import type { Streams } from '../net/p2p/streams/streams.ts'
+import { closedByPeer, ProtocolViolation, TypedStream } from '../net/p2p/streams/typed-stream.ts'
+import type { ByteRateLimit } from './byte-rate-limit.ts'
+import {
+  type FileInfo,
+  type FileRequest,
+  grantSchema,
+  questionSchema,
+  REQUEST_CODEC,
+  SLICE_BYTES,
+  STREAMS_MAX,
+} from './file-protocol.ts'
+
+/** It follows its stream at once. */
+const QUESTION_MS = 10_000
+/** Two a second for each of two files is a hurry. */
+const QUESTIONS_PER_SECOND = 20
+const QUESTIONS_BURST = 100
+const READ_BYTES = 256 * 1024
+/** Then the stream is aborted from here. */
+const LAST_MS = 30_000
+
+export interface ServedFile {
+  readonly source: string | Uint8Array
+  readonly bytes: number
+  readonly isWhole: boolean
+  /** Wrong, or no longer needed. */
+  readonly isGone: boolean
+  watch(onChange: () => void): () => void
+}
+
+export const wholeFile = (source: ServedFile['source'], bytes: number): ServedFile => ({
+  ...{ source, bytes, isWhole: true, isGone: false },
+  watch: () => () => undefined,
+})
+
+export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' | 'wrong'> & {
+  readonly given: ServedFile | null
+}
+
+export interface FileServerOptions {
+  readonly protocol: string
+  readonly pace: ByteRateLimit
+  look(question: FileRequest, peer: NodeId): Promise<FileStatus>
+  mayHave(peer: NodeId): boolean
+  onBreach(peer: NodeId, why: string): void
+}
+
+export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileServerOptions): Promise<void> {
+  const questions = new KeyedRateLimits(QUESTIONS_PER_SECOND, QUESTIONS_BURST)
+  const takers = new Map<string, Set<{ readonly peer: NodeId }>>()
+
+  const answer = async (peer: NodeId, stream: Stream): Promise<void> => {
+    if (!giving.mayHave(peer)) throw new Error('not a member')
+    if (!questions.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
+    const asked = new TypedStream(stream, REQUEST_CODEC)
+    const question = await asked.receive(questionSchema, AbortSignal.timeout(QUESTION_MS))
+    const { file, from, others } = question
+    const { given, ...said } = await giving.look(question, peer)
+    const all = takers.get(file) ?? new Set()
+    const before = [...all].findIndex((taker) => taker.peer === peer)
+    const followers = before === -1 ? all.size : before
+    const isFree = followers <= others && followers < FOLLOWERS_MAX
+    const gives = given !== null && from !== null && from <= given.bytes && isFree
+    const { bytes = 0, isWhole = false } = given ?? {}
+    const taker = { peer }
+    if (gives) takers.set(file, all.add(taker))
+    try {
+      await asked.send({ ...said, bytes, isWhole, followers, gives } satisfies FileInfo)
+      if (gives) await sendFile(given, from, { peer, asked, giving })
+    } finally {
+      all.delete(taker)
+      if (all.size === 0) takers.delete(file)
+    }
+    await closedByPeer(stream, LAST_MS)
+  }
+
+  await streams.handle(giving.protocol, STREAMS_MAX, (peer, stream) => {
+    answer(peer, stream).catch((error: unknown) => {
+      const reason = asError(error)
+      if (reason instanceof ProtocolViolation) giving.onBreach(peer, reason.message)
+      stream.abort(reason)
+    })
+  })
+}
+
+interface FileReceiver {
+  readonly peer: NodeId
+  readonly asked: TypedStream
+  readonly giving: FileServerOptions
+}
+
+async function sendFile(
+  given: ServedFile,
+  from: number,
+  { peer, asked, giving }: FileReceiver,
+): Promise<void> {
+  let allowed = 0
+  let wake = (): void => undefined
+  const news = (): Promise<void> =>
+    new Promise((resolve) => {
+      wake = resolve
+    })
+  const hear = async (): Promise<void> => {
+    for (;;) {
+      const { more } = await asked.receive(grantSchema)
+      allowed += more
+      if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('allows more than there is')
+      wake()
+    }
+  }
+  let fault: Error | null = null
+  hear().catch((error: unknown) => {
+    fault = asError(error)
+    wake()
+  })
+  const unwatch = given.watch(() => wake())
+  let file: FileHandle | null = null
+  try {
+    const { source } = given
+    if (typeof source === 'string') file = await open(source, 'r')
+    for (let at = from; at < given.bytes || !given.isWhole; ) {
+      if (fault !== null) throw fault
+      if (given.isGone) throw new Error('the file is gone')
+      if (!giving.mayHave(peer)) throw new Error('no longer a member')
+      const length = Math.min(READ_BYTES, allowed, given.bytes - at)
+      if (length <= 0) {
+        await news()
+        continue
+      }
+      const block =
+        typeof source === 'string' ? await readAt(file, at, length) : source.subarray(at, at + length)
+      for (let sent = 0; sent < block.length; sent += SLICE_BYTES) {
+        const slice = block.subarray(sent, sent + SLICE_BYTES)
+        await giving.pace.spend(slice.length)
+        await asked.frames.write(slice)
+      }
+      at += block.length
+      allowed -= block.length
+    }
+    await asked.frames.write(new Uint8Array())
+  } finally {
+    unwatch()
+    await file?.close()
+  }
+}
+
+async function readAt(file: FileHandle | null, at: number, length: number): Promise<Uint8Array> {
+  const read = await file?.read(Buffer.allocUnsafe(length), 0, length, at)
+  if (read === undefined || read.bytesRead === 0) throw new Error('the file is shorter than it was')
+  return read.buffer.subarray(0, read.bytesRead)
+}

@@ -1,0 +1,251 @@
+/**
+ * Artefacts in the state directory. A file gets its SHA-256 as name only once all of it is on the disk, so
+ * the name is right after any crash.
+ *
+ *     <sha256>           whole, 0755: it may be a program
+ *     <sha256>.part      its beginning, while it is downloaded
+ *     boot               the boot ID under which the parts were written
+ */
+
+import { createHash } from 'node:crypto'
+import { type FileHandle, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorCode } from '../../core/base/error-text.ts'
+import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import { sha256Of } from '../base/files/checksum.ts'
+import { makeDirectoryDurably, syncDirectory, writeDurably } from '../base/files/durable-file.ts'
+import { freeBytes, inMebibytes } from '../base/files/free-space.ts'
+import { bootId } from '../state/identity/fingerprint.ts'
+import { ContentError, diskError, noSpace } from './errors.ts'
+import { MODE, PartialFile } from './partial-file.ts'
+import { type ServedFile, wholeFile } from './serve-files.ts'
+
+/** For muster's state and the datastore. */
+const SPACE_RESERVE = 256 * 1024 ** 2
+/** Or a sync at the end could take a minute. */
+const UNSYNCED_MAX = 64 * 1024 ** 2
+const READ_BYTES = 1024 ** 2
+const NAME = /^([0-9a-f]{64}(\.part)?|boot)$/
+/** Parts that b34da5e0 stored have holes, which the journal beside one lists. */
+const JOURNAL = /^([0-9a-f]{64})\.journal$/
+
+export class ContentStore {
+  readonly directory: string
+  /** Verified in this run. */
+  readonly #whole = new Map<string, ServedFile>()
+  /** Being verified: read once, however many ask. */
+  readonly #looking = new Map<string, Promise<ServedFile | null>>()
+  readonly #closing = new AbortController()
+  #adoptions = 0
+
+  private constructor(directory: string) {
+    this.directory = directory
+  }
+
+  static async open(directory: string): Promise<ContentStore> {
+    await makeDirectoryDurably(directory)
+    const names = await readdir(directory)
+    // Last: without its journal, a part would seem to have no holes.
+    const journals = names.filter((name) => JOURNAL.test(name))
+    const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
+    const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
+    for (const name of [...holed, ...others, ...journals])
+      await rm(join(directory, name), { force: true, recursive: true })
+    await cutAfterBoot(directory)
+    return new ContentStore(directory)
+  }
+
+  path(sha256: string): string {
+    return join(this.directory, sha256)
+  }
+
+  async names(): Promise<{ readonly whole: string[]; readonly partial: string[] }> {
+    const names = await readdir(this.directory)
+    return {
+      whole: names.filter((name) => /^[0-9a-f]{64}$/.test(name)),
+      partial: names.filter((name) => name.endsWith('.part')).map((name) => name.slice(0, -5)),
+    }
+  }
+
+  /** Verified once per run, and removed if damaged. */
+  async whole(sha256: string): Promise<ServedFile | null> {
+    const known = this.#whole.get(sha256)
+    if (known !== undefined) return known
+    if (this.#closing.signal.aborted) return null
+    const looking = this.#looking.get(sha256) ?? this.#look(sha256)
+    this.#looking.set(sha256, looking)
+    try {
+      return await looking
+    } finally {
+      this.#looking.delete(sha256)
+    }
+  }
+
+  known(sha256: string): ServedFile | null {
+    return this.#whole.get(sha256) ?? null
+  }
+
+  /** With what an earlier run left of it. */
+  async partial(sha256: string): Promise<PartialFile> {
+    return await PartialFile.open(`${this.path(sha256)}.part`)
+  }
+
+  async complete(sha256: string, part: PartialFile): Promise<void> {
+    await part.settle(this.path(sha256))
+    this.#enter(sha256, part.bytes)
+  }
+
+  /** @param wanted null accepts any checksum; a wrong file is not stored */
+  async adopt(
+    source: string,
+    wanted: string | null,
+    signal?: AbortSignal,
+  ): Promise<{ readonly found: string; readonly size: number }> {
+    let from: FileHandle
+    try {
+      from = await open(source, 'r')
+    } catch (error) {
+      throw diskError(error, `cannot read ${source}`)
+    }
+    try {
+      const before = await from.stat()
+      const { size } = before
+      if (!before.isFile()) throw diskError(new Error('it is not a file'), `cannot read ${source}`)
+      if (size > ARTEFACT_BYTES_MAX) throw diskError(new Error('it is too large'), `cannot read ${source}`)
+      const present = await this.#sameSize(size, source, wanted)
+      if (present !== null) return { found: present, size }
+      await this.needSpace(size, source)
+      const pieces = from.createReadStream({ autoClose: false, highWaterMark: READ_BYTES })
+      return { found: await this.#copyIn(source, pieces, wanted, signal), size }
+    } finally {
+      await from.close()
+    }
+  }
+
+  /** @returns the actual checksum; a wrong file is not stored */
+  async take(
+    { name, sha256, size }: { readonly name: string; readonly sha256: string; readonly size: number },
+    pieces: AsyncIterable<Uint8Array>,
+    signal?: AbortSignal,
+  ): Promise<string> {
+    if ((await this.whole(sha256)) !== null) return sha256
+    await this.needSpace(size, name)
+    return await this.#copyIn(name, pieces, sha256, signal)
+  }
+
+  async needSpace(bytes: number, what: string): Promise<void> {
+    await needSpace(this.directory, bytes, what)
+  }
+
+  async collect(keep: ReadonlySet<string>): Promise<string[]> {
+    const { whole, partial } = await this.names()
+    const gone = [...new Set([...whole, ...partial])].filter((sha256) => !keep.has(sha256)).sort()
+    for (const sha256 of gone) await this.#remove(sha256)
+    return gone
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    await Promise.allSettled(this.#looking.values())
+  }
+
+  async #look(sha256: string): Promise<ServedFile | null> {
+    const path = this.path(sha256)
+    try {
+      const { size } = await stat(path)
+      if ((await sha256Of(path, this.#closing.signal)) === sha256) return this.#enter(sha256, size)
+    } catch (error) {
+      if (errorCode(error) === 'ENOENT' || this.#closing.signal.aborted) return null
+      throw error
+    }
+    await this.#remove(sha256)
+    return null
+  }
+
+  #enter(sha256: string, bytes: number): ServedFile {
+    const given = wholeFile(this.path(sha256), bytes)
+    this.#whole.set(sha256, given)
+    return given
+  }
+
+  async #remove(sha256: string): Promise<void> {
+    this.#whole.delete(sha256)
+    const path = this.path(sha256)
+    for (const name of [path, `${path}.part`]) await rm(name, { force: true })
+    await syncDirectory(this.directory)
+  }
+
+  /** If it is here already, it need not be written again. */
+  async #sameSize(size: number, source: string, wanted: string | null): Promise<string | null> {
+    const { whole } = await this.names()
+    const sizes = await Promise.all(whole.map(async (name) => (await stat(this.path(name))).size))
+    const alike = whole.filter((name, i) => sizes[i] === size && (wanted === null || name === wanted))
+    if (alike.length === 0) return null
+    const found = await sha256Of(source)
+    return alike.includes(found) && (await this.whole(found)) !== null ? found : null
+  }
+
+  async #copyIn(
+    source: string,
+    pieces: AsyncIterable<Uint8Array>,
+    wanted: string | null,
+    signal?: AbortSignal,
+  ): Promise<string> {
+    this.#adoptions += 1
+    const beside = join(this.directory, `adopted-${this.#adoptions}`)
+    const to = await open(beside, 'wx', MODE)
+    try {
+      const sum = createHash('sha256')
+      let at = 0
+      let syncedAt = 0
+      let syncing: Promise<void> = Promise.resolve()
+      for await (const piece of pieces) {
+        signal?.throwIfAborted()
+        const writing = to.appendFile(piece)
+        sum.update(piece)
+        await writing
+        at += piece.length
+        if (at - syncedAt < UNSYNCED_MAX) continue
+        syncedAt = at
+        await syncing
+        syncing = to.datasync()
+      }
+      await syncing
+      const found = sum.digest('hex')
+      if (wanted !== null && found !== wanted) return found
+      await to.chmod(MODE)
+      await to.sync()
+      await rename(beside, this.path(found))
+      await syncDirectory(this.directory)
+      this.#enter(found, at)
+      return found
+    } catch (error) {
+      throw error instanceof ContentError || signal?.aborted === true
+        ? error
+        : diskError(error, `cannot store ${source}`)
+    } finally {
+      await to.close()
+      await rm(beside, { force: true })
+    }
+  }
+}
+
+/** Unwritten data survives the daemon's end, but not the machine's. */
+async function cutAfterBoot(directory: string): Promise<void> {
+  const note = join(directory, 'boot')
+  const now = bootId() ?? ''
+  if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return
+  for (const name of await readdir(directory))
+    if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
+  // A full disk must not keep the daemon from starting. Without this file, parts are cut again.
+  await writeDurably(note, now).catch(() => undefined)
+}
+
+export async function needSpace(directory: string, bytes: number, what: string): Promise<void> {
+  const free = await freeBytes(directory)
+  if (free - bytes >= SPACE_RESERVE) return
+  throw noSpace(
+    `cannot store ${what}`,
+    `${inMebibytes(bytes + SPACE_RESERVE)} are needed, ${inMebibytes(free)} are free`,
+  )
+}

@@ -1,0 +1,101 @@
+import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { IpRoute } from './network-survey.ts'
+
+export class MeshError extends Error {
+  readonly code = 'MUSTER_E_MESH'
+  readonly problem: HostProblem
+
+  constructor(problem: HostProblem, options?: ErrorOptions) {
+    super(`${problem.message} (${problem.hint})`, options)
+    this.name = 'MeshError'
+    this.problem = problem
+  }
+}
+
+const failure = (code: string, message: string, hint: string): MeshError =>
+  new MeshError({ code, severity: 'error', message, hint })
+
+/** The route has no device of its own. */
+const SEVERAL = 'several interfaces'
+
+export const rangeOverlap = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
+  failure(
+    'mesh.range-overlap',
+    `the mesh range ${cidr} overlaps the local route ${dst} through ${dev}, so muster does not create the mesh interface`,
+    'set vpn.cidr to a free range before the cluster is founded, or change the local network',
+  )
+
+/** Another network came while the mesh was up. */
+export const rangeTaken = (cidr: string, { dst, dev = SEVERAL }: IpRoute): MeshError =>
+  failure(
+    'mesh.range-taken',
+    `the local route ${dst} through ${dev} lies in the mesh range ${cidr}: this machine cannot reach members with such an address, and has no mesh after a reboot`,
+    'give that network another range, for example in its router’s settings; the mesh range cannot change after the founding',
+  )
+
+export const toolMissing = (tool: string): MeshError =>
+  tool === 'wg'
+    ? failure('mesh.no-wg', 'the command wg is not in PATH', '`apt-get install wireguard-tools`')
+    : failure('mesh.no-ip', 'the command ip is not in PATH', '`apt-get install iproute2`')
+
+export const noWireguard = (): MeshError =>
+  failure(
+    'mesh.no-wireguard',
+    'this kernel has no WireGuard and the command wireguard-go is not in PATH',
+    'load the kernel module wireguard, or install wireguard-go',
+  )
+
+export const noTun = (reason: string): MeshError =>
+  failure(
+    'mesh.no-tun',
+    `/dev/net/tun cannot be used (${reason}), and wireguard-go needs it`,
+    'load the kernel module tun; a container needs the device: --device /dev/net/tun',
+  )
+
+export const notPermitted = (what: string): MeshError =>
+  failure(
+    'mesh.not-permitted',
+    `muster is not permitted to run ${what}`,
+    'run muster as root or with the capability NET_ADMIN; a container needs --cap-add NET_ADMIN',
+  )
+
+export const portTaken = (port: number): MeshError =>
+  failure(
+    'mesh.port-taken',
+    `UDP port ${port} is taken by another program`,
+    `end the program that \`ss -ulpn sport = :${port}\` names, or give muster another port`,
+  )
+
+export const nameTaken = (name: string, kind: string): MeshError =>
+  failure(
+    'mesh.name-taken',
+    `the interface ${name} already exists, and is not WireGuard (${kind})`,
+    `remove it with \`ip link delete ${name}\`, or choose another name with --interface`,
+  )
+
+export const socketTaken = (socket: string): MeshError =>
+  failure(
+    'mesh.name-taken',
+    `the WireGuard of another network namespace answers at ${socket}`,
+    'give each namespace its own /var/run/wireguard, or choose another interface name with --interface',
+  )
+
+export const userspaceFailed = (name: string, how: string): MeshError =>
+  failure(
+    'mesh.userspace-failed',
+    `wireguard-go ${how}`,
+    `\`LOG_LEVEL=error wireguard-go -f ${name}\` shows why; stop it with Ctrl-C afterwards`,
+  )
+
+export const toolFailed = (what: string, said: string): MeshError =>
+  failure(
+    'mesh.failed',
+    `${what} failed: ${said.trim().slice(0, 300) || 'no output'}`,
+    'muster keeps trying; if the problem stays, look at `ip link` and `wg show`, and report it',
+  )
+
+export function problemOf(error: unknown): HostProblem {
+  if (error instanceof MeshError) return error.problem
+  return toolFailed('the mesh', errorText(error)).problem
+}

@@ -1,0 +1,479 @@
+/**
+ * Brings this machine's WireGuard mesh to a MeshOrder by `ip` and `wg`, and reports MeshFacts. One loop does
+ * one thing at a time, and retries.
+ */
+import { networkInterfaces } from 'node:os'
+import type { NodeId } from '../../../core/base/ids.ts'
+import type { LogFields } from '../../../core/events.ts'
+import type { HostProblem, MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
+import { coalescedSleep } from '../../base/shared-timer.ts'
+import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
+import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
+import { ownEndpoints } from './endpoints.ts'
+import { InterfaceActivity } from './interface-activity.ts'
+import { KernelRoutes } from './kernel-routes.ts'
+import { portTaken, problemOf, toolFailed } from './mesh-problems.ts'
+import {
+  FAST_PHASE_MS,
+  MISSING_PHASE_MS,
+  OVERLAP_RETRY_MS,
+  POLL_ABSENT_MS,
+  POLL_FAST_MS,
+  POLL_MISSING_MS,
+  POLL_QUIET_MS,
+  PRESENCE_MS,
+  RETRY_MAX_MS,
+  RETRY_MIN_MS,
+  STABLE_MS,
+} from './mesh-timing.ts'
+import type { TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
+import { type IpLink, linkCommands, linkNamed } from './network-survey.ts'
+import { uplinksIn } from './path-mtu.ts'
+import type { NatTypeOf, RouteChange } from './peer-path.ts'
+import { PeerPaths } from './peer-paths.ts'
+import { type PodRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
+import { freeMeshRange } from './range-conflict.ts'
+import { addressesOutsideMesh, Roaming } from './roaming.ts'
+import { type NetworkTool, runTool, type ToolResult } from './run-tool.ts'
+import { interfaceOrderKey, trafficOf, usablePeers } from './usable-peers.ts'
+import {
+  beaconArguments,
+  endpointArguments,
+  type PeerTraffic,
+  type WantedInterface,
+  type WireguardDump,
+  wgSetArguments,
+} from './wg.ts'
+import {
+  isInterfaceUp,
+  makeInterface,
+  readDump,
+  readPacketCounters,
+  removeInterface,
+  removeInterfaceIfThere,
+} from './wireguard-interface.ts'
+
+export const MESH_INTERFACE = 'muster0'
+/** WireGuard's usual 51820 may be the user's tunnel's. */
+export const MESH_PORT = 51_871
+
+export interface Mesh {
+  apply(order: MeshOrder): void
+  facts(): MeshFacts
+  /** From now on, paths can be relayed. */
+  join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void>
+  /** At once and at each change; null while no interface has it. */
+  watchAddress(listener: AddressListener): void
+  traffic(): Promise<readonly PeerTraffic[]>
+  routes(): ReadonlyMap<NodeId, readonly RouteChange[]>
+  /** Where members' WireGuard sends from, as seen here. */
+  endpoints(): Promise<ReadonlyMap<NodeId, string>>
+  /** Makes WireGuard begin handshakes with this key, which nobody has, at `ip:port`. Null ends it. */
+  beacon(publicKey: string, endpoint: string | null): Promise<void>
+  /** The settings say `vpn: {mode: none}`. */
+  isUnwanted(): boolean
+  /** `keep` leaves the interface, and its wireguard-go, for the next run. */
+  stop(keep: boolean): Promise<void>
+}
+
+type AddressListener = (address: string | null) => void
+
+export interface MeshOptions {
+  readonly interfaceName: string
+  readonly listenPort: number
+  /** Secret: goes to `wg` by standard input only. */
+  readonly privateKey: Uint8Array
+  /** Such endpoints lead through the mesh into itself. */
+  readonly isInside: IsClusterInternal
+  services(): readonly string[]
+  /** Pods reach other machines without the mesh, as with k0s. */
+  podsBypassMesh(): boolean
+  onFacts(facts: MeshFacts): void
+  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  count(counter: string): void
+}
+
+/** All but wrong options become problems in the facts. */
+export function startMesh(options: MeshOptions): Mesh {
+  if (!/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/.test(options.interfaceName)) {
+    throw new RangeError(`${JSON.stringify(options.interfaceName)} is not a valid name for an interface`)
+  }
+  if (!Number.isInteger(options.listenPort) || options.listenPort < 1 || options.listenPort > 65_535) {
+    throw new RangeError(`${options.listenPort} is not a valid UDP port`)
+  }
+  return new MeshReconciler(options)
+}
+
+class MeshReconciler implements Mesh {
+  readonly #options: MeshOptions
+  readonly #name: string
+  readonly #ownKey: string
+  readonly #loop: Promise<void>
+  #order: MeshOrder | null = null
+  #applied: MeshOrder | null = null
+  readonly #paths: PeerPaths
+  #turns: Promise<unknown> = Promise.resolve()
+  readonly routes = () => this.#paths.changes
+  readonly #activity = new InterfaceActivity()
+  readonly #roaming: Roaming
+  readonly #kernelRoutes: KernelRoutes
+  readonly #beacons = new Set<string>()
+  #routes = ''
+  #uplinks = ''
+  #podRoutes: PodRoutes = new Map()
+  #problem: HostProblem | null = null
+  #facts: MeshFacts = { up: false, peers: [], problems: [] }
+  #address: string | null = null
+  #onAddress: AddressListener = () => undefined
+  /** Answers all who ask meanwhile. */
+  #reading: Promise<WireguardDump | null> | null = null
+  #madeAt: number | null = null
+  #changedAt = 0
+  #pollAt = 0
+  #polledAt = 0
+  #hasNews = false
+  #retryAt = 0
+  #failures = 0
+  #stopped = false
+  #wake = new AbortController()
+
+  constructor(options: MeshOptions) {
+    this.#options = options
+    this.#name = options.interfaceName
+    this.#ownKey = keyText(wireguardPublicKey(options.privateKey))
+    this.#roaming = new Roaming(() => this.#paths.network?.suspect(null))
+    this.#kernelRoutes = new KernelRoutes(options)
+    this.#paths = new PeerPaths({
+      ...options,
+      wireguardPort: options.listenPort,
+      setEndpoint: (peer, endpoint, isNow) => this.#inTurn(() => this.#point(peer, endpoint, isNow)),
+      endpoint: async (peer) => {
+        const key = this.#paths.to(peer)?.peer.publicKey ?? ''
+        return (await readDump(this.#name))?.peers.get(key)?.endpoint ?? null
+      },
+      routes: () => this.#routes,
+      uplinks: () => this.#uplinks,
+      onNews: () => {
+        this.#hasNews = true
+        this.#wake.abort()
+      },
+    })
+    this.#loop = this.#live()
+  }
+
+  apply(order: MeshOrder): void {
+    for (const { id, session } of order.peers)
+      this.#paths.to(id)?.noteSession(session, this.#address !== null)
+    if (this.#order !== null && interfaceOrderKey(order) === interfaceOrderKey(this.#order)) return
+    this.#order = order
+    this.#retryAt = 0
+    this.#wake.abort()
+  }
+
+  facts(): MeshFacts {
+    return this.#facts
+  }
+
+  join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void> {
+    return this.#paths.join(network, natOf)
+  }
+
+  watchAddress(listener: AddressListener): void {
+    this.#onAddress = listener
+    listener(this.#address)
+  }
+
+  isUnwanted(): boolean {
+    return this.#order?.mode === 'none'
+  }
+
+  async endpoints(): Promise<ReadonlyMap<NodeId, string>> {
+    const dump = await this.#read()
+    return new Map(
+      this.#paths.all.flatMap(({ peer: { id, publicKey } }) => {
+        const peer = dump?.peers.get(publicKey)
+        // Before a handshake, the endpoint is only where this machine looks for the other one.
+        return peer?.endpoint == null || peer.handshakeS === null ? [] : [[id, peer.endpoint] as const]
+      }),
+    )
+  }
+
+  async beacon(publicKey: string, endpoint: string | null): Promise<void> {
+    const isKnown = this.#beacons.delete(publicKey)
+    if (this.#address === null || (endpoint === null && !isKnown)) return
+    if (endpoint !== null) this.#beacons.add(publicKey)
+    await this.#inTurn(() => this.#tell(beaconArguments(publicKey, endpoint)))
+  }
+
+  #read(): Promise<WireguardDump | null> {
+    if (this.#address === null) return Promise.resolve(null)
+    this.#reading ??= readDump(this.#name)
+      .catch(() => null)
+      .finally(() => {
+        this.#reading = null
+      })
+    return this.#reading
+  }
+
+  async traffic(): Promise<readonly PeerTraffic[]> {
+    const dump = await this.#read()
+    return trafficOf(
+      this.#paths.all.map(({ peer }) => peer),
+      dump,
+    )
+  }
+
+  async stop(keep: boolean): Promise<void> {
+    this.#stopped = true
+    this.#wake.abort()
+    await this.#loop
+    this.#paths.stop()
+    if (keep) return
+    await removeInterface(this.#name).catch((error: unknown) => {
+      const { code, message, hint } = problemOf(error)
+      this.#options.log('warn', code, { message, hint })
+    })
+  }
+
+  async #live(): Promise<void> {
+    while (!this.#stopped) {
+      this.#wake = new AbortController()
+      const order = this.#order
+      if (order !== null) {
+        await this.#turn(order)
+        this.#report(order)
+      }
+      if (this.#order !== order) continue
+      await coalescedSleep(this.#restMs(), this.#wake.signal)
+    }
+  }
+
+  #restMs(): number {
+    const isWell = this.#applied === this.#order && this.#problem === null
+    const due = isWell ? this.#lookAt : this.#retryAt
+    const isDirect = this.#paths.all.every(({ kind }) => kind === 'direct')
+    return Math.min(Math.max(due - performance.now(), 0), isDirect ? this.#activity.restMs : PRESENCE_MS)
+  }
+
+  async #turn(order: MeshOrder): Promise<void> {
+    const now = performance.now()
+    const none = order.mode === 'none'
+    const interfaces = networkInterfaces()
+    if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces))
+      this.#lose(now)
+    const isRerouted = !none && this.#lookBehind(order)
+    try {
+      const beside = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
+      if (!none && this.#roaming.isDue(beside, this.#paths.connected, now))
+        await this.#inTurn(() => this.#show())
+      if (this.#applied !== order || this.#problem !== null) {
+        if (now < this.#retryAt) return
+        await (none ? this.#withdraw(order) : this.#bringUp(order))
+        this.#applied = order
+        this.#changedAt = performance.now()
+        this.#pollAt = this.#changedAt + (none ? POLL_QUIET_MS : POLL_FAST_MS)
+        this.#solve()
+      } else if (isRerouted || now >= this.#lookAt || (!none && this.#isDoubtful(now))) {
+        this.#pollAt = now + POLL_QUIET_MS
+        this.#hasNews = false
+        if (!none) await this.#inTurn(() => this.#poll())
+      }
+      if (this.#applied === order && !none) await this.#kernelRoutes.look(order, false)
+    } catch (error) {
+      this.#fail(problemOf(error))
+    }
+  }
+
+  /** Without a network there is no other path. */
+  #isDoubtful(now: number): boolean {
+    return this.#paths.network !== null && this.#activity.isDue(readPacketCounters(this.#name), now)
+  }
+
+  #lookBehind({ cidr }: MeshOrder): boolean {
+    const routes = readKernelRoutes()
+    if (routes === this.#routes) return false
+    this.#routes = routes
+    this.#uplinks = uplinksIn(routes)
+    const before = JSON.stringify([...this.#podRoutes])
+    this.#podRoutes = podRoutesIn(routes, this.#name, cidr)
+    return JSON.stringify([...this.#podRoutes]) !== before
+  }
+
+  get #lookAt(): number {
+    return this.#hasNews ? this.#newsAt : this.#pollAt
+  }
+
+  /** Members cause changes, and each look runs `wg`. */
+  get #newsAt(): number {
+    return this.#polledAt + POLL_FAST_MS
+  }
+
+  async #inTurn<T>(step: () => Promise<T>): Promise<T> {
+    const turn = this.#turns.then(step)
+    this.#turns = turn.catch(() => undefined)
+    return await turn
+  }
+
+  /** The interface may be from an earlier order or run. */
+  async #withdraw(order: MeshOrder): Promise<void> {
+    // Each change of the members is a new order.
+    if (this.#applied?.mode === 'none') return
+    this.#paths.allowTunnels(false)
+    this.#paths.admit([], order)
+    await removeInterfaceIfThere(this.#name)
+  }
+
+  async #bringUp(order: MeshOrder): Promise<void> {
+    const seen = await freeMeshRange(order, this.#name, this.#ownKey)
+    const found = linkNamed(seen, this.#name)
+    this.#admit(order)
+    const link = (await this.#make(found)) ? null : found
+    await this.#inTurn(() => this.#poll())
+    const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
+    const lines = linkCommands(this.#name, link, order, endpoints, seen)
+    if (lines !== '') this.#expect('ip', await runTool('ip', ['-batch', '-'], { text: lines }))
+    await this.#kernelRoutes.look(order, true)
+    // Only now is the port WireGuard's, so no other program gets what comes through the tunnels.
+    this.#paths.allowTunnels(true)
+  }
+
+  async #make(link: IpLink | null): Promise<boolean> {
+    const { kind, fresh } = await makeInterface(this.#name, link, () => this.#wake.abort())
+    if (!fresh && this.#madeAt !== null) return false
+    this.#madeAt = performance.now()
+    if (fresh) for (const path of this.#paths.all) path.forget()
+    const event = fresh ? 'mesh.interface.made' : 'mesh.interface.adopted'
+    this.#options.count(event)
+    this.#options.log('info', event, { interface: this.#name, kind })
+    return fresh
+  }
+
+  #admit(order: MeshOrder): void {
+    const { peers, refused } = usablePeers(order, this.#ownKey, this.#options.isInside)
+    this.#paths.admit(peers, order)
+    for (const { id, reason } of refused) {
+      this.#options.count('mesh.peer.refused')
+      this.#options.log('warn', 'mesh.peer.refused', { id, reason })
+    }
+  }
+
+  async #poll(): Promise<void> {
+    const dump = await readDump(this.#name)
+    if (dump === null)
+      throw toolFailed(`wg show ${this.#name}`, 'there is no WireGuard interface of that name')
+    const [now, wall] = [performance.now(), Date.now()]
+    this.#polledAt = now
+    const own = ownEndpoints(this.#options.listenPort)
+    const steps = this.#paths.all.map((path) => {
+      const { publicKey } = path.peer
+      const seen = dump.peers.get(publicKey) ?? null
+      return { path, step: path.next(seen, own, this.#ownKey < publicKey, now, wall) }
+    })
+    const wanted = steps.map(({ path: { peer }, step }) => ({
+      ...{
+        publicKey: peer.publicKey,
+        address: peer.address,
+        behind: this.#podRoutes.get(peer.address) ?? [],
+      },
+      ...{ endpoint: step.endpoint, isAnew: step.isAnew },
+    }))
+    await this.#set({ publicKey: this.#ownKey, listenPort: this.#options.listenPort, peers: wanted }, dump)
+
+    for (const { path, step } of steps) path.take(step, now)
+    this.#activity.looked(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
+    this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#newsAt)
+    if (this.#madeAt !== null && now - this.#madeAt > STABLE_MS) this.#failures = 0
+  }
+
+  async #point(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void> {
+    const key = this.#paths.to(peer)?.peer.publicKey
+    if (key === undefined) return
+    await this.#tell(endpointArguments(key, endpoint, isNow))
+  }
+
+  /** Lets all peers know where this machine is. */
+  async #show(): Promise<void> {
+    const paths = this.#paths.all.filter(({ isWorking, isPunching }) => isWorking && !isPunching)
+    const args = paths.flatMap(({ peer }) => endpointArguments(peer.publicKey, null, true))
+    if (args.length > 0) await this.#tell(args)
+  }
+
+  async #set(wanted: WantedInterface, dump: WireguardDump): Promise<void> {
+    const { args, needsKey } = wgSetArguments({ ...wanted, beacons: this.#beacons }, dump)
+    if (args.length === 0) return
+    this.#options.count('mesh.wg.set')
+    const secret = { secret: `${keyText(this.#options.privateKey)}\n` }
+    await this.#tell(args, needsKey ? secret : undefined)
+  }
+
+  async #tell(args: readonly string[], stdin?: { readonly secret: string }): Promise<void> {
+    this.#expect('wg', await runTool('wg', ['set', this.#name, ...args], stdin))
+  }
+
+  #pollMs(now: number): number {
+    if (this.#paths.all.every(({ isWorking }) => isWorking)) return POLL_QUIET_MS
+    const since = now - this.#changedAt
+    return since < FAST_PHASE_MS ? POLL_FAST_MS : since < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
+  }
+
+  #expect(tool: NetworkTool, outcome: ToolResult): void {
+    if (outcome.ok) return
+    if (outcome.stderr.includes('Address already in use')) {
+      this.#paths.allowTunnels(false)
+      throw portTaken(this.#options.listenPort)
+    }
+    throw toolFailed(tool, outcome.stderr)
+  }
+
+  /** The first time, it is remade at once. */
+  #lose(now: number): void {
+    this.#applied = null
+    for (const path of this.#paths.all) path.forget()
+    this.#options.count('mesh.interface.lost')
+    this.#options.log('warn', 'mesh.interface.lost', { interface: this.#name })
+    this.#retryAt = this.#failures === 0 ? now : now + this.#backOffMs()
+    this.#failures += 1
+  }
+
+  #fail(problem: HostProblem): void {
+    const pause = problem.code === 'mesh.range-overlap' ? OVERLAP_RETRY_MS : this.#backOffMs()
+    this.#retryAt = performance.now() + pause
+    this.#failures += 1
+    if (this.#problem?.code !== problem.code) {
+      this.#options.count('mesh.problem')
+      this.#options.log('warn', problem.code, { message: problem.message, hint: problem.hint })
+    }
+    this.#problem = problem
+  }
+
+  #backOffMs(): number {
+    return Math.min(RETRY_MIN_MS * 2 ** this.#failures, RETRY_MAX_MS)
+  }
+
+  #solve(): void {
+    if (this.#problem === null) return
+    this.#options.log('info', 'mesh.problem.solved', { code: this.#problem.code })
+    this.#problem = null
+  }
+
+  #report(order: MeshOrder): void {
+    const none = order.mode === 'none'
+    const hasAddress = this.#applied?.address === order.address
+    const address = hasAddress && !none ? order.address : null
+    if (address !== this.#address) {
+      this.#address = address
+      this.#onAddress(address)
+    }
+    const facts: MeshFacts = {
+      up: none || hasAddress,
+      peers: order.peers.map(({ id }) => {
+        if (none) return this.#paths.factsWithoutMesh(id)
+        return this.#paths.to(id)?.facts ?? { id, path: 'none' }
+      }),
+      problems: this.#problem === null ? [] : [this.#problem],
+    }
+    if (JSON.stringify(facts) === JSON.stringify(this.#facts)) return
+    this.#facts = facts
+    this.#options.onFacts(facts)
+  }
+}

@@ -1,0 +1,190 @@
+/** Learns this machine's public WireGuard endpoint from other members, as with STUN, for hole punching. */
+import type { Multiaddr } from '@multiformats/multiaddr'
+import * as z from 'zod'
+import type { NodeId } from '../../../../core/base/ids.ts'
+import type { Event } from '../../../../core/events.ts'
+import { RateLimit } from '../../../base/rate-limit.ts'
+import { coalescedSleep } from '../../../base/shared-timer.ts'
+import { ipOf } from '../../p2p/addresses/addresses.ts'
+import type { Network } from '../../p2p/network.ts'
+import { type RequestType, respond, sendRequest, viaPeer } from '../../p2p/streams/request-response.ts'
+import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
+import { addressesEvent, endpointsAt } from '../endpoints.ts'
+import type { Mesh } from '../mesh.ts'
+import { hostOfEndpoint } from '../usable-peers.ts'
+import { parseEndpoint } from '../wg.ts'
+import {
+  KEPT_MS,
+  type NatType,
+  NO_PUBLIC_ENDPOINTS,
+  type ObservedEndpoint,
+  ObservedEndpoints,
+  publicEndpoints,
+} from './observed-endpoints.ts'
+import { Observers } from './observers.ts'
+
+const ROUND_MS = 3_000
+/** Every member tries them, so after the first answers they change at most every five minutes. */
+const CHANGES_PER_SECOND = 1 / 300
+const CHANGES_AT_ONCE = 3
+/** Many may ask at once, and each look runs `wg`. */
+const LOOK_MS = 1_000
+/** If the peer was missing: a machine asks as soon as it has a path. */
+const LOOK_SOON_MS = 200
+const FIRST_PATH_MS = 200
+
+const nat = z.enum(['steady', 'symmetric']).nullable().catch(null)
+const questionSchema = z.object({ nat })
+const answerSchema = z.object({
+  nat,
+  endpoint: z.string().max(64).nullable(),
+  dialled: z.union([z.ipv4(), z.ipv6()]).nullable(),
+})
+const OBSERVED_ADDRESS: RequestType<z.infer<typeof questionSchema>, z.infer<typeof answerSchema>> = {
+  protocol: '/muster/seen/1',
+  form: jsonCodec({ frameBytesMax: 512 }),
+  ...{ question: questionSchema, answer: answerSchema },
+  streamsMax: 2,
+  answerMs: 5_000,
+}
+
+export interface ObservedAddressWatch {
+  moved(addresses: readonly Multiaddr[]): void
+  seenAt(ip: string): void
+  /** By the rendezvous' peer ID: the `ip:port` that it sees. */
+  sighted(seen: ReadonlyMap<string, string>): void
+  join(network: Pick<Network, 'streams' | 'connected' | 'dialledAt'>): Promise<void>
+  isAt(ip: string): boolean
+  /** Null is this machine. */
+  natOf(peer: NodeId | null): NatType | null
+  stop(): void
+}
+
+export function watchObservedAddress(
+  mesh: Pick<Mesh, 'endpoints' | 'isUnwanted' | 'facts'>,
+  meshPort: number,
+  onAddresses: (event: Event) => void,
+): ObservedAddressWatch {
+  const ending = new AbortController()
+  const nats = new Map<NodeId, NatType | null>()
+  const observations = new ObservedEndpoints()
+  const changes = new RateLimit(CHANGES_PER_SECOND, CHANGES_AT_ONCE, performance.now())
+  let outside = NO_PUBLIC_ENDPOINTS
+  const observers = new Observers()
+  let addresses: readonly Multiaddr[] = []
+  /** Former own endpoints, and until when peers may report them. */
+  const left = new Map<string, number>()
+  let seenIp: string | null = null
+  const tell = (): void => onAddresses(addressesEvent(addresses, meshPort, outside.endpoints))
+  let looked = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
+  const endpointSeenOf = async (peer: NodeId): Promise<string | undefined> => {
+    const ageMs = performance.now() - looked.at
+    if (ageMs > LOOK_MS || (ageMs > LOOK_SOON_MS && !(await looked.seen).has(peer)))
+      looked = { at: performance.now(), seen: mesh.endpoints() }
+    return (await looked.seen).get(peer)
+  }
+
+  const observationOf = async (
+    from: NodeId,
+    theirs: NatType | null,
+    { dialledAt }: Pick<Network, 'dialledAt'>,
+  ): Promise<z.infer<typeof answerSchema>> => {
+    nats.set(from, theirs)
+    const endpoint = await endpointSeenOf(from)
+    const isTold = endpoint !== undefined && parseEndpoint(endpoint, null) !== null
+    const address = dialledAt(from)
+    const dialled = address === null ? null : ipOf(address)
+    return { nat: outside.nat, endpoint: isTold ? endpoint : null, dialled }
+  }
+
+  const askPeer = async (peer: NodeId, { streams }: Pick<Network, 'streams'>): Promise<ObservedEndpoint> => {
+    const said = await sendRequest(
+      viaPeer(streams, peer),
+      OBSERVED_ADDRESS,
+      { nat: outside.nat },
+      ending.signal,
+    )
+    nats.set(peer, said.nat)
+    const endpoint = said.endpoint === null ? null : parseEndpoint(said.endpoint, null)
+    return { endpoint, dialled: said.dialled }
+  }
+
+  const askSome = async (peers: readonly NodeId[], network: Pick<Network, 'streams'>): Promise<void> => {
+    const answers = await Promise.all(
+      peers.map(async (peer) => ({ peer, observation: await askPeer(peer, network).catch(() => null) })),
+    )
+    const now = performance.now()
+    for (const { peer, observation } of answers) {
+      if (observation !== null) observations.add(peer, observation, now)
+      if (observation?.endpoint != null) observers.saw(peer)
+    }
+    conclude(now)
+  }
+
+  const conclude = (now: number): void => {
+    for (const [endpoint, until] of left) if (now >= until) left.delete(endpoint)
+    const own = new Set([...endpointsAt(addresses, meshPort), ...left.keys()])
+    const { endpoints, nat } = publicEndpoints(observations.all(now), own, meshPort, seenIp)
+    const isNew = endpoints.join() !== outside.endpoints.join() && changes.take(1, now)
+    outside = { endpoints: isNew ? endpoints : outside.endpoints, nat }
+    if (!isNew) return
+    observers.restart()
+    tell()
+  }
+
+  const untilNextRound = async (): Promise<void> => {
+    const hasPath = (): boolean => mesh.facts().peers.some(({ path }) => path === 'direct')
+    const until = performance.now() + ROUND_MS
+    if (!observers.isEager || hasPath()) await coalescedSleep(ROUND_MS, ending.signal)
+    else
+      while (performance.now() < until && !ending.signal.aborted && !hasPath())
+        await coalescedSleep(FIRST_PATH_MS, ending.signal)
+  }
+
+  const live = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
+    let lastPeers = ''
+    while (!ending.signal.aborted) {
+      const peers = network.connected()
+      for (const peer of nats.keys()) if (!peers.includes(peer)) nats.delete(peer)
+      const now = peers.toSorted().join()
+      // Peers come and go in a large cluster, which says nothing about the router.
+      if (now !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
+      lastPeers = now
+      const hasRouter = outside.endpoints.length > 0 || outside.nat !== null
+      const asked = mesh.isUnwanted() ? [] : observers.next(peers, hasRouter)
+      if (asked.length > 0) await askSome(asked, network)
+      await untilNextRound()
+    }
+  }
+
+  return {
+    moved: (own) => {
+      // Peers still send to the former address, and report it. If it were announced, a site whose subnet
+      // changes would have no mesh for three minutes.
+      for (const endpoint of endpointsAt(addresses, meshPort)) left.set(endpoint, performance.now() + KEPT_MS)
+      for (const endpoint of endpointsAt(own, meshPort)) left.delete(endpoint)
+      addresses = own
+      observers.restart()
+      tell()
+    },
+    seenAt: (ip) => {
+      seenIp = ip
+      conclude(performance.now())
+    },
+    sighted: (seen) => {
+      const now = performance.now()
+      for (const [witness, endpoint] of seen)
+        observations.add(witness, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
+      conclude(now)
+    },
+    async join(network) {
+      await network.streams.handle(OBSERVED_ADDRESS.protocol, OBSERVED_ADDRESS.streamsMax, (from, stream) => {
+        void respond(stream, OBSERVED_ADDRESS, ({ nat: theirs }) => observationOf(from, theirs, network))
+      })
+      void live(network)
+    },
+    isAt: (ip) => outside.endpoints.some((endpoint) => hostOfEndpoint(endpoint) === ip),
+    natOf: (peer) => (peer === null ? outside.nat : (nats.get(peer) ?? null)),
+    stop: () => ending.abort(),
+  }
+}

@@ -1,0 +1,157 @@
+/**
+ * The TCP tunnel to one peer, while needed. Either side opens its stream; lost ones are replaced, failures
+ * retried with growing pauses:
+ *
+ *     wanted ─▶ opening ─▶ open ◀─▶ lost ─▶ over
+ */
+import type { Stream } from '@libp2p/interface'
+import type { NodeId } from '../../../../core/base/ids.ts'
+import { widenWindow } from '../../p2p/connections/yamux.ts'
+import type { Network } from '../../p2p/network.ts'
+import { SIMULTANEOUS_MS, TUNNEL_OPEN_MS, TUNNEL_RETRY_MAX_MS, TUNNEL_RETRY_MIN_MS } from '../mesh-timing.ts'
+import { TcpTunnel } from './tcp-tunnel.ts'
+import type { TunnelMessage } from './tunnel-frames.ts'
+
+export const TUNNEL_PROTOCOL = '/muster/path/1'
+/** One, and those being replaced. */
+export const TUNNEL_STREAMS_MAX = 4
+
+export type TunnelNetwork = Pick<
+  Network,
+  'id' | 'streams' | 'connected' | 'dial' | 'routeTo' | 'relayTicket' | 'suspect'
+>
+
+interface PeerTunnelPorts {
+  readonly network: TunnelNetwork
+  readonly wireguardPort: number
+  onWord(word: Exclude<TunnelMessage, { kind: 'ping' | 'pong' | 'udp' }>): void
+  onChange(): void
+  onUdp(isOpen: boolean): void
+  /** Perhaps the two are not connected. */
+  onFailed(): void
+  count(counter: string): void
+}
+
+export class PeerTunnel {
+  readonly #peer: NodeId
+  readonly #ports: PeerTunnelPorts
+  readonly #made: Promise<TcpTunnel>
+  #tunnel: TcpTunnel | null = null
+  #isOver = false
+  #isOpening = false
+  #failures = 0
+  #retryAt = 0
+  /** A connection ends the pause. */
+  #isUnconnected = false
+  #openedAt = Number.NEGATIVE_INFINITY
+
+  constructor(peer: NodeId, ports: PeerTunnelPorts) {
+    this.#peer = peer
+    this.#ports = ports
+    this.#made = TcpTunnel.open({
+      wireguardPort: ports.wireguardPort,
+      onWord: (word) => this.#hear(word),
+      onLost: (wasUsed) => {
+        if (!wasUsed) this.#putOff()
+        ports.onChange()
+      },
+      onUdp: () => ports.onUdp(this.#tunnel?.isByUdp ?? false),
+      count: ports.count,
+    })
+    this.#made.then(
+      (tunnel) => {
+        this.#tunnel = tunnel
+      },
+      () => {
+        this.#isOver = true
+      },
+    )
+  }
+
+  get isOver(): boolean {
+    return this.#isOver
+  }
+
+  get line(): TcpTunnel | null {
+    return this.#isOver ? null : this.#tunnel
+  }
+
+  /** Starts what only one of the two may. */
+  get isLeading(): boolean {
+    return this.#ports.network.id < this.#peer
+  }
+
+  want(now: number): void {
+    if (this.#isOver || this.#isOpening || this.#tunnel?.isOpen === true) return
+    const isConnected = this.#ports.network.routeTo(this.#peer) !== null
+    if (now < this.#retryAt && !(this.#isUnconnected && isConnected)) return
+    this.#isUnconnected = !isConnected
+    void this.#open()
+  }
+
+  async accept(stream: Stream): Promise<void> {
+    try {
+      const tunnel = await this.#made
+      const isOwnNew = tunnel.isOpen && performance.now() - this.#openedAt < SIMULTANEOUS_MS
+      if (this.#isOver || (isOwnNew && this.isLeading)) {
+        stream.abort(new Error('there is another tunnel'))
+        return
+      }
+      this.#use(tunnel, stream)
+    } catch (error) {
+      stream.abort(error as Error)
+    }
+  }
+
+  end(): void {
+    this.#isOver = true
+    void this.#made.then((tunnel) => tunnel.close()).catch(() => undefined)
+  }
+
+  async #open(): Promise<void> {
+    const { network, onFailed } = this.#ports
+    this.#isOpening = true
+    const signal = AbortSignal.timeout(TUNNEL_OPEN_MS)
+    try {
+      const tunnel = await this.#made
+      const stream = await network.streams.open(this.#peer, TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, signal)
+      // Of two opened at once, both keep the smaller ID's.
+      if (this.#isOver || (tunnel.isOpen && !this.isLeading)) {
+        stream.abort(new Error('there is another tunnel'))
+        return
+      }
+      this.#openedAt = performance.now()
+      this.#use(tunnel, stream)
+    } catch {
+      if (signal.aborted) network.suspect(this.#peer)
+      if (!this.#isOver) onFailed()
+      this.#putOff()
+    } finally {
+      this.#isOpening = false
+    }
+  }
+
+  #putOff(): void {
+    this.#ports.count('mesh.relay.unopened')
+    this.#retryAt =
+      performance.now() + Math.min(TUNNEL_RETRY_MIN_MS * 2 ** this.#failures, TUNNEL_RETRY_MAX_MS)
+    this.#failures += 1
+  }
+
+  #use(tunnel: TcpTunnel, stream: Stream): void {
+    widenWindow(stream)
+    tunnel.use(stream)
+    // The answer shows that the peer accepts.
+    tunnel.send({ kind: 'ping', token: 0 })
+    tunnel.relayByUdp(() => this.#ports.network.relayTicket(this.#peer))
+    this.#ports.onChange()
+  }
+
+  #hear(word: TunnelMessage): void {
+    this.#failures = 0
+    this.#retryAt = 0
+    if (word.kind === 'ping') this.#tunnel?.send({ kind: 'pong', token: word.token })
+    else if (word.kind === 'udp') this.#tunnel?.wakeUdp()
+    else if (word.kind !== 'pong') this.#ports.onWord(word)
+  }
+}

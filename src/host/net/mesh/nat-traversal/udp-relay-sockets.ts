@@ -1,0 +1,149 @@
+/**
+ * The UDP relay's sockets, on TCP's port number. One per own address, because a reply must come from the
+ * asked one (RFC 1122, 4.1.3.5): 0.0.0.0 would answer with the first, which the other end's router drops.
+ */
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import { networkInterfaces } from 'node:os'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { errorCode } from '../../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../../core/plan/orders.ts'
+import { ipOf, isLinkLocal, portOf } from '../../p2p/addresses/addresses.ts'
+import { type Interfaces, isPodInterface } from '../../p2p/addresses/interfaces.ts'
+import { RECEIVED_BYTES } from '../mesh-timing.ts'
+import { isWireguardMessage } from './tunnel-frames.ts'
+import type { UdpAddress, UdpRelay } from './udp-relay.ts'
+import { pingKind, ticketIn } from './udp-relay-pings.ts'
+
+export interface UdpRelaySockets {
+  /** Follows changed addresses. @returns the UDP port; null without a socket */
+  renew(): Promise<number | null>
+  readonly problems: readonly HostProblem[]
+  close(): void
+}
+
+interface UdpRelaySocketsOptions {
+  readonly relay: UdpRelay
+  readonly count: (name: string) => void
+  readonly onStray?: (datagram: Uint8Array, from: UdpAddress, now: number) => void
+  readonly interfaces?: () => Interfaces
+}
+
+export async function openUdpRelaySockets(
+  places: readonly Multiaddr[],
+  options: UdpRelaySocketsOptions,
+): Promise<UdpRelaySockets> {
+  const { interfaces = networkInterfaces } = options
+  const sockets = new Map<string, Socket>()
+  let taken: readonly number[] = []
+  let last: Promise<unknown> = Promise.resolve()
+  let isClosed = false
+
+  const open = async ({ address, port }: UdpAddress): Promise<Socket> => {
+    const socket = newSocket(address.includes(':') ? 'udp6' : 'udp4')
+    try {
+      const listening = once(socket, 'listening')
+      socket.bind({ port, address, exclusive: true })
+      await listening
+      return socket
+    } catch (error) {
+      socket.close()
+      throw error
+    }
+  }
+  const renew = async (): Promise<void> => {
+    const wanted = new Map(ownPlaces(places, interfaces()).map((place) => [textOf(place), place]))
+    for (const [name, socket] of sockets) {
+      if (wanted.has(name)) continue
+      sockets.delete(name)
+      socket.close()
+    }
+    const refused = new Set<number>()
+    for (const [name, place] of wanted) {
+      if (sockets.has(name)) continue
+      try {
+        const socket = await open(place)
+        if (isClosed) return void socket.close()
+        sockets.set(name, socket)
+        serve(socket, name, sockets, options)
+      } catch (error) {
+        // Other faults, such as no IPv6, TCP reports.
+        if (errorCode(error) === 'EADDRINUSE') refused.add(place.port)
+      }
+    }
+    taken = [...refused]
+  }
+  const close = (): void => {
+    isClosed = true
+    for (const socket of sockets.values()) socket.close()
+    sockets.clear()
+  }
+
+  await renew()
+  return {
+    renew: async () => {
+      last = last.then(renew)
+      await last
+      const [first] = sockets.values()
+      return first?.address().port ?? null
+    },
+    get problems() {
+      return taken.map(portTaken)
+    },
+    close,
+  }
+}
+
+/** Resolves `0.0.0.0` and `::`, without what no other machine can reach. */
+function ownPlaces(places: readonly Multiaddr[], interfaces: Interfaces): UdpAddress[] {
+  const all = Object.entries(interfaces)
+    .flatMap(([name, list = []]) => (isPodInterface(name) ? [] : list))
+    .map(({ address }) => address)
+    .filter((address) => !(address.includes(':') && isLinkLocal(address)))
+  return places.flatMap((place) => {
+    const [address, port] = [ipOf(place), portOf(place)]
+    if (address === null || port === null) return []
+    const isAny = address === '0.0.0.0' || address === '::'
+    const own = isAny ? all.filter((each) => each.includes(':') === address.includes(':')) : [address]
+    return own.map((each) => ({ address: each, port }))
+  })
+}
+
+const textOf = ({ address, port }: UdpAddress): string => `${address} ${port}`
+
+/** With Node's own lookup, sending a datagram costs half as much again. */
+const newSocket = (type: 'udp4' | 'udp6'): Socket =>
+  createSocket({
+    type,
+    ipv6Only: type === 'udp6',
+    recvBufferSize: RECEIVED_BYTES,
+    lookup: (address, _options, callback) => callback(null, address, type === 'udp6' ? 6 : 4),
+  })
+
+function serve(
+  socket: Socket,
+  name: string,
+  sockets: ReadonlyMap<string, Socket>,
+  { relay, count, onStray }: UdpRelaySocketsOptions,
+): void {
+  // As if lost on its way.
+  socket.on('error', () => count('network.lane.unsent'))
+  socket.on('message', (datagram, { address, port }) => {
+    // Node throws when sending there.
+    if (port === 0) return
+    const now = performance.now()
+    const word = pingKind(datagram)
+    if (word === null && !isWireguardMessage(datagram)) return
+    if (word === 'ping') relay.locate(ticketIn(datagram), { address, port, socket: name }, now)
+    const to = relay.onward({ address, port }, datagram.length, now)
+    if (to === null) onStray?.(datagram, { address, port }, now)
+    else sockets.get(to.socket)?.send(datagram, to.port, to.address)
+  })
+}
+
+const portTaken = (port: number): HostProblem => ({
+  code: 'network.relay-port-taken',
+  severity: 'warning',
+  message: `UDP port ${port} is taken by another program, so this machine relays for others over TCP, which is slower`,
+  hint: `end the program that \`ss -ulpn sport = :${port}\` names, or choose another port under muster.listen`,
+})

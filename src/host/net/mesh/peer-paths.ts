@@ -1,0 +1,133 @@
+/** The paths to all peers, and what they share. */
+import type { Stream } from '@libp2p/interface'
+import type { NodeId } from '../../../core/base/ids.ts'
+import type { MeshFacts, MeshOrder, PathKind } from '../../../core/plan/orders.ts'
+import { RateLimit } from '../../base/rate-limit.ts'
+import { RoundTrips } from '../p2p/latency/round-trips.ts'
+import { answersTcp } from '../reachability.ts'
+import { TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, type TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
+import {
+  type NatTypeOf,
+  PeerPath,
+  type PeerPathOptions,
+  type RouteChange,
+  type SharedPathState,
+} from './peer-path.ts'
+import type { UsablePeer } from './usable-peers.ts'
+
+/**
+ * For tunnels. After a power cut most paths come back by themselves, and connecting with each member of a
+ * large cluster costs more.
+ */
+const DIALS_PER_SECOND = 1
+const DIALS_AT_ONCE = 32
+
+export class PeerPaths implements SharedPathState {
+  readonly #ports: PeerPathOptions
+  #all: ReadonlyMap<NodeId, PeerPath> = new Map()
+  readonly #dials = new RateLimit(DIALS_PER_SECOND, DIALS_AT_ONCE, performance.now())
+  /** WireGuard has its port; else another program may get the tunnels' data. */
+  #mayTunnel = false
+  network: TunnelNetwork | null = null
+  natOf: NatTypeOf = () => null
+  readonly roundTrips: SharedPathState['roundTrips']
+
+  constructor(ports: PeerPathOptions) {
+    this.#ports = ports
+    this.roundTrips = new RoundTrips(async ({ address }) => {
+      // The peer's kernel answers at once, as no program listens.
+      if (!(await answersTcp(address, ports.wireguardPort))) throw new Error('nobody answers')
+    })
+  }
+
+  get all(): readonly PeerPath[] {
+    return [...this.#all.values()]
+  }
+
+  to(peer: NodeId): PeerPath | null {
+    return this.#all.get(peer) ?? null
+  }
+
+  kindOf(peer: NodeId): PathKind | null {
+    return this.to(peer)?.kind ?? null
+  }
+
+  get tunnelNetwork(): TunnelNetwork | null {
+    return this.#mayTunnel ? this.network : null
+  }
+
+  get connected(): readonly NodeId[] {
+    return this.network?.connected() ?? []
+  }
+
+  get isDoubtful(): boolean {
+    return this.all.some((path) => path.isDoubtful)
+  }
+
+  get punchAt(): number {
+    return Math.min(...this.all.map((path) => path.punchAt), Number.POSITIVE_INFINITY)
+  }
+
+  get changes(): ReadonlyMap<NodeId, readonly RouteChange[]> {
+    return new Map([...this.#all].map(([id, path]) => [id, path.changes]))
+  }
+
+  /** The connection's: there is no other path. */
+  factsWithoutMesh(id: NodeId): MeshFacts['peers'][number] {
+    const { via, rttMs } = this.network?.routeTo(id) ?? { via: null, rttMs: null }
+    return { id, path: 'direct', rttMs: via === null ? rttMs : null }
+  }
+
+  async join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void> {
+    this.network = network
+    this.natOf = natOf
+    const accept = (from: NodeId, stream: Stream): void => {
+      const path = this.#mayTunnel ? this.to(from) : null
+      path?.accept(stream, network)
+      if (path !== null) return
+      this.#ports.count('mesh.relay.stranger')
+      stream.abort(new Error('no member of the mesh'))
+    }
+    await network.streams.handle(TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, accept)
+  }
+
+  /** A peer with another key is another machine. */
+  admit(peers: readonly UsablePeer[], order: MeshOrder): void {
+    const sessions = new Map(order.peers.map(({ id, session }) => [id, session]))
+    const before = this.#all
+    this.#all = new Map(
+      peers.map((peer) => {
+        const known = before.get(peer.id)
+        const isSame = known?.peer.publicKey === peer.publicKey && known.peer.address === peer.address
+        const path = isSame ? known : new PeerPath(peer, sessions.get(peer.id) ?? null, this.#ports, this)
+        path.peer = peer
+        return [peer.id, path]
+      }),
+    )
+    for (const [id, path] of before) if (this.#all.get(id) !== path) path.endTunnel()
+  }
+
+  allowTunnels(mayTunnel: boolean): void {
+    this.#mayTunnel = mayTunnel
+    if (!mayTunnel) for (const path of this.all) path.endTunnel()
+  }
+
+  /** Dials for tunnels, the longest waiting first. */
+  onUnconnected(path: PeerPath): void {
+    const now = performance.now()
+    path.unconnectedSince ??= now
+    const waiting = this.all.flatMap((each) =>
+      each.unconnectedSince === null ? [] : [{ path: each, since: each.unconnectedSince }],
+    )
+    for (const { path: next } of waiting.sort((a, b) => a.since - b.since)) {
+      if (!this.#dials.take(1, now)) return
+      next.unconnectedSince = null
+      this.network?.dial(next.peer.id, [])
+    }
+  }
+
+  stop(): void {
+    this.allowTunnels(false)
+    this.network = null
+  }
+}

@@ -1,0 +1,31 @@
+/**
+ * Makes sure that only the mesh has its range. Others there are the user's, except this machine's interface
+ * by an earlier name (`vpn.interface`).
+ */
+import type { MeshOrder } from '../../../core/plan/orders.ts'
+import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'
+import { rangeOverlap } from './mesh-problems.ts'
+import {
+  conflictingRoute,
+  hasAddress,
+  linkNamed,
+  type NetworkSurvey,
+  surveyNetwork,
+} from './network-survey.ts'
+import { readDump, removeInterface } from './wireguard-interface.ts'
+
+export async function freeMeshRange(order: MeshOrder, name: string, ownKey: string): Promise<NetworkSurvey> {
+  const { cidr, address } = order
+  const seen = await surveyNetwork()
+  const link = linkNamed(seen, name)
+  const route = link !== null && hasAddress(link, address, cidr) ? null : conflictingRoute(cidr, seen, name)
+  if (route === null) return seen
+  if (route.dev === undefined || !(await isOwn(route.dev, ownKey))) throw rangeOverlap(cidr, route)
+  await removeInterface(route.dev)
+  // Its names would stay for ever.
+  await writeHostNames(HOSTS_FILE, route.dev, []).catch(() => undefined)
+  return await freeMeshRange(order, name, ownKey)
+}
+
+const isOwn = async (name: string, ownKey: string): Promise<boolean> =>
+  (await readDump(name).catch(() => null))?.publicKey === ownKey

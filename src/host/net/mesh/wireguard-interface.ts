@@ -1,0 +1,215 @@
+/**
+ * The WireGuard interface: the kernel's, else wireguard-go's. Traffic goes on while the daemon is down, so
+ * wireguard-go has its own session. It is found by its command line, as a PID file may be missing after a
+ * kill.
+ */
+import { constants, readFileSync } from 'node:fs'
+import { open, readdir, readFile, readlink } from 'node:fs/promises'
+import { createConnection } from 'node:net'
+import { basename } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { execa } from 'execa'
+import type { Interfaces } from '../p2p/addresses/interfaces.ts'
+import type { PacketCounters } from './interface-activity.ts'
+import { policyRuleFor } from './kernel-routes.ts'
+import {
+  MeshError,
+  nameTaken,
+  noTun,
+  notPermitted,
+  noWireguard,
+  socketTaken,
+  toolFailed,
+  userspaceFailed,
+} from './mesh-problems.ts'
+import { USERSPACE_END_MS, USERSPACE_START_MS } from './mesh-timing.ts'
+import { type IpLink, linkNamed, surveyNetwork } from './network-survey.ts'
+import { runTool, toolEnvironment } from './run-tool.ts'
+import { parseDump, type WireguardDump } from './wg.ts'
+
+export type WireguardKind = 'kernel' | 'userspace'
+
+export interface MadeInterface {
+  readonly kind: WireguardKind
+  readonly fresh: boolean
+}
+
+export function isInterfaceUp(name: string, address: string, interfaces: Interfaces): boolean {
+  return interfaces[name]?.some((entry) => entry.address === address) ?? false
+}
+
+export function readPacketCounters(name: string): PacketCounters {
+  const lines = readFileSync('/proc/self/net/dev', 'utf8').split('\n')
+  const counters = lines.find((line) => line.trimStart().startsWith(`${name}:`))?.split(':')[1]
+  const columns = counters?.trim().split(/\s+/).map(Number) ?? []
+  return { received: columns[RECEIVED_PACKETS] ?? 0, sent: columns[SENT_PACKETS] ?? 0 }
+}
+
+/** After the name in /proc/net/dev (proc(5)): eight columns for received, then those for sent. */
+const RECEIVED_PACKETS = 1
+const SENT_PACKETS = 9
+
+export async function readDump(name: string): Promise<WireguardDump | null> {
+  const outcome = await runTool('wg', ['show', name, 'dump'])
+  return outcome.ok ? parseDump(outcome.stdout) : null
+}
+
+/**
+ * Reuses an interface that is there.
+ * @param onExit a wireguard-go started here has exited
+ */
+export async function makeInterface(
+  name: string,
+  link: IpLink | null,
+  onExit: () => void,
+): Promise<MadeInterface> {
+  if (link !== null) {
+    const kind = link.linkinfo?.info_kind ?? 'none'
+    if (kind === 'wireguard') return { kind: 'kernel', fresh: false }
+    if (kind !== 'tun') throw nameTaken(name, kind)
+    if ((await readDumpOf(name)) !== null) return { kind: 'userspace', fresh: false }
+    if ((await findUserspace(name)) === null) throw nameTaken(name, kind)
+    await removeInterface(name)
+  }
+  const added = await runTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
+  if (added.ok) return { kind: 'kernel', fresh: true }
+  // Any other error means a kernel without WireGuard. This one: another program was quicker.
+  if (added.stderr.includes('File exists')) throw toolFailed('ip link add', added.stderr)
+  await startUserspace(name, onExit)
+  return { kind: 'userspace', fresh: true }
+}
+
+/** With its wireguard-go, whichever run of muster made them. */
+export async function removeInterface(name: string): Promise<void> {
+  const link = linkNamed(await surveyNetwork(), name)
+  const kind = link?.linkinfo?.info_kind
+  const pid = await findUserspace(name)
+  if (kind === 'wireguard' || (kind === 'tun' && pid !== null)) {
+    await runTool('ip', ['link', 'delete', 'dev', name])
+    for (const { family, local, prefixlen } of link?.addr_info ?? [])
+      if (family === 'inet')
+        await runTool('ip', ['rule', 'delete', ...policyRuleFor(`${local}/${prefixlen}`)])
+  }
+  if (pid !== null) await endUserspace(name, pid)
+}
+
+/** Without `ip`, muster cannot have made an interface either. */
+export async function removeInterfaceIfThere(name: string): Promise<void> {
+  await removeInterface(name).catch((error: unknown) => {
+    if (!(error instanceof MeshError && error.problem.code === 'mesh.no-ip')) throw error
+  })
+}
+
+/** Null also for a wireguard-go that hangs. */
+async function readDumpOf(name: string): Promise<WireguardDump | null> {
+  try {
+    return await readDump(name)
+  } catch (error) {
+    if (error instanceof MeshError && error.problem.code === 'mesh.failed') return null
+    throw error
+  }
+}
+
+const socketOf = (name: string): string => `/var/run/wireguard/${name}.sock`
+
+async function startUserspace(name: string, onExit: () => void): Promise<void> {
+  await probeTun()
+  const socket = socketOf(name)
+  if (await answers(socket)) {
+    // The interface is gone, or in another network namespace.
+    const pid = await findUserspace(name)
+    if (pid === null) throw socketTaken(socket)
+    await endUserspace(name, pid)
+  }
+  // No pipes: they break when the daemon exits, and wireguard-go's next output would kill it.
+  const child = execa('wireguard-go', ['-f', name], {
+    env: { ...toolEnvironment(), LOG_LEVEL: 'silent' },
+    extendEnv: false,
+    cwd: '/',
+    stdio: 'ignore',
+    detached: true,
+    cleanup: false,
+    reject: false,
+  })
+  child.nodeChildProcess.unref()
+  let ended: Error | null = null
+  const watched = child.then((result) => {
+    const cause = 'cause' in result ? (result.cause as NodeJS.ErrnoException | undefined) : undefined
+    ended =
+      cause?.code === 'ENOENT'
+        ? noWireguard()
+        : cause?.code === 'EACCES'
+          ? notPermitted('wireguard-go')
+          : userspaceFailed(name, `exited with ${result.signal ?? `exit code ${result.exitCode}`}`)
+  })
+  const deadline = performance.now() + USERSPACE_START_MS
+  while (!(await answers(socket))) {
+    if (ended !== null) throw ended
+    if (performance.now() > deadline) {
+      child.kill('SIGKILL')
+      throw userspaceFailed(name, `did not answer in ${USERSPACE_START_MS / 1_000} s`)
+    }
+    await Promise.race([sleep(10), watched])
+  }
+  void watched.then(onExit)
+}
+
+/** wireguard-go says less clearly why TUN cannot be used. */
+async function probeTun(): Promise<void> {
+  try {
+    const tun = await open('/dev/net/tun', constants.O_RDWR)
+    await tun.close()
+  } catch (error) {
+    throw noTun((error as NodeJS.ErrnoException).code ?? String(error))
+  }
+}
+
+/** A dead process may have left the file. */
+function answers(path: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const connection = createConnection(path)
+    connection.on('connect', () => {
+      connection.destroy()
+      resolve(true)
+    })
+    connection.on('error', () => resolve(false))
+  })
+}
+
+/** In this network namespace. */
+async function findUserspace(name: string): Promise<number | null> {
+  const here = await readlink('/proc/self/ns/net')
+  for (const entry of await readdir('/proc')) {
+    const pid = Number(entry)
+    if (!Number.isInteger(pid) || !(await isUserspace(pid, name))) continue
+    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === here) return pid
+  }
+  return null
+}
+
+async function isUserspace(pid: number, name: string): Promise<boolean> {
+  const line = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
+  const words = line.split('\0').filter((word) => word !== '')
+  // A loader may come before the program (scripts/carried.ts).
+  return words.at(-1) === name && words.some((word) => basename(word) === 'wireguard-go')
+}
+
+async function endUserspace(name: string, pid: number): Promise<void> {
+  for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+    const deadline = performance.now() + USERSPACE_END_MS
+    // The kernel reuses PIDs.
+    while (await isUserspace(pid, name)) {
+      if (performance.now() > deadline) break
+      signalIfThere(pid, signal)
+      await sleep(20)
+    }
+  }
+}
+
+function signalIfThere(pid: number, signal: NodeJS.Signals): void {
+  try {
+    process.kill(pid, signal)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
+  }
+}

@@ -1,0 +1,30 @@
+/** Shortens libp2p's text for a failed listen. */
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { errorText } from '../../../../core/base/error-text.ts'
+import { NetworkError } from '../errors.ts'
+import { formatAddress, portOf } from './addresses.ts'
+
+export function listenError(error: unknown, listen: readonly Multiaddr[]): NetworkError {
+  const text = errorText(error)
+  // It has a line per failed address.
+  const failed = listen.filter((address) => text.includes(`  ${address.toString()}: `))
+  const places = (failed.length > 0 ? failed : listen).map(formatAddress).join(', ')
+  if (text.includes('EADDRINUSE')) {
+    const ports = [...new Set((failed.length > 0 ? failed : listen).map(portOf))].join(', ')
+    return new NetworkError(
+      'MUSTER_E_PORT_TAKEN',
+      `cannot listen on ${places}: TCP port ${ports} is taken by another program`,
+      `is muster running already? \`ss -ltnp sport = :${ports}\` names the program; or choose another port under muster.listen or with --listen`,
+    )
+  }
+  const why = text.includes('EADDRNOTAVAIL')
+    ? 'this machine does not have that address'
+    : text.includes('EACCES')
+      ? 'only root may use that port'
+      : text
+  return new NetworkError(
+    'MUSTER_E_LISTEN',
+    `cannot listen on ${places}: ${why}`,
+    'check muster.listen and --listen: an address of this machine, and a port from 1024',
+  )
+}

@@ -1,0 +1,60 @@
+/** Decides at the handshake who may connect: who has the newest token, and members with a former one. */
+import type { ConnectionProtector } from '@libp2p/interface'
+import { nodeId } from '../../../../core/base/ids.ts'
+import { isDialSelf } from '../discovery/clone-detector.ts'
+import type { NetworkOptions } from '../network.ts'
+import { BlockedPeers } from './blocked-peers.ts'
+import { FormerTokenDetector } from './former-token.ts'
+import { Keyring } from './keyring.ts'
+import { remoteIp, type Strangers, watchStrangers } from './strangers.ts'
+import { encryptWithToken } from './token-encryption.ts'
+
+interface Handshake {
+  readonly timeline: object
+}
+
+export interface Gatekeeper {
+  readonly keyring: Keyring
+  readonly blocked: BlockedPeers
+  readonly formerToken: FormerTokenDetector
+  readonly strangers: Strangers
+  readonly protector: () => ConnectionProtector
+  isBlocked(peer: string): boolean
+  /** And is no member. */
+  hasFormerToken(peer: string, connection: Handshake): boolean
+  isDenied(peer: string, connection: Handshake): boolean
+}
+
+type GatekeeperOptions = Pick<
+  NetworkOptions,
+  'psk' | 'former' | 'isOutdated' | 'isMember' | 'onTwin' | 'log' | 'count'
+>
+
+export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
+  const keyring = new Keyring(options.psk)
+  for (const { psk } of options.former ?? []) keyring.renew(psk)
+  keyring.renew(options.psk)
+  if (options.isOutdated === true) keyring.outdate()
+  const blocked = new BlockedPeers()
+  const formerToken = new FormerTokenDetector()
+  const strangers = watchStrangers(options, (connection, ip, error) => {
+    if (keyring.isToItself(connection)) return
+    if (isDialSelf(error)) options.onTwin?.(ip)
+    // A failure under a former key says nothing about the newest token.
+    else if (keyring.isNewest(connection)) formerToken.wasTurnedAwayBy(ip, performance.now())
+  })
+  const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())
+  const hasFormerToken = (peer: string, connection: Handshake): boolean =>
+    keyring.isFormer(connection) && !options.isMember(nodeId(peer))
+  return {
+    ...{ keyring, blocked, formerToken, strangers, isBlocked, hasFormerToken },
+    protector: strangers.watch(encryptWithToken(keyring)),
+    isDenied: (peer, connection) => {
+      const hasFormer = hasFormerToken(peer, connection)
+      if (hasFormer) formerToken.turnedAway(remoteIp(connection), performance.now())
+      if (!hasFormer && !isBlocked(peer)) return false
+      strangers.denied(connection)
+      return true
+    },
+  }
+}

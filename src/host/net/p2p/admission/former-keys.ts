@@ -1,0 +1,39 @@
+/** Keeps former tokens' keys on disk, for members that were off during a rotation. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { writeDurably } from '../../../base/files/durable-file.ts'
+
+const FILE = 'former-keys.json'
+/** Each is tried on an unknown connection. */
+const KEYS_MAX = 8
+
+export interface NetworkKey {
+  /** 32 bytes. Secret. */
+  readonly psk: Uint8Array
+  readonly mdnsTag: string
+}
+
+const schema = z.array(
+  z.strictObject({
+    psk: z.string().regex(/^[0-9a-f]{64}$/),
+    mdnsTag: z.string().regex(/^_m[0-9a-f]{12}\._udp\.local$/),
+  }),
+)
+
+/** Oldest first. */
+export function readFormerKeys(directory: string): NetworkKey[] {
+  try {
+    return schema
+      .parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
+      .map(({ psk, mdnsTag }) => ({ psk: Buffer.from(psk, 'hex'), mdnsTag }))
+  } catch {
+    return []
+  }
+}
+
+export async function saveFormerKeys(directory: string, keys: readonly NetworkKey[]): Promise<void> {
+  const texts = new Map(keys.map(({ psk, mdnsTag }) => [Buffer.from(psk).toString('hex'), mdnsTag]))
+  const kept = [...texts].map(([psk, mdnsTag]) => ({ psk, mdnsTag })).slice(-KEYS_MAX)
+  await writeDurably(join(directory, FILE), JSON.stringify(kept))
+}

@@ -1,0 +1,85 @@
+/**
+ * The network's token as this machine knows it: the configured one, and after a rotation the new one. Keeps
+ * former keys for members that missed the rotation.
+ */
+
+import type { Digest } from '../../../../core/base/ids.ts'
+import { deriveKeys, encodeToken, rotatedToken, type Token } from '../../../../core/base/token.ts'
+import type { Effect } from '../../../../core/events.ts'
+import type { HostProblem } from '../../../../core/plan/orders.ts'
+import type { Network, NetworkOptions } from '../network.ts'
+import { type NetworkKey, readFormerKeys, saveFormerKeys } from './former-keys.ts'
+import { FORMER_TOKEN } from './former-token.ts'
+
+type Rotation = Omit<Extract<Effect, { kind: 'network-secret' }>, 'kind'>
+type KeyedNetwork = Pick<Network, 'renew' | 'markTokenOutdated'>
+
+export class TokenHistory {
+  readonly #configured: Token
+  readonly #networkId: Digest
+  readonly #directory: string
+  readonly #former: readonly NetworkKey[]
+  /** Null if never rotated. `token` is null if unknown here. */
+  #rotated: { readonly generation: number; readonly token: Token | null } | null = null
+  #network: KeyedNetwork | null = null
+
+  constructor(configured: Token, networkId: Digest, stateDirectory: string) {
+    this.#configured = configured
+    this.#networkId = networkId
+    this.#directory = stateDirectory
+    this.#former = [...readFormerKeys(stateDirectory), keyOf(configured)]
+  }
+
+  newest(): Token | null {
+    return this.#rotated === null ? this.#configured : this.#rotated.token
+  }
+
+  known(): Token {
+    return this.newest() ?? this.#configured
+  }
+
+  /** They may be the same. */
+  all(): [newest: Token, configured: Token] {
+    return [this.known(), this.#configured]
+  }
+
+  shown(): { readonly generation: number; readonly token: string | null } {
+    const { generation, token } = this.#rotated ?? { generation: 0, token: null }
+    return { generation, token: token && encodeToken(token) }
+  }
+
+  keys(): Pick<NetworkOptions, 'psk' | 'mdnsTag' | 'former' | 'isOutdated'> {
+    return { ...keyOf(this.known()), former: this.#former, isOutdated: this.newest() === null }
+  }
+
+  async join(network: KeyedNetwork): Promise<void> {
+    this.#network = network
+    await this.#renew()
+  }
+
+  rotate({ generation, genesis, secret }: Rotation): void {
+    const token = secret && rotatedToken(this.#configured, secret.reveal(), genesis, this.#networkId)
+    this.#rotated = { generation, token }
+    void this.#renew()
+  }
+
+  problems(): HostProblem[] {
+    const isFormer = Buffer.compare(this.known().secret.reveal(), this.#configured.secret.reveal()) !== 0
+    return isFormer ? [FORMER_TOKEN] : []
+  }
+
+  async #renew(): Promise<void> {
+    if (this.#rotated === null) return
+    const { token } = this.#rotated
+    if (token === null) return this.#network?.markTokenOutdated()
+    const { psk, mdnsTag } = keyOf(token)
+    // The driver reports such a disk, which refuses the state too.
+    void saveFormerKeys(this.#directory, [...this.#former, { psk, mdnsTag }]).catch(() => undefined)
+    await this.#network?.renew(psk, mdnsTag)
+  }
+}
+
+function keyOf(token: Token): NetworkKey {
+  const { psk, mdnsTag } = deriveKeys(token)
+  return { psk: psk.reveal(), mdnsTag }
+}

@@ -1,0 +1,131 @@
+/** Keeps one connection per pair: when two machines dial each other at once, libp2p keeps both. */
+import type { Connection, Libp2p } from '@libp2p/interface'
+import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { asError } from '../../../base/as-error.ts'
+import { relayOf } from '../relay/relayed-connection.ts'
+import { DEAD_MS } from './liveness.ts'
+
+const SIMULTANEOUS_MS = 3_000
+/** The smaller ID closes the other, after messages in flight … */
+const CLOSE_AFTER_MS = 500
+/** … the larger only if that failed. */
+const CLOSE_BACKUP_MS = 3_000
+/**
+ * For a reply on a connection that the peer may have dropped. Below {@link DEAD_MS}, or the peer, whose
+ * messages go there until then, would declare its relayed connection dead.
+ */
+export const SUSPECT_MS = DEAD_MS / 2
+const CLOSE_SUSPECT_MS = DEAD_MS + 2_000
+
+export interface Connections {
+  /** The one that both sides use. */
+  to(peer: string): Connection | null
+  has(peer: string): boolean
+  /** Null if it is relayed. */
+  direct(peer: string): Connection | null
+  peers(): string[]
+  abort(peer: string, reason: Error): void
+  watch(watcher: ConnectionWatcher): void
+  stop(): void
+}
+
+interface ConnectionWatcher {
+  opened?(peer: string, connection: Connection): void
+  closed?(peer: string): void
+  /** The peer opened a worse one, perhaps because the old one is dead. */
+  suspected?(peer: string): void
+}
+
+export function watchConnections(node: Libp2p): Connections {
+  const self = node.peerId.toString()
+  const watchers: ConnectionWatcher[] = []
+  const open = new Map<string, Connection[]>()
+  const timers = new Set<NodeJS.Timeout>()
+
+  node.addEventListener('connection:open', ({ detail: connection }) => {
+    const peer = connection.remotePeer.toString()
+    const known = open.get(peer) ?? []
+    open.set(peer, [...known, connection])
+    if (known.length === 0) {
+      for (const watcher of watchers) watcher.opened?.(peer, connection)
+      return
+    }
+    const isDetour = known.every((other) => relayCost(other) < relayCost(connection))
+    if (isDetour) for (const watcher of watchers) watcher.suspected?.(peer)
+    closeSpareSoon(peer, isDetour ? CLOSE_SUSPECT_MS : self < peer ? CLOSE_AFTER_MS : CLOSE_BACKUP_MS)
+  })
+  node.addEventListener('connection:close', ({ detail: connection }) => {
+    const peer = connection.remotePeer.toString()
+    const rest = (open.get(peer) ?? []).filter((other) => other !== connection)
+    if (rest.length > 0) {
+      open.set(peer, rest)
+    } else if (open.delete(peer)) {
+      for (const watcher of watchers) watcher.closed?.(peer)
+    }
+  })
+
+  const closeSpareSoon = (peer: string, afterMs: number): void => {
+    const timer = setTimeout(() => {
+      timers.delete(timer)
+      const all = open.get(peer) ?? []
+      const kept = preferredConnection(self, peer, all)
+      for (const connection of all) if (connection !== kept) void closeGracefully(connection)
+    }, afterMs)
+    timers.add(timer)
+  }
+
+  return {
+    to: (peer) => preferredConnection(self, peer, open.get(peer) ?? []),
+    has: (peer) => open.has(peer),
+    direct: (peer) => {
+      const connection = preferredConnection(self, peer, open.get(peer) ?? [])
+      return connection?.direct === true ? connection : null
+    },
+    peers: () => [...open.keys()],
+    abort: (peer, reason) => {
+      for (const connection of open.get(peer) ?? []) connection.abort(reason)
+    },
+    watch: (watcher) => void watchers.push(watcher),
+    stop: () => {
+      for (const timer of timers) clearTimeout(timer)
+    },
+  }
+}
+
+export async function closeGracefully(connection: Connection): Promise<void> {
+  try {
+    await connection.close()
+  } catch (error) {
+    connection.abort(asError(error))
+  }
+}
+
+/**
+ * A direct one, else a member's relayed one, else a rendezvous'. Of two dialled at once the smaller ID's,
+ * else the newest: nodes dial only for something better.
+ */
+export function preferredConnection<
+  C extends Pick<Connection, 'status' | 'direction' | 'timeline' | 'direct'> &
+    Partial<Pick<Connection, 'remoteAddr'>>,
+>(self: string, peer: string, connections: readonly C[]): C | null {
+  const all = connections.filter((connection) => connection.status === 'open')
+  // Called for every message.
+  if (all.length < 2) return all[0] ?? null
+  const best = Math.min(...all.map(relayCost))
+  const usable = all
+    .filter((connection) => relayCost(connection) === best)
+    .sort((a, b) => b.timeline.open - a.timeline.open)
+  const newest = usable[0]
+  if (newest === undefined) return null
+  const smaller = self < peer ? 'outbound' : 'inbound'
+  const together = usable.filter(
+    (connection) => newest.timeline.open - connection.timeline.open < SIMULTANEOUS_MS,
+  )
+  return together.find((connection) => connection.direction === smaller) ?? newest
+}
+
+const relayCost = ({
+  direct,
+  remoteAddr,
+}: Pick<Connection, 'direct'> & Partial<Pick<Connection, 'remoteAddr'>>): number =>
+  direct ? 0 : relayOf(remoteAddr) === RENDEZVOUS ? 2 : 1

@@ -1,0 +1,63 @@
+/**
+ * Closes connections that nobody needs: after a rollout each machine would have one with each, and a relay
+ * has room for a few hundred.
+ */
+import type { Connection } from '@libp2p/interface'
+import { pollEvery } from '../../../base/shared-timer.ts'
+import { shuffled } from '../../../base/shuffled.ts'
+import { type PeerStore, WANTED_MS } from '../dialling/peer-store.ts'
+import { RELAYED_KEPT } from '../relay/relay-dialling.ts'
+import { MESSAGE_PROTOCOLS } from '../streams/messages.ts'
+import { CONNECTIONS_KEPT } from './connection-limit.ts'
+import { type Connections, closeGracefully } from './connections.ts'
+
+const ROUND_MS = 30_000
+/** Well above what each side opens unasked, or they would reopen. */
+const DIRECT_MAX = 2 * CONNECTIONS_KEPT
+const RELAYED_MAX = 2 * RELAYED_KEPT
+
+interface IdleConnectionsOptions {
+  readonly self: string
+  readonly connections: Pick<Connections, 'to' | 'peers'>
+  readonly targets: Pick<PeerStore, 'all'>
+  readonly leader: () => string | null
+}
+
+export function closeIdleConnections({
+  self,
+  connections,
+  targets,
+  leader,
+}: IdleConnectionsOptions): () => void {
+  const round = (): void => {
+    const all = connections.peers().flatMap((peer) => connections.to(peer) ?? [])
+    const [direct, relayed] = [all.filter(isDirect), all.filter((connection) => !isDirect(connection))]
+    if (direct.length <= DIRECT_MAX && relayed.length <= RELAYED_MAX) return
+    const leading = leader()
+    if (leading === self) return
+    const now = performance.now()
+    const wanted = new Set(
+      targets
+        .all()
+        .flatMap(({ peer, written, wantedUntil }) => (written !== null || wantedUntil > now ? [peer] : [])),
+    )
+    const isSpare = (connection: Connection): boolean => {
+      const peer = connection.remotePeer.toString()
+      return peer !== leading && !wanted.has(peer) && isIdle(connection)
+    }
+    for (const [some, most] of [
+      [direct, DIRECT_MAX],
+      [relayed, RELAYED_MAX],
+    ] as const)
+      for (const connection of shuffled(some.filter(isSpare)).slice(0, Math.max(some.length - most, 0)))
+        void closeGracefully(connection)
+  }
+  return pollEvery(ROUND_MS, round)
+}
+
+const isDirect = ({ direct }: Connection): boolean => direct
+
+/** Its asker had time to use it, and it carries only messages. */
+const isIdle = ({ timeline, streams }: Connection): boolean =>
+  Date.now() - timeline.open >= WANTED_MS &&
+  streams.every(({ protocol }) => MESSAGE_PROTOCOLS.includes(protocol))

@@ -1,0 +1,40 @@
+import { errorCode } from '../../../../core/base/error-text.ts'
+import { asError } from '../../../base/as-error.ts'
+
+export interface DialFailure {
+  /** self: this machine. refused: something without this network's token. other: another peer. */
+  readonly kind: 'self' | 'refused' | 'other' | 'unreachable'
+  readonly text: string
+}
+
+const WORDS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'connection refused',
+  EHOSTUNREACH: 'no route to host',
+  ENETUNREACH: 'network unreachable',
+  ENOTFOUND: 'no such host name',
+  EAI_AGAIN: 'the name server does not answer',
+  ETIMEDOUT: 'no answer',
+  TimeoutError: 'no answer',
+  AbortError: 'no answer',
+}
+
+export function dialFailure(error: unknown): DialFailure {
+  if (error instanceof AggregateError && error.errors.length > 0)
+    return mostTelling(error.errors.map(dialFailure))
+  const { name, message } = asError(error)
+  const code = errorCode(error) ?? name
+  if (message.includes('dial self')) return { kind: 'self', text: 'this machine itself' }
+  if (name === 'EncryptionFailedError' && message.includes('does not match'))
+    return { kind: 'other', text: 'another peer answers there' }
+  if (name === 'EncryptionFailedError')
+    return { kind: 'refused', text: 'it does not know this network’s token' }
+  return { kind: 'unreachable', text: WORDS[code] ?? message.slice(0, 200) }
+}
+
+/** Where the dial got furthest. */
+function mostTelling(failures: readonly DialFailure[]): DialFailure {
+  const found = (['refused', 'other', 'self'] as const)
+    .map((kind) => failures.find((failure) => failure.kind === kind))
+    .find((failure) => failure !== undefined)
+  return found ?? failures[0] ?? { kind: 'unreachable', text: 'no answer' }
+}

@@ -1,0 +1,192 @@
+/**
+ * muster's DHT, inside the private swarm. Any peer can overwrite a value, so validators check signatures, and
+ * readers take several answers.
+ */
+import { type KadDHT, kadDHT, passthroughMapper } from '@libp2p/kad-dht'
+import { LogThrottle } from '../../../base/log/log-throttle.ts'
+import type { NetworkCallbacks } from '../network-callbacks.ts'
+import type { DhtStore } from './dht-store.ts'
+
+const PROTOCOL = '/muster/kad/1.0.0'
+/** A newcomer gets no answers before its first self-query. */
+const FIRST_SELF_QUERY_MS = 250
+/**
+ * Connections fill the routing table anyway. With libp2p's five minutes, this was most of an idle network's
+ * traffic.
+ */
+const SELF_QUERY_MS = 30 * 60_000
+const REFRESH_MS = 60 * 60_000
+/** To recompute the nearest peers. With libp2p's five seconds, it took an eighth of an idle daemon's CPU. */
+const NEAREST_MS = 5 * 60_000
+const INBOUND_STREAMS_MAX = 8
+/** One stale or lying peer must not decide. */
+const ANSWERS_WANTED = 5
+const ANSWERS_MAX = 16
+const LOOKUP_TIMEOUT_MS = 4_000
+const PUT_TIMEOUT_MS = 10_000
+const PUT_PAUSE_MIN_MS = 1_000
+const PUT_PAUSE_MAX_MS = 60_000
+
+export interface RecordRules {
+  fault(key: string, value: Uint8Array): string | null
+  newest(values: readonly Uint8Array[]): number
+}
+
+export function musterDht(
+  rules: RecordRules,
+  ports: Pick<NetworkCallbacks, 'log' | 'count'>,
+): ReturnType<typeof kadDHT> {
+  const throttle = new LogThrottle()
+  const make = kadDHT({
+    protocol: PROTOCOL,
+    clientMode: false,
+    peerInfoMapper: passthroughMapper,
+    // With true, the first self-query finds nobody, and the next is far off.
+    allowQueryWithZeroPeers: false,
+    initialQuerySelfInterval: FIRST_SELF_QUERY_MS,
+    querySelfInterval: SELF_QUERY_MS,
+    maxInboundStreams: INBOUND_STREAMS_MAX,
+    validators: {
+      muster: (key, value) => {
+        const why = rules.fault(new TextDecoder().decode(key), value)
+        if (why === null) return
+        ports.count('network.dht.refused')
+        // libp2p does not name the sender, who can forge many.
+        if (throttle.mayLog(why, performance.now())) ports.log('warn', 'network.dht.refused', { why })
+        throw new Error(why)
+      },
+    },
+    selectors: { muster: (_key, values) => rules.newest(values) },
+  })
+  return (components) => {
+    const dht = make(components)
+    slowDown(dht)
+    return dht
+  }
+}
+
+/** libp2p has no options for these. */
+function slowDown(dht: KadDHT): void {
+  const hidden: {
+    readonly routingTableRefresh?: WithInterval
+    readonly routingTable?: { readonly closestPeerTagger?: WithInterval }
+  } = Object(dht)
+  setRefreshInterval(hidden.routingTableRefresh, REFRESH_MS)
+  setRefreshInterval(hidden.routingTable?.closestPeerTagger, NEAREST_MS)
+}
+
+interface WithInterval {
+  refreshInterval?: number
+}
+
+function setRefreshInterval(part: WithInterval | undefined, ms: number): void {
+  if (part?.refreshInterval !== undefined) part.refreshInterval = ms
+}
+
+export interface DhtClient {
+  publish(key: string, value: Uint8Array): void
+  lookup(key: string, signal?: AbortSignal): Promise<Uint8Array[]>
+  stop(): void
+}
+
+export function startDhtClient(
+  dht: KadDHT,
+  store: DhtStore,
+  ports: Pick<NetworkCallbacks, 'log' | 'count'>,
+): DhtClient {
+  const pending = new Map<string, { readonly value: Uint8Array; readonly replaced: AbortController }>()
+  const stopping = new AbortController()
+
+  const publishUntilTaken = async (key: string): Promise<void> => {
+    let pause = PUT_PAUSE_MIN_MS
+    for (;;) {
+      const entry = pending.get(key)
+      if (entry === undefined || stopping.signal.aborted) return
+      const signal = AbortSignal.any([stopping.signal, entry.replaced.signal])
+      const takers = await put(dht, key, entry.value, signal)
+      if (entry.replaced.signal.aborted) {
+        pause = PUT_PAUSE_MIN_MS
+      } else if (takers > 0) {
+        pending.delete(key)
+        ports.count('network.dht.published')
+        ports.log('debug', 'network.dht.published', { key, takers })
+      } else {
+        await sleep(pause, signal)
+        pause = Math.min(pause * 2, PUT_PAUSE_MAX_MS)
+      }
+    }
+  }
+
+  return {
+    publish: (key, value) => {
+      store.keep(key)
+      const before = pending.get(key)
+      pending.set(key, { value, replaced: new AbortController() })
+      if (before === undefined) void publishUntilTaken(key)
+      else before.replaced.abort()
+    },
+    lookup: async (key, signal) => {
+      store.keep(key)
+      const signals = [stopping.signal, AbortSignal.timeout(LOOKUP_TIMEOUT_MS)]
+      const values = await collect(
+        dht,
+        key,
+        AbortSignal.any(signal === undefined ? signals : [...signals, signal]),
+      )
+      ports.count('network.dht.lookup', { found: values.length > 0 ? 'yes' : 'no' })
+      return values
+    },
+    stop: () => stopping.abort(),
+  }
+}
+
+async function put(dht: KadDHT, key: string, value: Uint8Array, ended: AbortSignal): Promise<number> {
+  let takers = 0
+  try {
+    const signal = AbortSignal.any([ended, AbortSignal.timeout(PUT_TIMEOUT_MS)])
+    for await (const event of dht.put(new TextEncoder().encode(key), value, { signal })) {
+      // Rejecting peers close the stream instead.
+      if (event.name === 'PEER_RESPONSE' && event.messageName === 'PUT_VALUE') takers += 1
+    }
+  } catch {
+    // No peer yet, or timed out: the caller retries.
+  }
+  return takers
+}
+
+/** `get` returns only the best value, after asking every peer. */
+function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Array[]> {
+  const values: Uint8Array[] = []
+  return new Promise((resolve) => {
+    const ask = async (): Promise<void> => {
+      try {
+        for await (const event of dht.get(new TextEncoder().encode(key), { signal })) {
+          const value =
+            event.name === 'VALUE'
+              ? event.value
+              : event.name === 'PEER_RESPONSE'
+                ? event.record?.value
+                : undefined
+          if (value !== undefined && values.length < ANSWERS_MAX) values.push(value)
+          if (values.length === ANSWERS_WANTED) resolve([...values])
+        }
+      } catch {
+        // What came is the answer.
+      }
+      resolve([...values])
+    }
+    void ask()
+  })
+}
+
+function sleep(ms: number, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const done = (): void => {
+      clearTimeout(timer)
+      signal.removeEventListener('abort', done)
+      resolve()
+    }
+    const timer = setTimeout(done, ms)
+    signal.addEventListener('abort', done)
+  })
+}

@@ -1,0 +1,52 @@
+/** Explains why mDNS can find nobody. */
+import { networkInterfaces } from 'node:os'
+import type { HostProblem } from '../../../../core/plan/orders.ts'
+import { isLinkLocal, isLoopback } from '../addresses/addresses.ts'
+import { type Interfaces, isVirtualInterface } from '../addresses/interfaces.ts'
+import { MDNS_PORT } from './mdns-ipv6.ts'
+
+const PEERS_HINT = 'or list other machines under muster.discovery.peers'
+
+export function multicastProblem(
+  listening: readonly string[],
+  interfaces: Interfaces = networkInterfaces(),
+): HostProblem | null {
+  const outward = Object.entries(interfaces).flatMap(([name, list = []]) =>
+    isVirtualInterface(name) ? [] : list.filter(({ internal }) => !internal),
+  )
+  if (outward.length === 0) {
+    return {
+      code: 'network.no-interface',
+      severity: 'warning',
+      message: 'no network interface has an address, so mDNS cannot find other machines',
+      hint: `connect the machine, ${PEERS_HINT}`,
+    }
+  }
+  if (outward.every(({ address, family }) => family === 'IPv6' && isLinkLocal(address))) {
+    return {
+      code: 'network.no-address',
+      severity: 'warning',
+      message: `this machine has only a link-local address, ${outward[0]?.address}, at which others cannot reach it`,
+      hint: 'run a DHCP server on this LAN, or let each machine choose an address itself (systemd-networkd: LinkLocalAddressing=yes)',
+    }
+  }
+  if (listening.every(isLoopback)) {
+    return {
+      code: 'network.loopback-only',
+      severity: 'warning',
+      message:
+        'muster listens only on loopback addresses: others that find this machine by mDNS cannot reach it',
+      hint: `listen on an address of the network (muster.listen or --listen), ${PEERS_HINT}`,
+    }
+  }
+  return null
+}
+
+export function socketProblem(error: Error): HostProblem {
+  return {
+    code: 'network.no-mdns-socket',
+    severity: 'warning',
+    message: `mDNS cannot use UDP port ${MDNS_PORT}: ${error.message}`,
+    hint: `find the program that holds the port with \`ss -lunp sport = :${MDNS_PORT}\`, ${PEERS_HINT}`,
+  }
+}

@@ -1,0 +1,35 @@
+/** For parts that start before the network; they join in the order of registration. */
+import type { NodeId } from '../../../core/base/ids.ts'
+import type { Network } from './network.ts'
+
+type JoinNetwork = (network: Network) => Promise<void>
+
+export class NetworkHandle {
+  readonly #joining: JoinNetwork[] = []
+  #barred: readonly NodeId[] = []
+  #network: Network | null = null
+
+  get now(): Network | null {
+    return this.#network
+  }
+
+  onOpen(join: JoinNetwork): void {
+    this.#joining.push(join)
+  }
+
+  async open(network: Network): Promise<void> {
+    this.#network = network
+    network.setRevoked(this.#barred)
+    for (const join of this.#joining) await join(network)
+  }
+
+  // --- what the core calls ---
+  readonly send = (to: NodeId, bytes: Uint8Array): void => this.#network?.send(to, bytes)
+  readonly dial = (peer: NodeId, addresses: readonly string[]): void => this.#network?.dial(peer, addresses)
+  readonly publish = (key: string, value: Uint8Array): void => void this.#network?.publish(key, value)
+  readonly lookup = async (key: string): Promise<Uint8Array[]> => (await this.#network?.lookup(key)) ?? []
+  readonly shun = (peers: readonly NodeId[]): void => {
+    this.#barred = peers
+    this.#network?.setRevoked(peers)
+  }
+}

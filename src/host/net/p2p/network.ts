@@ -1,0 +1,235 @@
+/** A libp2p node in the token's private swarm. Decides nothing about the cluster. */
+import type { Stream } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { type NodeId, nodeId } from '../../../core/base/ids.ts'
+import type { HostProblem, MeshFacts, RENDEZVOUS } from '../../../core/plan/orders.ts'
+import type { RelayTicket } from '../mesh/nat-traversal/udp-relay-tickets.ts'
+import { parseAddress, portOf, withChosenPort, withoutPeerId } from './addresses/addresses.ts'
+import { announcedAddresses, type IsClusterInternal } from './addresses/cluster-internal.ts'
+import { listenError } from './addresses/listen-error.ts'
+import { ownAddresses } from './addresses/own-addresses.ts'
+import { startAccessRevocation } from './admission/access-revocation.ts'
+import { BLOCKED_MS } from './admission/blocked-peers.ts'
+import { createGatekeeper } from './admission/connection-gater.ts'
+import { trackConnectedPeers } from './connections/connected-peers.ts'
+import { limitConnections } from './connections/connection-limit.ts'
+import { watchConnections } from './connections/connections.ts'
+import { closeIdleConnections } from './connections/idle-connections.ts'
+import { pingConnection } from './connections/yamux.ts'
+import { startDialling } from './dialling/dialling.ts'
+import type { KnownPeer } from './dialling/peer-store.ts'
+import { type RecordRules, startDhtClient } from './discovery/dht.ts'
+import { DhtStore } from './discovery/dht-store.ts'
+import { interfaceLabels } from './discovery/mdns-interfaces.ts'
+import { type FarPeer, watchFarPeers } from './latency/far-peers.ts'
+import { RoundTrips } from './latency/round-trips.ts'
+import type { NetworkCallbacks } from './network-callbacks.ts'
+import { watchNetworkProblems } from './network-problems.ts'
+import { type RendezvousRelay, startRelay } from './relay/relay.ts'
+import { startMessages } from './streams/messages.ts'
+import { type Streams, streamsOf } from './streams/streams.ts'
+import { createSwarm } from './swarm.ts'
+
+export type { RecordRules } from './discovery/dht.ts'
+export type { NetworkCallbacks } from './network-callbacks.ts'
+
+export interface NetworkOptions extends NetworkCallbacks {
+  /** Ed25519, libp2p's protobuf. Secret. */
+  readonly privateKey: Uint8Array
+  /** 32 bytes. Secret. */
+  readonly psk: Uint8Array
+  readonly former?: readonly { readonly psk: Uint8Array; readonly mdnsTag: string }[]
+  /** The newest token is missing here. */
+  readonly isOutdated?: boolean
+  readonly mdnsTag: string
+  /** `ip`, `ip:port` or multiaddr. */
+  readonly listen: readonly string[]
+  readonly peers: readonly string[]
+  readonly remembered: readonly KnownPeer[]
+  readonly mdns: boolean
+  readonly dht: boolean
+  readonly meshPort?: number
+  /** Never announced or dialled. */
+  readonly isInside: IsClusterInternal
+  readonly rules: RecordRules
+  /** Members may connect with a former key. */
+  isMember(peer: NodeId): boolean
+  members?(): number
+  leader?(): string | null
+  isWhole?(): boolean
+  /** Others see this machine at that IP. */
+  isOutside?(ip: string): boolean
+  /** Tells of a new peer before `onConnected`. */
+  onDistances?(far: readonly FarPeer[]): void
+  pathTo?(peer: NodeId): Pick<MeshFacts['peers'][number], 'rttMs' | 'relay'> | null
+  /** Another machine has proved to have this one's key. */
+  onTwin?(ip: string): void
+}
+
+export interface Network {
+  readonly id: NodeId
+  /** For others to dial, without the peer ID. */
+  addresses(): Multiaddr[]
+  connected(): NodeId[]
+  /** Best effort, in order per peer. Never throws. Dials if not connected. */
+  send(to: NodeId, bytes: Uint8Array): void
+  dial(peer: NodeId, addresses: readonly string[]): void
+  /** From other networks: they know a working address. */
+  inboundPeers(): NodeId[]
+  routeTo(peer: NodeId): ConnectionRoute | null
+  /** Asks this connection's relay to relay UDP, too. Null if not relayed. */
+  relayTicket(peer: NodeId): Promise<RelayTicket | null>
+  useRendezvous(outsider: RendezvousRelay): void
+  /**
+   * Turns a stream joined by a rendezvous into a connection.
+   * @param peer who it must be; null for any
+   */
+  upgradeStream(stream: Stream, peer: string | null): Promise<void>
+  /** Checks whether the connection is dead; null checks several. */
+  suspect(peer: NodeId | null): void
+  /** Dials a machine that strangers name as one of ours. @returns whether it is */
+  dialStranger(addresses: readonly string[], signal: AbortSignal): Promise<boolean>
+  setRevoked(peers: readonly NodeId[]): void
+  /** From the rotated token. Ends non-members' connections with a former key. */
+  renew(psk: Uint8Array, mdnsTag: string): Promise<void>
+  markTokenOutdated(): void
+  /** Retries until a peer has stored it, or a newer value replaces it. */
+  publish(key: string, value: Uint8Array): void
+  lookup(key: string, signal?: AbortSignal): Promise<Uint8Array[]>
+  /** Really reached ones. */
+  known(): KnownPeer[]
+  /** Null if the peer dialled, or it is relayed. */
+  dialledAt(peer: NodeId): Multiaddr | null
+  readonly streams: Streams
+  problems(): HostProblem[]
+  stop(): Promise<void>
+}
+
+export interface ConnectionRoute {
+  readonly via: NodeId | typeof RENDEZVOUS | null
+  /** At least 1; null until measured. */
+  readonly rttMs: number | null
+}
+
+export async function startNetwork(options: NetworkOptions): Promise<Network> {
+  const { isInside, members = () => 0 } = options
+  const pathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null
+  const listen = options.listen.map((text) => parseAddress(text))
+  const written = options.peers.map((text) => ({ text, address: parseAddress(text) }))
+  const parts = new DisposableStack()
+
+  const gate = createGatekeeper(options)
+  const store = new DhtStore()
+  const former = (options.former ?? []).map(({ mdnsTag }) => mdnsTag)
+  const swarm = await createSwarm({
+    ...{ ...options, gate, store, listen },
+    rules: options.dht ? options.rules : null,
+    multicast: options.mdns ? { tag: options.mdnsTag, former } : null,
+  })
+  store.keepPeer(swarm.peerId)
+  const self = swarm.peerId.toString()
+
+  const connections = watchConnections(swarm)
+  parts.defer(connections.stop)
+  const revocation = startAccessRevocation(gate, swarm, connections)
+  parts.defer(revocation.stop)
+  const roundTrips = new RoundTrips(pingConnection)
+  const distances = watchFarPeers({
+    ...{ connections, roundTrips },
+    meshMs: (peer) => {
+      const path = pathTo(peer)
+      return path?.relay === undefined ? (path?.rttMs ?? null) : null
+    },
+    tell: (far) => options.onDistances?.(far),
+  })
+  connections.watch(distances)
+  parts.defer(distances.stop)
+  const dialling = startDialling(swarm, connections, options)
+  parts.defer(dialling.stop)
+  const messages = await startMessages({
+    ...{ node: swarm, connections, ports: options, wanted: dialling.want },
+    ping: (connection) => void roundTrips.look(connection),
+    shun: (peer, reason) => {
+      dialling.postpone(peer, BLOCKED_MS)
+      revocation.block(peer, reason)
+    },
+  })
+  parts.defer(messages.stop)
+  const peers = trackConnectedPeers(connections, roundTrips, options)
+  const relay = await startRelay({
+    ...{ node: swarm, connections, targets: dialling.targets, count: options.count },
+    isBlocked: gate.isBlocked,
+    isGreeting: gate.strangers.isGreeting,
+    isOverTcp: (peer) => pathTo(peer)?.relay?.udp === false,
+    roundTripOf: (connection) => roundTrips.of(connection, performance.now()),
+  })
+  parts.defer(relay.stop)
+  parts.defer(limitConnections(swarm.services.connectionManager, members))
+  const leader = (): string | null => options.leader?.() ?? null
+  parts.defer(closeIdleConnections({ self, connections, targets: dialling.targets, leader }))
+
+  try {
+    await swarm.start()
+  } catch (error) {
+    parts.dispose()
+    throw listenError(error, listen)
+  }
+  const places = listen.map((place) => withChosenPort(place, ownAddresses(swarm)))
+  // So the router needs one rule. UDP on that port is WireGuard's.
+  await relay.listen(places.filter((place) => portOf(place) !== options.meshPort))
+  dialling.begin(written, options.remembered)
+
+  const addresses = (): Multiaddr[] =>
+    announcedAddresses(ownAddresses(swarm), isInside).map((address) => withoutPeerId(address))
+  const { multicast = null, dht = null } = swarm.services
+  const problems = watchNetworkProblems({
+    ...{ addresses, multicast, redial: dialling, onAddresses: options.onAddresses },
+    labels: () => interfaceLabels(isInside),
+    cluster: {
+      isMember: (peer) => options.isMember(nodeId(peer)),
+      isWhole: () => options.isWhole?.() ?? false,
+      isOutside: (ip) => options.isOutside?.(ip) ?? false,
+    },
+    onMoved: () => messages.suspect(null),
+  })
+  parts.defer(problems.stop)
+  swarm.addEventListener('self:peer:update', problems.look)
+  const records = dht && startDhtClient(dht, store, options)
+  parts.defer(() => records?.stop())
+  await multicast?.begin({
+    onPeer: dialling.heard,
+    peers: () => connections.peers().length,
+    isConnected: (peer) => connections.direct(peer) !== null,
+    members,
+  })
+  problems.look()
+
+  return {
+    ...{ id: nodeId(self), addresses, ...peers },
+    ...{ dial: dialling.dial, dialStranger: dialling.dialStranger, known: dialling.known },
+    ...{
+      relayTicket: relay.relayTicket,
+      useRendezvous: relay.useRendezvous,
+      upgradeStream: relay.upgradeStream,
+    },
+    ...{ setRevoked: revocation.setRevoked, markTokenOutdated: revocation.markTokenOutdated },
+    renew: async (psk, mdnsTag) => {
+      revocation.renew(psk)
+      await multicast?.retag(mdnsTag)
+    },
+    send: messages.send,
+    suspect: (peer) => {
+      messages.suspect(peer)
+      if (peer === null) problems.look()
+    },
+    publish: (key, value) => records?.publish(key, value),
+    lookup: async (key, signal) => (await records?.lookup(key, signal)) ?? [],
+    streams: streamsOf(swarm, connections),
+    problems: () => [...problems.all(), ...relay.problems(), ...revocation.problems()],
+    stop: async () => {
+      parts.dispose()
+      await multicast?.end()
+      await swarm.stop()
+    },
+  }
+}

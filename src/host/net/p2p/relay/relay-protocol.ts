@@ -1,0 +1,88 @@
+/**
+ * The relay asks one end whether it takes a stream from the other, and splices the two. It sees ciphertext
+ * only.
+ */
+import type { Connection, Stream } from '@libp2p/interface'
+import { asError } from '../../../base/as-error.ts'
+import { keepWindowSmall } from '../connections/yamux.ts'
+import { startRequest, viaConnection } from '../streams/request-response.ts'
+import { TypedStream } from '../streams/typed-stream.ts'
+import { RELAYED_MAX, type RelayShare } from './relay-budget.ts'
+import { ANSWER_MS, RELAY_CODEC, relayRequest, textSchema } from './relay-requests.ts'
+import { closeTogether, splice } from './splice.ts'
+
+/** The first message names the opposite end. */
+export const RELAY_PROTOCOL = '/muster/relay/1'
+export const RELAYED_PROTOCOL = '/muster/relayed/1'
+
+/** Any later release's word means no. */
+type RelayAnswer = 'yes' | 'absent' | 'full' | 'no'
+type RelayRejection = Exclude<RelayAnswer, 'yes'>
+
+export class RelayRefusedError extends Error {
+  override readonly name = 'RelayRefusedError'
+}
+
+export interface RelayTarget {
+  readonly to: Connection
+  readonly from: string
+  readonly share: RelayShare
+  /** Nothing is relayed any more, or ever was. */
+  ended(): void
+}
+
+export async function relayStream(
+  stream: Stream,
+  choose: (asked: string) => RelayTarget | RelayRejection,
+): Promise<boolean> {
+  return await acceptOrReject(stream, async (asked, signal) => {
+    const onward = choose(await asked.receive(textSchema, signal))
+    if (typeof onward === 'string') return onward
+    const other = await onward.to
+      .newStream(RELAYED_PROTOCOL, { signal, maxOutboundStreams: RELAYED_MAX })
+      .catch(() => null)
+    if (other === null) {
+      onward.ended()
+      return 'absent'
+    }
+    other.addEventListener('close', () => onward.ended())
+    closeTogether(stream, other)
+    for (const each of [stream, other]) keepWindowSmall(each)
+    const offered = new TypedStream(other, RELAY_CODEC)
+    await offered.send(onward.from)
+    if ((await offered.receive(textSchema, signal)) !== 'yes') {
+      other.abort(new Error('refused'))
+      return 'no'
+    }
+    return () => splice(asked.frames.unwrap(), offered.frames.unwrap(), onward.share)
+  })
+}
+
+/** After yes, the returned function owns the stream. @returns whether it was yes */
+export async function acceptOrReject(
+  stream: Stream,
+  decide: (asked: TypedStream, signal: AbortSignal) => Promise<RelayRejection | (() => void)>,
+): Promise<boolean> {
+  const signal = AbortSignal.timeout(ANSWER_MS)
+  const asked = new TypedStream(stream, RELAY_CODEC)
+  try {
+    const decided = await decide(asked, signal)
+    await asked.send(typeof decided === 'string' ? decided : ('yes' satisfies RelayAnswer))
+    if (typeof decided === 'string') await stream.close({ signal })
+    else decided()
+    return typeof decided !== 'string'
+  } catch (error) {
+    stream.abort(asError(error))
+    return false
+  }
+}
+
+/** @throws RelayRefusedError if the relay cannot help, others if it is silent */
+export async function requestRelay(name: string, through: Connection, streamsMax: number): Promise<Stream> {
+  const kind = { ...relayRequest(RELAY_PROTOCOL), streamsMax }
+  const { answer, conversation } = await startRequest(viaConnection(through), kind, name)
+  if (answer === 'yes') return conversation.frames.unwrap()
+  const refusal = new RelayRefusedError(`the relay says ${JSON.stringify(answer)}`)
+  conversation.stream.abort(refusal)
+  throw refusal
+}

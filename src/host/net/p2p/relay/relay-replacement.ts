@@ -1,0 +1,94 @@
+/**
+ * Replaces a connection's relay: a rendezvous by any member that reaches both ends, a member as
+ * better-relay.ts decides.
+ */
+import type { Connection } from '@libp2p/interface'
+import { RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { coalescedSleep } from '../../../base/shared-timer.ts'
+import { shuffled } from '../../../base/shuffled.ts'
+import { RelayComparison, type RelayRoute } from './better-relay.ts'
+import type { Relay } from './relay.ts'
+import { type RelayNeighbours, relayCandidates } from './relay-candidates.ts'
+import { relayOf } from './relayed-connection.ts'
+
+const ROUND_MS = 5_000
+/** With the same members connected, the answers stay. */
+const PAUSE_MAX_MS = 5 * 60_000
+const LOOK_MS = 30_000
+/** With a few small requests for each peer. */
+const LOOKED_AT = 8
+
+interface ReplaceRelaysOptions extends RelayNeighbours {
+  readonly self: string
+  readonly relay: Pick<Relay, 'connect' | 'latencyFrom'>
+  readonly isOverTcp: (peer: string) => boolean
+}
+
+export function replaceRelays(options: ReplaceRelaysOptions): () => void {
+  const { self, connections, relay, roundTripOf, isOverTcp } = options
+  const ending = new AbortController()
+  const comparisons = new Map<string, RelayComparison>()
+
+  const take = (peer: string, through: Connection): Promise<boolean> =>
+    relay.connect(peer, through).then(
+      () => true,
+      () => false,
+    )
+  const relayTo = (peer: string): string | null => relayOf(connections.to(peer)?.remoteAddr)
+  const relayed = (): string[] => connections.peers().filter((peer) => self < peer && relayTo(peer) !== null)
+
+  const byMember = async (peer: string): Promise<void> => {
+    for (const through of relayCandidates(peer, options))
+      if ((await take(peer, through)) || ending.signal.aborted) return
+  }
+
+  const wayBy = async (through: Connection, peer: string): Promise<RelayRoute | null> => {
+    const [near, far] = [roundTripOf(through), await relay.latencyFrom(peer, through)]
+    return near === null || far === null ? null : { relay: through.remotePeer.toString(), ms: near + far }
+  }
+
+  const compare = async (peer: string, current: string): Promise<void> => {
+    const own = connections.direct(current)
+    const others = relayCandidates(peer, options).filter((through) => through !== own)
+    if (others.length === 0) return
+    const ways = await Promise.all([own, ...others].map((through) => through && wayBy(through, peer)))
+    const [now, comparison] = [performance.now(), comparisons.get(peer) ?? new RelayComparison()]
+    comparisons.set(peer, comparison)
+    const known = ways.filter((way) => way !== null)
+    const ms = known.find((way) => way.relay === current)?.ms ?? null
+    const next = comparison.next({ relay: current, ms }, known, isOverTcp(peer), now)
+    const through = next === null ? null : connections.direct(next)
+    if (through !== null) await take(peer, through)
+  }
+
+  const look = async (): Promise<void> => {
+    const peers = relayed()
+    for (const peer of comparisons.keys()) if (!peers.includes(peer)) comparisons.delete(peer)
+    for (const peer of shuffled(peers).slice(0, LOOKED_AT)) {
+      const current = relayTo(peer)
+      if (current !== null && current !== RENDEZVOUS) await compare(peer, current)
+    }
+  }
+
+  const live = async (): Promise<void> => {
+    let [lastMembers, pauseMs, askedAt, lookedAt] = ['', ROUND_MS, 0, 0]
+    for (;;) {
+      await coalescedSleep(ROUND_MS, ending.signal)
+      if (ending.signal.aborted) return
+      const now = performance.now()
+      const members = connections.peers().filter((peer) => connections.direct(peer) !== null)
+      const isNew = members.toSorted().join() !== lastMembers
+      if (members.length > 0 && (isNew || now - askedAt >= pauseMs)) {
+        lastMembers = members.toSorted().join()
+        pauseMs = isNew ? ROUND_MS : Math.min(2 * pauseMs, PAUSE_MAX_MS)
+        askedAt = now
+        for (const peer of relayed()) if (relayTo(peer) === RENDEZVOUS) await byMember(peer)
+      }
+      if (now - lookedAt < LOOK_MS) continue
+      lookedAt = now
+      await look()
+    }
+  }
+  live().catch(() => undefined)
+  return () => ending.abort()
+}

@@ -1,0 +1,178 @@
+/**
+ * Connects peers that cannot dial each other, through any member that reaches both. The usual handshake
+ * follows, so the relay sees ciphertext only, and blocked peers stay out.
+ *
+ * Not by @libp2p/circuit-relay-v2 (4.2.13, `createLimitedRelay`), which reads from one end whether or not the
+ * other takes it: without its limit of 128 KiB, a fast sender fills the relay's memory.
+ */
+import type { Connection, Stream, Upgrader } from '@libp2p/interface'
+import { peerIdFromString } from '@libp2p/peer-id'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { type HostProblem, RENDEZVOUS } from '../../../../core/plan/orders.ts'
+import { asError } from '../../../base/as-error.ts'
+import { UdpRelay } from '../../mesh/nat-traversal/udp-relay.ts'
+import { openUdpRelaySockets, type UdpRelaySockets } from '../../mesh/nat-traversal/udp-relay-sockets.ts'
+import {
+  issueTicket,
+  type RelayTicket,
+  requestTicket,
+  TICKET_REQUEST,
+} from '../../mesh/nat-traversal/udp-relay-tickets.ts'
+import type { PeerStore } from '../dialling/peer-store.ts'
+import type { NetworkCallbacks } from '../network-callbacks.ts'
+import { streamLimits } from '../streams/request-response.ts'
+import type { Swarm } from '../swarm.ts'
+import { RELAYED_MAX, RelayBudget } from './relay-budget.ts'
+import type { RelayNeighbours } from './relay-candidates.ts'
+import { startRelayDialling } from './relay-dialling.ts'
+import { startRelayLatency } from './relay-latency.ts'
+import {
+  acceptOrReject,
+  RELAY_PROTOCOL,
+  RELAYED_PROTOCOL,
+  relayStream,
+  requestRelay,
+} from './relay-protocol.ts'
+import { replaceRelays } from './relay-replacement.ts'
+import { peerIdSchema } from './relay-requests.ts'
+import { RelayedConnection, relayedAddress, relayOf, rendezvousAddress } from './relayed-connection.ts'
+
+const STREAMS_MAX = 64
+const UPGRADE_MS = 10_000
+
+/** No member, but it reaches this network's machines. */
+export interface RendezvousRelay {
+  readonly isOpen: boolean
+  reach(peer: string): Promise<Stream>
+  relayTicket(peer: string): Promise<RelayTicket>
+}
+
+export interface Relay {
+  connect(peer: string, through: Connection | null): Promise<void>
+  useRendezvous(outsider: RendezvousRelay): void
+  readonly hasRendezvous: boolean
+  upgradeStream(stream: Stream, peer: string | null): Promise<void>
+  latencyFrom(peer: string, through: Connection): Promise<number | null>
+  relayTicket(peer: string): Promise<RelayTicket | null>
+  listen(places: readonly Multiaddr[]): Promise<void>
+  problems(): readonly HostProblem[]
+  stop(): void
+}
+
+interface RelayOptions extends RelayNeighbours {
+  readonly node: Swarm
+  readonly targets: PeerStore
+  readonly isGreeting: (ip: string) => boolean
+  readonly isOverTcp: (peer: string) => boolean
+  readonly count: NetworkCallbacks['count']
+}
+
+export async function startRelay(options: RelayOptions): Promise<Relay> {
+  const { node, connections, isBlocked, count } = options
+  const upgrader: Upgrader = node.services.upgrader
+  const allowance = new RelayBudget()
+  let carried = 0
+  const udpRelay = new UdpRelay({ allowance, perOwner: STREAMS_MAX, isBlocked, count })
+  let sockets: UdpRelaySockets | null = null
+  let outsider: RendezvousRelay | null = null
+
+  /** As the relay. */
+  const carry = async (stream: Stream, from: Connection): Promise<void> => {
+    const isCarried = await relayStream(stream, (asked) => {
+      const to = from.direct ? connections.direct(peerIdFromString(asked).toString()) : null
+      if (to === null) return 'absent'
+      if (carried >= RELAYED_MAX) return 'full'
+      carried += 1
+      const pair = [from.remotePeer, to.remotePeer].map(String).sort().join()
+      return {
+        to,
+        from: from.remotePeer.toString(),
+        share: allowance.share(pair),
+        ended: () => {
+          carried -= 1
+        },
+      }
+    })
+    if (isCarried) count('network.relay.carried')
+  }
+
+  /** As the other end: like an incoming TCP connection. */
+  const take = async (stream: Stream, relay: Connection): Promise<void> => {
+    await acceptOrReject(stream, async (offered, signal) => {
+      const peer = await offered.receive(peerIdSchema, signal)
+      if (!relay.direct || isBlocked(relay.remotePeer.toString()) || isBlocked(peer)) return 'no'
+      const address = relayedAddress(relay.remotePeer.toString(), peer)
+      return () => void upgrade(offered.frames.unwrap(), address).catch(() => undefined)
+    })
+  }
+
+  const upgrade = async (stream: Stream, address: Multiaddr): Promise<void> => {
+    const raw = new RelayedConnection(stream, address)
+    const options = { signal: AbortSignal.timeout(UPGRADE_MS) }
+    try {
+      if (stream.direction === 'inbound') await upgrader.upgradeInbound(raw, options)
+      else await upgrader.upgradeOutbound(raw, options)
+    } catch (error) {
+      raw.abort(asError(error))
+      throw error
+    }
+  }
+
+  await node.handle(RELAY_PROTOCOL, carry, {
+    maxInboundStreams: STREAMS_MAX,
+    maxOutboundStreams: STREAMS_MAX,
+  })
+  await node.handle(RELAYED_PROTOCOL, take, {
+    maxInboundStreams: RELAYED_MAX,
+    maxOutboundStreams: RELAYED_MAX,
+  })
+
+  const ticket = async (stream: Stream, from: Connection): Promise<void> => {
+    await issueTicket(stream, (await sockets?.renew()) ?? null, (name) => {
+      const other = peerIdFromString(name).toString()
+      const isBetween = from.direct && connections.direct(other) !== null
+      return isBetween ? udpRelay.issue(from.remotePeer.toString(), other, performance.now()) : null
+    })
+  }
+  await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
+  const latencyFrom = await startRelayLatency(options)
+  const upgradeStream: Relay['upgradeStream'] = (stream, peer) => upgrade(stream, rendezvousAddress(peer))
+
+  const relay: Relay = {
+    relayTicket: async (peer) => {
+      const relay = relayOf(connections.to(peer)?.remoteAddr)
+      if (relay === RENDEZVOUS && outsider !== null) return await outsider.relayTicket(peer)
+      const through = relay === null ? null : connections.direct(relay)
+      return through && (await requestTicket(peer, through))
+    },
+    latencyFrom,
+    upgradeStream,
+    useRendezvous: (employed) => {
+      outsider = employed
+    },
+    get hasRendezvous() {
+      return outsider?.isOpen ?? false
+    },
+    listen: async (places) => {
+      sockets = await openUdpRelaySockets(places, { relay: udpRelay, count })
+    },
+    problems: () => sockets?.problems ?? [],
+    stop: () => {
+      detours.stop()
+      endReplacements()
+      sockets?.close()
+    },
+    connect: async (peer, through) => {
+      if (through !== null) {
+        const address = relayedAddress(through.remotePeer.toString(), peer)
+        await upgrade(await requestRelay(peer, through, STREAMS_MAX), address)
+      } else if (outsider !== null) {
+        await upgradeStream(await outsider.reach(peer), peer)
+      }
+    },
+  }
+  const around = { ...options, self: node.peerId.toString(), relay }
+  const detours = startRelayDialling(around)
+  const endReplacements = replaceRelays(around)
+  return relay
+}

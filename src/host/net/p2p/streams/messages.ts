@@ -1,0 +1,249 @@
+/**
+ * Messages between two peers: one lasting stream each way, in order, best effort. Who floods is slowed down,
+ * then cut off. An oversized frame ends the connection, an empty one is a sign of life ({@link Liveness}).
+ */
+import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import { nodeId } from '../../../../core/base/ids.ts'
+import { MESSAGE_BYTES_MAX } from '../../../../core/protocol.ts'
+import { asError } from '../../../base/as-error.ts'
+import { LogThrottle } from '../../../base/log/log-throttle.ts'
+import { limitsOfPeer, MESSAGES_PER_SECOND, type PeerLimits } from '../../../base/rate-limit.ts'
+import { pollEvery } from '../../../base/shared-timer.ts'
+import { type Connections, SUSPECT_MS } from '../connections/connections.ts'
+import { excusedMs, Liveness } from '../connections/liveness.ts'
+import { ConnectionProbes } from '../connections/probes.ts'
+import type { NetworkCallbacks } from '../network-callbacks.ts'
+import { SilentPeerError } from './backpressure.ts'
+import { FrameError, Frames, writeFrame } from './frames.ts'
+import { SendQueue } from './send-queue.ts'
+
+export const MESSAGE_PROTOCOL = '/muster/2'
+/**
+ * 0536c11 speaks the second, and only learns that there is a cluster (core/gossip/release-compatibility.ts).
+ */
+export const MESSAGE_PROTOCOLS = [MESSAGE_PROTOCOL, '/muster/1']
+
+/** The stream is dead, even if its connection looks open. */
+const STALL_MS = 5_000
+const OPEN_TIMEOUT_MS = 5_000
+/** One, and those being replaced. */
+const INBOUND_STREAMS_MAX = 4
+const TICK_MS = 1_000
+const EMPTY = new Uint8Array(0)
+
+interface PeerChannel {
+  readonly outbox: SendQueue
+  pumping: boolean
+  open: { readonly stream: Stream; readonly connection: Connection } | null
+}
+
+export interface Messages {
+  send(peer: string, bytes: Uint8Array): void
+  suspect(peer: string | null, patienceMs?: number): void
+  stop(): void
+}
+
+interface MessagesOptions {
+  readonly node: Libp2p
+  readonly connections: Connections
+  readonly ports: Pick<NetworkCallbacks, 'onMessage' | 'log' | 'count'>
+  readonly ping: (connection: Connection) => void
+  readonly wanted: (peer: string) => void
+  readonly shun: (peer: string, reason: Error) => void
+}
+
+export async function startMessages({
+  node,
+  connections,
+  ports,
+  ping,
+  wanted,
+  shun,
+}: MessagesOptions): Promise<Messages> {
+  const channels = new Map<string, PeerChannel>()
+  const allowances = new Map<string, PeerLimits>()
+  const liveness = new Liveness()
+  const probes = new ConnectionProbes(connections, ping)
+  const throttle = new LogThrottle()
+
+  const warn = (event: string, peer: string, fields: Readonly<Record<string, number>> = {}): void => {
+    ports.count(event)
+    if (throttle.mayLog(`${event} ${peer}`, performance.now())) ports.log('warn', event, { peer, ...fields })
+  }
+
+  const allowanceOf = (peer: string): PeerLimits => {
+    const allowance = allowances.get(peer) ?? limitsOfPeer(performance.now())
+    allowances.set(peer, allowance)
+    return allowance
+  }
+
+  const accept = (peer: string, bytes: Uint8Array, allowance: PeerLimits): void => {
+    const now = performance.now()
+    liveness.heard(peer, bytes.length === 0, now)
+    if (!allowance.messages.take(1, now)) {
+      warn('network.message.flood', peer, { perSecond: MESSAGES_PER_SECOND })
+    } else if (bytes.length > 0) {
+      hand(peer, bytes)
+    }
+  }
+
+  const hand = (peer: string, bytes: Uint8Array): void => {
+    try {
+      ports.onMessage(nodeId(peer), bytes)
+    } catch (error) {
+      // This node's own bug must not cost the peer its stream.
+      ports.count('network.handler.failed')
+      ports.log('error', 'network.handler.failed', { peer, message: asError(error).message })
+    }
+  }
+
+  const receive = async (stream: Stream, connection: Connection): Promise<void> => {
+    const peer = connection.remotePeer.toString()
+    const allowance = allowanceOf(peer)
+    // What this node sent on an earlier connection may be lost.
+    liveness.heard(peer, true, performance.now())
+    try {
+      const frames = new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX })
+      for await (const frame of frames.all()) {
+        accept(peer, frame, allowance)
+        const debtMs = allowance.bytes.spend(frame.length, performance.now())
+        if (debtMs > 0) await frames.rest(debtMs)
+      }
+      await stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) })
+    } catch (error) {
+      const reason = asError(error)
+      stream.abort(reason)
+      if (!(reason instanceof FrameError)) return
+      if (reason.kind === 'oversized') warn('network.frame.oversized', peer, { limit: MESSAGE_BYTES_MAX })
+      else warn('network.frame.malformed', peer)
+      shun(peer, reason)
+    }
+  }
+  await node.handle(MESSAGE_PROTOCOLS, receive, {
+    maxInboundStreams: INBOUND_STREAMS_MAX,
+    maxOutboundStreams: INBOUND_STREAMS_MAX,
+  })
+
+  const streamOf = async (channel: PeerChannel, connection: Connection): Promise<Stream> => {
+    const { open } = channel
+    if (open?.connection === connection && open.stream.status === 'open') return open.stream
+    channel.open = null
+    // Both ends now prefer another connection. `close` delivers what was written.
+    open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
+    const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
+    const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
+      throw signal.aborted ? new SilentPeerError('the peer does not answer on a new stream') : error
+    })
+    channel.open = { stream, connection }
+    return stream
+  }
+
+  const expire = ({ outbox }: PeerChannel): void => {
+    const expired = outbox.expire(performance.now())
+    for (let i = 0; i < expired; i++) ports.count('network.queue.expired')
+  }
+
+  /** Redialling begins only once the silent connection is closed. */
+  const endSilent = (peer: string, end: () => void): void => {
+    warn('network.connection.silent', peer)
+    end()
+    // The cause may have cut off others.
+    probes.probeSome(performance.now())
+  }
+
+  const pump = async (peer: string, channel: PeerChannel): Promise<void> => {
+    const { outbox } = channel
+    channel.pumping = true
+    let connection: Connection | null = null
+    try {
+      for (;;) {
+        expire(channel)
+        connection = connections.to(peer)
+        if (outbox.size === 0 || connection === null) return
+        const stream = await streamOf(channel, connection)
+        const bytes = outbox.take()
+        if (bytes === undefined) return
+        liveness.sent(peer, bytes.length === 0, performance.now())
+        await writeFrame(stream, bytes, STALL_MS)
+      }
+    } catch (error) {
+      const reason = asError(error)
+      ports.count('network.send.failed')
+      ports.log('debug', 'network.send.failed', { peer, message: reason.message })
+      channel.open?.stream.abort(reason)
+      channel.open = null
+      if (reason instanceof SilentPeerError) {
+        endSilent(peer, () => connections.abort(peer, reason))
+      } else if (connection?.status === 'open') {
+        // It takes no stream, so it would not take the next frame either.
+        while (outbox.take() !== undefined) ports.count('network.queue.dropped')
+      }
+    } finally {
+      channel.pumping = false
+    }
+  }
+
+  const send = (peer: string, bytes: Uint8Array): void => {
+    const channel = channels.get(peer) ?? { outbox: new SendQueue(), pumping: false, open: null }
+    channels.set(peer, channel)
+    const dropped = channel.outbox.add(bytes, performance.now())
+    for (let i = 0; i < dropped; i++) ports.count('network.queue.dropped')
+    if (!connections.has(peer)) wanted(peer)
+    else if (!channel.pumping) void pump(peer, channel)
+  }
+
+  let tickedAt = performance.now()
+  const tick = (): void => {
+    const now = performance.now()
+    const late = now - tickedAt - TICK_MS
+    tickedAt = now
+    const excused = excusedMs(late)
+    liveness.excuse(excused)
+    probes.excuse(excused)
+    const reason = new SilentPeerError('the peer does not answer')
+    for (const peer of liveness.dead(now)) endSilent(peer, () => connections.abort(peer, reason))
+    for (const connection of probes.dead(now)) {
+      const peer = connection.remotePeer.toString()
+      endSilent(peer, () => connection.abort(reason))
+      // The peer may use a relayed connection by now, and got no answers on the dead one.
+      if (connections.to(peer) !== null) send(peer, EMPTY)
+    }
+    for (const peer of liveness.owed(now)) send(peer, EMPTY)
+    for (const [peer, channel] of channels) {
+      if (channel.outbox.size > 0) expire(channel)
+      if (channel.outbox.size === 0 && !connections.has(peer)) channels.delete(peer)
+    }
+    for (const [peer, { messages, bytes }] of allowances) {
+      if (!connections.has(peer) && messages.isFull(now) && bytes.isFull(now)) allowances.delete(peer)
+    }
+  }
+  const endTicks = pollEvery(TICK_MS, tick)
+
+  const suspect: Messages['suspect'] = (peer, patienceMs) => {
+    const now = performance.now()
+    if (peer === null) probes.probeSome(now)
+    else probes.probe(peer, now, patienceMs)
+  }
+  connections.watch({
+    opened: (peer) => {
+      liveness.begin(peer, performance.now())
+      const channel = channels.get(peer)
+      if (channel !== undefined && !channel.pumping) void pump(peer, channel)
+    },
+    closed: (peer) => {
+      liveness.end(peer)
+      const channel = channels.get(peer)
+      if (channel !== undefined) channel.open = null
+    },
+    suspected: (peer) => suspect(peer, SUSPECT_MS),
+  })
+
+  return {
+    send: (peer, bytes) => {
+      if (bytes.length > 0 && bytes.length <= MESSAGE_BYTES_MAX) send(peer, bytes)
+      else warn('network.message.unsendable', peer, { bytes: bytes.length, limit: MESSAGE_BYTES_MAX })
+    },
+    suspect,
+    stop: endTicks,
+  }
+}

@@ -1,0 +1,31 @@
+/** Other protocols' streams. They share the messages' send queue, so bound what you buffer. */
+import type { Libp2p, Stream } from '@libp2p/interface'
+import { type NodeId, nodeId } from '../../../../core/base/ids.ts'
+import type { Connections } from '../connections/connections.ts'
+
+export interface Streams {
+  handle(
+    protocol: string,
+    streamsMax: number,
+    onStream: (from: NodeId, stream: Stream) => void,
+  ): Promise<void>
+  open(to: NodeId, protocol: string, streamsMax: number, signal: AbortSignal): Promise<Stream>
+}
+
+export function streamsOf(node: Libp2p, connections: Pick<Connections, 'to'>): Streams {
+  return {
+    handle: async (protocol, streamsMax, onStream) => {
+      const limits = { maxInboundStreams: streamsMax, maxOutboundStreams: streamsMax, force: true } as const
+      await node.handle(
+        protocol,
+        (stream, { remotePeer }) => onStream(nodeId(remotePeer.toString()), stream),
+        limits,
+      )
+    },
+    open: async (to, protocol, streamsMax, signal) => {
+      const connection = connections.to(to)
+      if (connection === null) throw new Error('the peer is not connected')
+      return await connection.newStream(protocol, { signal, maxOutboundStreams: streamsMax })
+    },
+  }
+}

@@ -1,0 +1,73 @@
+/** A stream of messages, one per frame. */
+import type { Stream } from '@libp2p/interface'
+import type * as z from 'zod'
+import { decode, encode } from '../../../../core/base/codec.ts'
+import { FrameError, type FrameLimits, Frames } from './frames.ts'
+
+export interface MessageCodec extends FrameLimits {
+  encode(message: unknown): Uint8Array
+  decode(bytes: Uint8Array): unknown
+}
+
+const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
+
+export const jsonCodec = (limits: FrameLimits): MessageCodec => ({
+  ...limits,
+  encode: (message) => Buffer.from(JSON.stringify(message)),
+  decode: (bytes) => JSON.parse(textOf(bytes)),
+})
+
+export const cborCodec = (limits: FrameLimits): MessageCodec => ({ ...limits, encode, decode })
+
+export const textCodec = (limits: FrameLimits): MessageCodec => ({
+  ...limits,
+  encode: (message) => Buffer.from(String(message)),
+  decode: textOf,
+})
+
+export class ProtocolViolation extends Error {
+  override readonly name = 'ProtocolViolation'
+}
+
+export class TypedStream {
+  readonly frames: Frames
+  readonly #codec: MessageCodec
+
+  constructor(stream: Stream, codec: MessageCodec) {
+    this.frames = new Frames(stream, codec)
+    this.#codec = codec
+  }
+
+  get stream(): Stream {
+    return this.frames.stream
+  }
+
+  send(message: unknown): Promise<void> {
+    return this.frames.write(this.#codec.encode(message))
+  }
+
+  async receive<T>(schema: z.ZodType<T>, signal?: AbortSignal): Promise<T> {
+    const frame = await this.frames.read(signal).catch((error: Error) => {
+      // Not the peer's fault, but the connection's.
+      const isBreach = error instanceof FrameError && error.kind !== 'cut off'
+      throw isBreach ? new ProtocolViolation(error.message) : error
+    })
+    try {
+      return schema.parse(this.#codec.decode(frame))
+    } catch (error) {
+      throw new ProtocolViolation(String(error).slice(0, 200))
+    }
+  }
+}
+
+/** The peer ends the stream after reading; ending it here would drop the rest. Aborts it after this time. */
+export function closedByPeer(stream: Stream, patienceMs: number): Promise<void> {
+  if (stream.status !== 'open') return Promise.resolve()
+  return new Promise((resolve) => {
+    const timer = setTimeout(() => stream.abort(new Error('answered')), patienceMs)
+    stream.addEventListener('close', () => {
+      clearTimeout(timer)
+      resolve()
+    })
+  })
+}

@@ -1,0 +1,12 @@
+/** Groups configured addresses by rendezvous: `muster rendezvous` prints several. */
+import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
+import { peerIdOf } from '../p2p/addresses/addresses.ts'
+
+export function groupByRendezvous(addresses: readonly string[]): ReadonlyMap<string, readonly Multiaddr[]> {
+  const found = new Map<string, Multiaddr[]>()
+  for (const address of addresses.map((text) => multiaddr(text))) {
+    const peer = peerIdOf(address) ?? ''
+    found.set(peer, [...(found.get(peer) ?? []), address])
+  }
+  return found
+}

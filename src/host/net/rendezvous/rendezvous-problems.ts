@@ -1,0 +1,58 @@
+/** Tells a person what the last visit to the DHT means. */
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { RendezvousStatus, VisitResult } from './dht-visit.ts'
+import { groupByRendezvous } from './rendezvous-addresses.ts'
+
+export interface VisitOutcome extends VisitResult {
+  /** Machines of this network among those found. */
+  readonly met: number
+}
+
+const ADDRESSES_HINT =
+  'correct the addresses under muster.discovery.rendezvous, and let this machine connect to their ports; `muster doctor` tests each one'
+
+export function rendezvousProblems(
+  { statuses, keepers, found, met }: VisitOutcome,
+  hasCluster: boolean,
+): HostProblem[] {
+  const unreached = statuses.filter(({ fault }) => fault !== null)
+  const reached = `${countOf(statuses) - countOf(unreached)} of ${countOf(statuses)} rendezvous servers answer`
+  if (unreached.length === statuses.length) {
+    const message = `no rendezvous server answers, so machines at other sites cannot find this one: ${listed(unreached)}`
+    return [{ code: 'rendezvous.unreached', severity: 'warning', message, hint: ADDRESSES_HINT }]
+  }
+  if (keepers === 0) {
+    const message = `${reached}, but none of them stores the address of this machine`
+    return [{ code: 'rendezvous.unkept', severity: 'warning', message, hint: ADDRESSES_HINT }]
+  }
+  if (hasCluster) return unreached.length === 0 ? [] : [someUnreached(reached, unreached)]
+  if (met === 0 && found.length > 0) {
+    const message = `${reached}, and know ${found.length} other machine${found.length === 1 ? '' : 's'} with this token, but this machine reaches none of them`
+    const hint = statuses.some(({ relays }) => relays)
+      ? 'the others registered within the last two days: power them on, and check with `muster status` there whether they reach the rendezvous servers'
+      : 'open 7946/tcp between the machines; if their routers block incoming connections, add a server that runs `muster rendezvous` of this release to muster.discovery.rendezvous: it connects them'
+    return [{ code: 'rendezvous.unmet', severity: 'warning', message, hint }]
+  }
+  // An entry may be from yesterday, and of a connected machine.
+  const message = `${reached}, and know ${met === 0 ? 'no other machine with this token yet' : 'no machines with this token besides the connected ones'}`
+  const hint =
+    'start the others with the same token and the same rendezvous servers; no clock may be off by more than a day'
+  return [{ code: 'rendezvous.alone', severity: 'info', message, hint }]
+}
+
+/** Nobody misses it until the others fail. */
+const someUnreached = (reached: string, unreached: readonly RendezvousStatus[]): HostProblem => ({
+  code: 'rendezvous.shut',
+  severity: 'info',
+  message: `${reached}, but not ${listed(unreached)}`,
+  hint: ADDRESSES_HINT,
+})
+
+const countOf = (statuses: readonly RendezvousStatus[]): number =>
+  groupByRendezvous(statuses.map(({ address }) => address)).size
+
+const listed = (statuses: readonly RendezvousStatus[]): string =>
+  statuses
+    .slice(0, 4)
+    .map(({ address, fault }) => `${address} (${fault})`)
+    .join(', ')

@@ -1,0 +1,197 @@
+/**
+ * Finds machines that share only the token and a DHT of strangers, which gives just addresses: the private
+ * swarm's handshake decides.
+ *
+ * Where a rendezvous relays, each machine keeps a session there (room-client.ts).
+ */
+import { hkdfSync } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
+import type { PrivateKey } from '@libp2p/interface'
+import { rendezvousKey, type Token } from '../../../core/base/token.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
+import { shuffled } from '../../base/shuffled.ts'
+import type { Mesh } from '../mesh/mesh.ts'
+import type { ObservedAddressWatch } from '../mesh/nat-traversal/observed-address.ts'
+import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
+import type { Network } from '../p2p/network.ts'
+import type { NetworkCallbacks } from '../p2p/network-callbacks.ts'
+import { type VisitResult, visitDht } from './dht-visit.ts'
+import { watchObservedPort } from './observed-port.ts'
+import { rendezvousProblems, type VisitOutcome } from './rendezvous-problems.ts'
+import { RoomClient } from './room-client.ts'
+import type { Rendezvous } from './start-if-configured.ts'
+import { VisitSchedule } from './visit-schedule.ts'
+
+const DAY_MS = 24 * 60 * 60_000
+const today = (): number => Math.floor(Date.now() / DAY_MS)
+/** The uplink may have had a short break. */
+const FAILURE_REPORTED_MS = 15_000
+const LOOK_MS = 2_500
+/** One would be enough: it knows the others. */
+const MEETINGS_MAX = 24
+const MEETINGS_AT_ONCE = 4
+const HEAD_START_MS = 1_000
+
+export interface RendezvousOptions extends Pick<NetworkCallbacks, 'log' | 'count'> {
+  /** Multiaddrs with peer IDs. */
+  readonly rendezvous: readonly string[]
+  readonly rendezvousProtocol: string
+  /** Others see only what each day derives from it. */
+  readonly privateKey: Uint8Array
+  /** The newest, then former ones, which members may still have. */
+  readonly tokens: () => readonly [Token, ...Token[]]
+  readonly isInside: IsClusterInternal
+  readonly network: Pick<
+    Network,
+    | 'id'
+    | 'addresses'
+    | 'connected'
+    | 'inboundPeers'
+    | 'known'
+    | 'dialStranger'
+    | 'useRendezvous'
+    | 'upgradeStream'
+    | 'routeTo'
+  >
+  readonly mesh: Pick<Mesh, 'beacon' | 'facts'>
+  readonly outside: Pick<ObservedAddressWatch, 'seenAt' | 'sighted'>
+  /** With a leader, a machine has its cluster. */
+  readonly status: () => {
+    readonly cluster: Pick<StatusDocument['cluster'], 'leader'>
+    readonly nodes: readonly Pick<StatusDocument['nodes'][number], 'id' | 'alive'>[]
+  }
+}
+
+export function startRendezvous(options: RendezvousOptions): Rendezvous {
+  const { network } = options
+  const ending = new AbortController()
+  let outcome: VisitOutcome | null = null
+  let failingSince: number | null = null
+  let connected = 0
+  const ownAddresses = (): string => network.addresses().map(String).sort().join()
+  let publishedAddresses = ''
+  let publishedDay = today()
+  const rooms = new RoomClient(options)
+  network.useRendezvous(rooms)
+  const schedule = new VisitSchedule()
+
+  const once = async (): Promise<VisitResult> => {
+    const day = today()
+    publishedDay = day
+    const [token] = options.tokens()
+    publishedAddresses = ownAddresses()
+    const seen = await visitDht({
+      rendezvous: options.rendezvous,
+      protocol: options.rendezvousProtocol,
+      key: await keyOfDay(options.privateKey, day),
+      former: await Promise.all([day - 1, day + 1].map((other) => keyOfDay(options.privateKey, other))),
+      place: rendezvousKey(token, day),
+      places: [day, day - 1, day + 1].map((other) => rendezvousKey(token, other)),
+      own: network.addresses(),
+      isInside: options.isInside,
+      signal: ending.signal,
+    })
+    if (seen.seen !== null) options.outside.seenAt(seen.seen)
+    const [byAddress, byTable] = await Promise.all([
+      meet(network, seen.found, ending.signal),
+      joinRooms(seen, ending.signal),
+    ])
+    const met = byAddress + byTable
+    outcome = { ...seen, met }
+    connected = network.connected().length
+    const open = seen.statuses.filter(({ fault }) => fault === null).length
+    failingSince = open > 0 && seen.keepers > 0 ? null : (failingSince ?? performance.now())
+    options.count('rendezvous.visit', { reached: open > 0 ? 'yes' : 'no' })
+    options.log('debug', 'rendezvous.visit', { open, keepers: seen.keepers, found: seen.found.length, met })
+    return seen
+  }
+
+  const joinRooms = async ({ statuses }: VisitResult, signal: AbortSignal): Promise<number> => {
+    rooms.joinAt(statuses.flatMap(({ address, relays }) => (relays ? [address] : [])))
+    // Who can be dialled is connected by then.
+    await sleep(HEAD_START_MS, null, { signal })
+    // Its cluster knows the others, and newcomers ask.
+    return schedule.hasCluster(performance.now()) ? 0 : await rooms.meet()
+  }
+
+  const look = (): number => {
+    const now = performance.now()
+    rooms.joinNewRooms()
+    const { cluster, nodes } = options.status()
+    const silent = new Set(nodes.flatMap(({ id, alive }) => (alive ? [] : [id])))
+    schedule.sees(cluster.leader !== null, now)
+    schedule.stands(
+      {
+        // Others look under the days around theirs, and this clock may be new.
+        hasMoved: ownAddresses() !== publishedAddresses || Math.abs(today() - publishedDay) > 1,
+        callers: network.inboundPeers(),
+        isSilent: (member) => silent.has(member),
+      },
+      now,
+    )
+    return now
+  }
+  const live = async (): Promise<void> => {
+    while (!ending.signal.aborted) {
+      const [isKept, isReached] = await once().then(
+        ({ keepers, statuses }) => [keepers > 0, statuses.some(({ fault }) => fault === null)] as const,
+        (error: unknown) => {
+          options.log('warn', 'rendezvous.failed', { message: String(error) })
+          return [false, true] as const
+        },
+      )
+      const since = look()
+      schedule.visited(isKept, isReached, since)
+      // Machines that boot together spread out.
+      const spread = 0.75 + Math.random() / 2
+      for (let now = since; now - since < schedule.pauseMs(now) * spread; now = look())
+        await sleep(LOOK_MS, null, { signal: ending.signal })
+    }
+  }
+  const life = Promise.all([
+    live().catch(() => undefined),
+    watchObservedPort({ ...options, rooms }, ending.signal),
+  ])
+
+  return {
+    problems: () => {
+      // Who connected since may be the one not found.
+      const isSettled = schedule.hasCluster(performance.now()) || network.connected().length > connected
+      const isBrief = failingSince !== null && performance.now() - failingSince < FAILURE_REPORTED_MS
+      return outcome === null || isBrief ? [] : rendezvousProblems(outcome, isSettled)
+    },
+    stop: async () => {
+      ending.abort()
+      // Requests to a rendezvous end with the session.
+      await Promise.all([life, rooms.stop()])
+    },
+  }
+}
+
+async function meet(
+  network: RendezvousOptions['network'],
+  found: VisitResult['found'],
+  signal: AbortSignal,
+): Promise<number> {
+  const connected = new Set<string>(network.connected())
+  const reached = new Set(
+    network.known().flatMap(({ id, addresses }) => (connected.has(id) ? addresses : [])),
+  )
+  const others = found.filter((theirs) => !theirs.some((address) => reached.has(address)))
+  let met = found.length - others.length
+  const waiting = shuffled(others).slice(0, MEETINGS_MAX)
+  const work = async (): Promise<void> => {
+    for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop())
+      if (await network.dialStranger(next, signal)) met += 1
+  }
+  await Promise.all(Array.from({ length: MEETINGS_AT_ONCE }, work))
+  return met
+}
+
+/** The same after a restart, for one entry a day. Does not reveal the node's key. */
+export const keyOfDay = (privateKey: Uint8Array, day: number): Promise<PrivateKey> =>
+  generateKeyPairFromSeed(
+    'Ed25519',
+    new Uint8Array(hkdfSync('sha256', privateKey, '', `muster rendezvous ${day}`, 32)),
+  )

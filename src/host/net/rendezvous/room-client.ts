@@ -1,0 +1,339 @@
+/**
+ * This machine's sessions at rendezvous that relay: there machines ask for each other if dialling fails. The
+ * libp2p nodes are outside the private swarm, with throwaway keys.
+ *
+ * A session never moves, or everything relayed would end. After a token rotation this machine joins the new
+ * room, and stays in the old one for members that missed it.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import type { Connection, Libp2p, Stream } from '@libp2p/interface'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { createLibp2p } from 'libp2p'
+import { nodeId } from '../../../core/base/ids.ts'
+import { type Token, tableName } from '../../../core/base/token.ts'
+import { shuffled } from '../../base/shuffled.ts'
+import type { Mesh } from '../mesh/mesh.ts'
+import { type RelayTicket, requestTicket } from '../mesh/nat-traversal/udp-relay-tickets.ts'
+import type { Network } from '../p2p/network.ts'
+import type { RendezvousRelay } from '../p2p/relay/relay.ts'
+import { RELAYED_MAX } from '../p2p/relay/relay-budget.ts'
+import {
+  acceptOrReject,
+  RELAYED_PROTOCOL,
+  RelayRefusedError,
+  requestRelay,
+} from '../p2p/relay/relay-protocol.ts'
+import { RELAY_CODEC, textSchema } from '../p2p/relay/relay-requests.ts'
+import { TypedStream } from '../p2p/streams/typed-stream.ts'
+import { requestObservedPort } from './observed-port.ts'
+import {
+  OTHERS_BYTES_MAX,
+  othersSchema,
+  ROOM_KEEPALIVE_MS,
+  ROOM_PROTOCOL,
+  type RoomPlace,
+} from './protocol.ts'
+import { publicParts } from './public-node.ts'
+import { groupByRendezvous } from './rendezvous-addresses.ts'
+
+/** All machines choose the first ones that relay. */
+const RENDEZVOUS_MAX = 3
+/** Tokens that were the newest for a while, and are not configured. */
+const PASSING_MAX = 1
+/** After one visit; these know the others. */
+const MEETINGS_MAX = 8
+/** Long, as everything relayed ends with a session. */
+const ANSWER_MS = 20_000
+const PAUSE_MIN_MS = 1_000
+/** Some homes have only a session, and their line may come back after hours. */
+const PAUSE_MAX_MS = 30_000
+
+interface RoomClientOptions {
+  /** The newest first. */
+  readonly tokens: () => readonly Token[]
+  readonly network: Pick<Network, 'id' | 'connected' | 'upgradeStream'>
+}
+
+export class RoomClient implements RendezvousRelay {
+  readonly #options: RoomClientOptions
+  readonly #rendezvous = new Map<string, readonly Multiaddr[]>()
+  /** By name, the newest last. */
+  readonly #rooms = new Map<string, Room>()
+  #isOver = false
+
+  constructor(options: RoomClientOptions) {
+    this.#options = options
+  }
+
+  joinAt(addresses: readonly string[]): void {
+    for (const [id, each] of groupByRendezvous(addresses))
+      if (this.#rendezvous.size < RENDEZVOUS_MAX) this.#rendezvous.set(id, each)
+    this.joinNewRooms()
+  }
+
+  joinNewRooms(): void {
+    if (this.#isOver || this.#rendezvous.size === 0) return
+    const tokens = new Map(this.#options.tokens().map((token) => [tableName(token, null), token]))
+    for (const [name, token] of [...tokens].reverse()) {
+      const room = this.#rooms.get(name) ?? new Room(token, this.#options.network)
+      this.#rooms.set(name, room)
+      room.joinAt(this.#rendezvous)
+    }
+    const passing = [...this.#rooms].filter(([name]) => !tokens.has(name))
+    for (const [name, room] of passing.slice(0, -PASSING_MAX)) {
+      this.#rooms.delete(name)
+      void room.stop().catch(() => undefined)
+    }
+  }
+
+  get isOpen(): boolean {
+    return this.#newestFirst().some(({ sessions }) => sessions.some((session) => session.isOpen))
+  }
+
+  async meet(): Promise<number> {
+    let met = 0
+    for (const room of this.#newestFirst()) met += await room.meet()
+    return met
+  }
+
+  reach(peer: string): Promise<Stream> {
+    return this.#first(peer, (session, name) => session.reach(name))
+  }
+
+  /** Both ends ask in the same order. */
+  relayTicket(peer: string): Promise<RelayTicket> {
+    return this.#first(peer, (session, name) => session.relayTicket(name))
+  }
+
+  get connections(): readonly string[] {
+    return this.#newestFirst().flatMap(({ sessions }) =>
+      sessions.flatMap((session) => session.connection?.id ?? []),
+    )
+  }
+
+  async ports(mesh: Pick<Mesh, 'beacon'>): Promise<ReadonlyMap<string, string>> {
+    const sessions = this.#newestFirst()[0]?.sessions ?? []
+    const asked = await Promise.allSettled(sessions.map((session) => session.port(mesh)))
+    return new Map(asked.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : [])))
+  }
+
+  async stop(): Promise<void> {
+    this.#isOver = true
+    await Promise.all(this.#newestFirst().map((room) => room.stop()))
+  }
+
+  async #first<T>(peer: string, ask: (seat: RoomSession, name: string) => Promise<T>): Promise<T> {
+    let reason: unknown = new Error('no rendezvous server relays connections')
+    for (const { token, sessions } of this.#newestFirst()) {
+      const name = tableName(token, nodeId(peer))
+      for (const session of sessions) {
+        try {
+          return await ask(session, name)
+        } catch (error) {
+          reason = error
+        }
+      }
+    }
+    throw reason
+  }
+
+  #newestFirst(): readonly Room[] {
+    return [...this.#rooms.values()].reverse()
+  }
+}
+
+/**
+ * One token's sessions, with their own libp2p node: a node has one connection with a rendezvous, and a
+ * connection one session.
+ */
+class Room {
+  readonly token: Token
+  readonly #network: RoomClientOptions['network']
+  readonly #node: Promise<Libp2p>
+  readonly #sessions = new Map<string, RoomSession>()
+  readonly #ending = new AbortController()
+
+  constructor(token: Token, network: RoomClientOptions['network']) {
+    this.token = token
+    this.#network = network
+    this.#node = this.#start()
+  }
+
+  get sessions(): readonly RoomSession[] {
+    return [...this.#sessions.values()]
+  }
+
+  joinAt(rendezvous: ReadonlyMap<string, readonly Multiaddr[]>): void {
+    const place = { table: tableName(this.token, null), seat: tableName(this.token, this.#network.id) }
+    for (const [id, addresses] of rendezvous)
+      if (!this.#sessions.has(id))
+        this.#sessions.set(id, new RoomSession(this.#node, addresses, place, this.#ending.signal))
+  }
+
+  async meet(): Promise<number> {
+    const network = this.#network
+    const known = new Set([network.id, ...network.connected()].map((peer) => tableName(this.token, peer)))
+    let met = 0
+    for (const session of this.sessions) {
+      const others = await session.others().catch(() => [])
+      const strangers = others.filter((name) => !known.has(name))
+      met += others.length - strangers.length
+      const meeting = shuffled(strangers)
+        .slice(0, MEETINGS_MAX)
+        .map(async (name) => {
+          await network.upgradeStream(await session.reach(name), null)
+          known.add(name)
+          met += 1
+        })
+      await Promise.allSettled(meeting)
+    }
+    return met
+  }
+
+  async stop(): Promise<void> {
+    this.#ending.abort()
+    await (await this.#node).stop()
+  }
+
+  async #start(): Promise<Libp2p> {
+    const node = await createLibp2p({
+      privateKey: await generateKeyPair('Ed25519'),
+      ...publicParts(),
+      connectionManager: { reconnectRetries: 0 },
+    })
+    const take = async (stream: Stream): Promise<void> => {
+      await acceptOrReject(stream, async (offered, signal) => {
+        await offered.receive(textSchema, signal)
+        // Now the other end has to prove the token.
+        return () => void this.#network.upgradeStream(offered.frames.unwrap(), null).catch(() => undefined)
+      })
+    }
+    await node.handle(RELAYED_PROTOCOL, take, { maxInboundStreams: RELAYED_MAX })
+    return node
+  }
+}
+
+interface OpenSession {
+  readonly connection: Connection
+  readonly conversation: TypedStream
+  lost: () => void
+}
+
+class RoomSession {
+  readonly #node: Promise<Libp2p>
+  readonly #addresses: readonly Multiaddr[]
+  readonly #place: RoomPlace
+  #current: OpenSession | null = null
+  #last: Promise<readonly string[]> = Promise.resolve([])
+
+  constructor(node: Promise<Libp2p>, addresses: readonly Multiaddr[], place: RoomPlace, ending: AbortSignal) {
+    this.#node = node
+    this.#addresses = addresses
+    this.#place = place
+    void this.#live(ending)
+  }
+
+  get isOpen(): boolean {
+    return this.#current !== null
+  }
+
+  get connection(): Connection | null {
+    return this.#current?.connection ?? null
+  }
+
+  others(): Promise<readonly string[]> {
+    this.#last = this.#last.catch(() => []).then(() => this.#ask())
+    return this.#last
+  }
+
+  async reach(name: string): Promise<Stream> {
+    const connection = this.#connection()
+    try {
+      return await requestRelay(name, connection, RELAYED_MAX)
+    } catch (error) {
+      // Perhaps a router dropped the connection; this reopens the session.
+      if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
+      throw error
+    }
+  }
+
+  async relayTicket(name: string): Promise<RelayTicket> {
+    return await requestTicket(name, this.#connection())
+  }
+
+  async port(mesh: Pick<Mesh, 'beacon'>): Promise<readonly [string, string]> {
+    const connection = this.#connection()
+    return [connection.remotePeer.toString(), await requestObservedPort(connection, this.#addresses, mesh)]
+  }
+
+  #connection(): Connection {
+    if (this.#current === null) throw new Error('there is no session with the rendezvous server')
+    return this.#current.connection
+  }
+
+  async #live(ending: AbortSignal): Promise<void> {
+    for (let failures = 0; !ending.aborted; failures += 1) {
+      try {
+        for (; ; failures = 0) {
+          await this.others()
+          await this.#pause()
+        }
+      } catch {
+        const pauseMs = Math.min(PAUSE_MIN_MS * 2 ** failures, PAUSE_MAX_MS) * (0.75 + Math.random() / 2)
+        await sleep(pauseMs, null, { signal: ending }).catch(() => undefined)
+      }
+    }
+  }
+
+  /** Until the next keepalive, or the session's loss. One promise for the whole session would leak. */
+  #pause(): Promise<void> {
+    return new Promise((resolve) => {
+      const opened = this.#current
+      if (opened === null) return resolve()
+      const timer = setTimeout(resolve, ROOM_KEEPALIVE_MS)
+      opened.lost = () => {
+        clearTimeout(timer)
+        resolve()
+      }
+    })
+  }
+
+  async #ask(): Promise<readonly string[]> {
+    const signal = AbortSignal.timeout(ANSWER_MS)
+    try {
+      const isNew = this.#current === null
+      const { conversation } = this.#current ?? (await this.#open(signal))
+      await conversation.send(isNew ? JSON.stringify(this.#place) : 'who is here?')
+      const { others } = othersSchema.parse(JSON.parse(await conversation.receive(textSchema, signal)))
+      if (others === null) throw new Error('the rendezvous server is full')
+      return others
+    } catch (error) {
+      this.#leave()
+      throw error
+    }
+  }
+
+  async #open(signal: AbortSignal): Promise<OpenSession> {
+    const node = await this.#node
+    const connection = await node.dial([...this.#addresses], { signal })
+    const stream = await connection.newStream(ROOM_PROTOCOL, { signal })
+    const opened: OpenSession = {
+      connection,
+      conversation: new TypedStream(stream, { ...RELAY_CODEC, frameBytesMax: OTHERS_BYTES_MAX }),
+      lost: () => undefined,
+    }
+    connection.addEventListener('close', () => {
+      if (this.#current === opened) this.#current = null
+      opened.lost()
+    })
+    this.#current = opened
+    return opened
+  }
+
+  /** What does not answer is dead, with everything relayed. */
+  #leave(): void {
+    this.#current?.connection.abort(new Error('the session is given up'))
+    this.#current = null
+  }
+}

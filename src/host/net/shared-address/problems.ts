@@ -1,0 +1,41 @@
+import type { HostProblem } from '../../../core/plan/orders.ts'
+
+const OTHER = 'choose another free address with `muster config set address IP`'
+const KUBE_VIP =
+  'If it is kube-vip on a server: `muster config unset distribution.kubevip`, then, once `muster rollout status` says done, `kubectl -n kube-system delete daemonset kube-vip`'
+
+/** @param mac null if unknown */
+export const taken = (address: string, mac: string | null): HostProblem => ({
+  code: 'address.taken',
+  severity: 'error',
+  message: `another machine${mac === null ? '' : ` (${mac})`} already uses the shared address ${address}, so no server takes it`,
+  hint: `find that machine and give it another address, or ${OTHER}. ${KUBE_VIP}`,
+})
+
+export const contested = (address: string, mac: string): HostProblem => ({
+  code: 'address.contested',
+  severity: 'error',
+  message: `another machine (${mac}) also uses the shared address ${address}, so some clients reach that machine instead`,
+  hint: `find that machine and give it another address, or ${OTHER}. ${KUBE_VIP}`,
+})
+
+export const outside = (address: string): HostProblem => ({
+  code: 'address.no-network',
+  severity: 'warning',
+  message: `this server is not in the network of the shared address ${address}, so it cannot hold that address`,
+  hint: `connect it to that network; if no server is in that network, ${OTHER}`,
+})
+
+export const ownAddress = (address: string, card: string): HostProblem => ({
+  code: 'address.own',
+  severity: 'error',
+  message: `the shared address ${address} is this machine’s own address (${card})`,
+  hint: `give this machine another address, or ${OTHER}. ${KUBE_VIP}`,
+})
+
+export const notSet = (address: string, why: string): HostProblem => ({
+  code: 'address.not-set',
+  severity: 'error',
+  message: `cannot set or remove the shared address ${address} on this machine: ${why}`,
+  hint: 'another server takes it meanwhile; fix this error, so that this server can hold it again',
+})

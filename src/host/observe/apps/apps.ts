@@ -1,0 +1,187 @@
+/**
+ * What Kubernetes made of the plan's manifests, on every machine. A working server reads it back itself. All
+ * others ask one, often while a manifest is not applied, and rarely after that.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
+import type { LogFields } from '../../../core/events.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import { pollEvery } from '../../base/shared-timer.ts'
+import {
+  type LocalControlPlane,
+  leadsControlPlane,
+  parseKubeconfig,
+  runsControlPlane,
+} from '../../distribution/control-plane.ts'
+import { connectKubernetes } from '../../distribution/kubernetes/api.ts'
+import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
+import { InquiryError } from '../inquiry/protocol.ts'
+import {
+  type AppObject,
+  type AppReport,
+  type AppState,
+  appObjectSchema,
+  appStateSchema,
+  REASON_MAX,
+} from './app-report.ts'
+import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
+
+export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'now'> {
+  manifests(): readonly PlannedManifest[]
+  readonly ask: InquiryRouter['ask']
+  withoutSecrets(text: string): string
+  log(level: 'warn', event: string, fields: LogFields): void
+}
+
+export interface Apps {
+  list(withObjects: boolean): Promise<AppReport[]>
+  /** This server's answer to another member. @throws InquiryError if it cannot know */
+  answer(withObjects: boolean): AsyncIterable<AppsItem>
+  problems(): HostProblem[]
+  stop(): void
+}
+
+/** A frame is too small for all objects of a large manifest, so they follow their app one by one. */
+const itemSchema = z.union([
+  z.object({ app: appStateSchema, hasObjects: z.boolean() }),
+  z.object({ object: appObjectSchema }),
+])
+type AppsItem = z.infer<typeof itemSchema>
+
+const POLL_MS = 5_000
+const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
+/** Servers answer one question a second from each member. */
+const ASK_AGAIN_MS = 1_500
+const ANSWER_MS = { states: 8_000, objects: 100_000 } as const
+/** A list does not wait longer for a look that is under way. */
+const LIST_WAIT_MS = 3_000
+const ITEMS_MAX = 50_000
+
+export function startApps(options: AppsOptions): Apps {
+  const { manifests, status } = options
+  const readBack = new ReadBack({ ...options, now: () => performance.now() })
+  let known: readonly AppState[] = []
+  let askedAt = Number.NEGATIVE_INFINITY
+  let looking: Promise<void> | null = null
+  let lastError = ''
+
+  const states = (): AppState[] =>
+    manifests().map(
+      ({ name, sha256 }) =>
+        known.find((each) => each.name === name && each.sha256 === sha256) ?? {
+          ...{ name, sha256, state: 'pending', reason: null },
+        },
+    )
+
+  const readHere = async (): Promise<void> => {
+    const kind = options.distribution()?.kind ?? 'none'
+    if (!isKubernetes(kind)) return
+    const { server, credentials } = parseKubeconfig(await options.kubeconfig())
+    const api = connectKubernetes(server, credentials)
+    try {
+      await readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) })
+    } finally {
+      api.close()
+      known = readBack.states().map((app) => ({
+        ...app,
+        reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
+      }))
+    }
+  }
+
+  /** Returns null if no server answers. */
+  const askServers = async (objects: boolean): Promise<AppReport[] | null> => {
+    const { self, nodes, cluster } = status()
+    const servers = nodes
+      .filter(({ id, role, alive }) => role === 'server' && alive && id !== self.id)
+      .sort((a, b) => Number(b.id === cluster.leader) - Number(a.id === cluster.leader))
+    for (const { id } of servers) {
+      const signal = AbortSignal.timeout(objects ? ANSWER_MS.objects : ANSWER_MS.states)
+      const said = await options
+        .ask(id, { about: 'manifests', objects }, signal)
+        .then(reportsOf)
+        .catch(() => null)
+      // A truncated answer ends like a complete one.
+      if (said !== null && !signal.aborted) return said
+    }
+    return null
+  }
+
+  const lookOnce = async (isWanted: boolean): Promise<void> => {
+    const isDue = readBack.follow(manifests())
+    if (!isDue) return
+    if (runsControlPlane(options)) return await readHere()
+    const isOpen = states().some(({ state }) => state !== 'applied')
+    const everyMs = isWanted ? ASK_AGAIN_MS : isOpen ? ASK_MS.open : ASK_MS.applied
+    if (manifests().length === 0 || performance.now() - askedAt < everyMs) return
+    askedAt = performance.now()
+    known = (await askServers(false))?.map(({ objects: _, ...app }) => app) ?? known
+  }
+
+  const look = (isWanted: boolean): Promise<void> => {
+    looking ??= lookOnce(isWanted)
+      .then(() => '', errorText)
+      .then((message) => {
+        if (message !== '' && message !== lastError) options.log('warn', 'apps.not-read', { message })
+        lastError = message
+        looking = null
+      })
+    return looking
+  }
+
+  const lookBriefly = (): Promise<unknown> =>
+    Promise.race([look(true), sleep(LIST_WAIT_MS, null, { ref: false })])
+
+  return {
+    async list(withObjects) {
+      await lookBriefly()
+      const apps: AppReport[] = []
+      for (const app of states())
+        apps.push({ ...app, objects: withObjects ? await readBack.objectsOf(app.name) : null })
+      if (!withObjects || apps.every(({ objects }) => objects !== null)) return apps
+      const told = (await askServers(true)) ?? []
+      return apps.map((app) => ({
+        ...app,
+        objects: app.objects ?? told.find(({ sha256 }) => sha256 === app.sha256)?.objects ?? null,
+      }))
+    },
+    async *answer(withObjects) {
+      if (!withObjects && !runsControlPlane(options))
+        throw new InquiryError(
+          'MUSTER_E_NO_KUBERNETES',
+          'it does not run the Kubernetes API',
+          'ask a server that is ready',
+        )
+      if (runsControlPlane(options)) await lookBriefly()
+      readBack.follow(manifests())
+      for (const app of states()) {
+        const objects = withObjects ? await readBack.objectsOf(app.name) : null
+        yield { app, hasObjects: objects !== null }
+        for (const object of objects ?? []) yield { object }
+      }
+    },
+    problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),
+    stop: pollEvery(POLL_MS, () => void look(false)),
+  }
+}
+
+async function reportsOf(items: AsyncIterable<unknown>): Promise<AppReport[]> {
+  const apps: (AppState & { objects: AppObject[] | null })[] = []
+  let count = 0
+  for await (const given of items) {
+    if (++count > ITEMS_MAX) throw new Error('the answer is too long')
+    const item = itemSchema.parse(given)
+    if ('app' in item) apps.push({ ...item.app, objects: item.hasObjects ? [] : null })
+    else apps.at(-1)?.objects?.push(item.object)
+  }
+  return apps
+}
+
+const refusedApp = ({ name, reason }: AppState): HostProblem => ({
+  code: `app.refused.${name}`,
+  severity: 'error',
+  message: `the manifest ${name} is refused by Kubernetes: ${reason}`,
+  hint: `correct it and run \`muster app apply FILE --name ${name}\`, or take it out with \`muster app remove ${name}\`; it is tried again until then`,
+})

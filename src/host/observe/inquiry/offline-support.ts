@@ -1,0 +1,70 @@
+/** A support archive's files from the disk, if no daemon runs. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import type { Token } from '../../../core/base/token.ts'
+import { startJournal } from '../journal/journal.ts'
+import { secretsIn } from '../journal/known-secrets.ts'
+import {
+  passwordEncodings,
+  passwordsInFiles,
+  type SettingsWithPasswords,
+  tokenEncodings,
+} from '../journal/own-secrets.ts'
+import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
+import { Redactor } from '../journal/redactor.ts'
+import type { DaemonPaths } from '../left-running.ts'
+import { CHECK_NAMES, type PreflightConfig, runCheck } from '../preflight/checks.ts'
+import { checkEnvironment } from '../preflight/environment.ts'
+import { type SupportFilePiece, supportFiles } from './support-files.ts'
+
+export { pieceSchema, type SupportFilePiece } from './support-files.ts'
+
+export interface OfflineSupportOptions {
+  readonly config: DaemonPaths &
+    SettingsWithPasswords &
+    Omit<PreflightConfig, 'cluster' | 'mayServe'> & {
+      readonly settings: { readonly cluster: ClusterSettings }
+      readonly token: Token
+    }
+  readonly version: string
+  /** As files, by name, without their secrets. */
+  readonly settings: Readonly<Record<string, string>>
+}
+
+export async function* offlineSupportFiles(
+  { config, version, settings }: OfflineSupportOptions,
+  signal: AbortSignal,
+): AsyncGenerator<SupportFilePiece> {
+  const { cluster } = config.settings
+  const secrets = [
+    ...tokenEncodings(config.token),
+    ...passwordEncodings(config),
+    ...passwordsInFiles(config),
+    ...(await secretsIn(secretPathsOf(config))),
+  ]
+  const kind = (['k3s', 'k0s', 'etcd'] as const).find((name) => existsSync(join(config.stateDirectory, name)))
+  const journal = startJournal({
+    log: { subscribe: () => () => undefined },
+    unit: 'muster.service',
+    program: () => (kind === undefined ? null : programLogOf(kind, config)),
+    secrets: async () => secrets,
+  })
+  const looked = CHECK_NAMES.map(async (name) => ({
+    name,
+    about: '',
+    problems: await runCheck(name, { ...config, cluster, mayServe: true }),
+  }))
+  const parts = {
+    version,
+    status: null,
+    history: [],
+    events: [],
+    paths: () => ({}),
+    checks: async () => [...(await Promise.all(looked)), ...(await checkEnvironment({ cluster, peers: [] }))],
+    settings: () => settings,
+    journal,
+    censor: new Redactor(secrets),
+  }
+  yield* supportFiles(parts, signal)
+}

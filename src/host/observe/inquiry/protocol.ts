@@ -1,0 +1,78 @@
+/**
+ * Inquiries: what a person asks a machine through another one, such as its logs. Each has its own stream,
+ * answered in JSON frames: `begin`, items, and `end` or `error`. Older releases refuse questions that they do
+ * not know.
+ */
+import * as z from 'zod'
+import { HintedError } from '../../../core/base/hinted-error.ts'
+import type { NodeId } from '../../../core/base/ids.ts'
+import { artefactSchema } from '../../../core/file-sources.ts'
+import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
+import type { RequestType } from '../../net/p2p/streams/request-response.ts'
+import { jsonCodec } from '../../net/p2p/streams/typed-stream.ts'
+import { LOG_LINES_MAX } from '../journal/journal.ts'
+
+const PROTOCOL = '/muster/inquiry/1'
+/** For following a few logs, beside a support archive. */
+const STREAMS_MAX = 8
+export const QUESTION_BYTES_MAX = 4 * 1024
+/** The longest log line, fully escaped. */
+const ANSWER_BYTES_MAX = 64 * 1024
+const BEGIN_MS = 10_000
+
+export const questionSchema = z.discriminatedUnion('about', [
+  z.object({
+    about: z.literal('logs'),
+    of: z.enum(['muster', 'program', 'all']),
+    ageMs: z.number().int().min(0).nullable(),
+    lines: z.number().int().min(0).max(LOG_LINES_MAX),
+    follow: z.boolean(),
+  }),
+  /** Events for people: the stored ones, and with `follow` also new ones. */
+  z.object({ about: z.literal('events'), follow: z.boolean() }),
+  /** Which of these events the webhook already has. */
+  z.object({ about: z.literal('told'), ids: z.array(z.string().max(256)).max(32).readonly() }),
+  /** How much of the machine is in use, and how old its newest backup is (host/health). */
+  z.object({ about: z.literal('health') }),
+  z.object({ about: z.literal('apps') }),
+  /** What Kubernetes made of the plan's manifests (host/apps). */
+  z.object({ about: z.literal('manifests'), objects: z.boolean() }),
+  /** Which k3s or k0s a server has. The file itself comes as all files do. */
+  z.object({ about: z.literal('program'), ...programRequestSchema.shape }),
+  /** A server asks another to fetch and keep a manifest's text. One item says that it has. */
+  z.object({ about: z.literal('store'), ...artefactSchema.pick({ name: true, sha256: true }).shape }),
+  z.object({ about: z.literal('support') }),
+])
+export type InquiryQuestion = z.infer<typeof questionSchema>
+
+export const replySchema = z.discriminatedUnion('k', [
+  z.object({ k: z.literal('begin') }),
+  z.object({ k: z.literal('item'), item: z.unknown() }),
+  z.object({ k: z.literal('end') }),
+  z.object({
+    k: z.literal('error'),
+    code: z.string().max(64),
+    message: z.string().max(1_024),
+    hint: z.string().max(1_024),
+  }),
+])
+export type InquiryReply = z.infer<typeof replySchema>
+
+export const INQUIRY: RequestType<InquiryQuestion, InquiryReply> = {
+  protocol: PROTOCOL,
+  form: jsonCodec({ frameBytesMax: ANSWER_BYTES_MAX }),
+  ...{ question: questionSchema, answer: replySchema },
+  streamsMax: STREAMS_MAX,
+  answerMs: BEGIN_MS,
+}
+
+export class InquiryError extends HintedError {
+  override readonly name = 'InquiryError'
+}
+
+/** @param from absent if this machine asks itself */
+export type AnswerInquiry = (
+  question: InquiryQuestion,
+  signal: AbortSignal,
+  from?: NodeId,
+) => AsyncIterable<unknown>

@@ -1,0 +1,178 @@
+/** What a daemon tells people beyond its status: any machine's logs, events and support archives. */
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import type { Token } from '../../../core/base/token.ts'
+import type { CommandAnswer } from '../../../core/plan/commands.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { OnBug } from '../../../core/status/guard.ts'
+import type { Notice } from '../../../core/status/notices.ts'
+import type { Log } from '../../base/log/log.ts'
+import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes/program/from-servers.ts'
+import type { Content } from '../../downloads/content.ts'
+import type { CoreDriver } from '../../state/core-driver.ts'
+import type { Identity } from '../../state/identity/identity.ts'
+import type { LocalHealth } from '../health/local-health.ts'
+import { startJournal } from '../journal/journal.ts'
+import { ownSystemdUnit } from '../journal/journald.ts'
+import { secretsIn } from '../journal/known-secrets.ts'
+import { ownSecrets, passwordsInFiles, type SettingsWithPasswords } from '../journal/own-secrets.ts'
+import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
+import { Redactor } from '../journal/redactor.ts'
+import type { DaemonPaths } from '../left-running.ts'
+import { startNotices } from '../notices/delivery.ts'
+import type { Webhook } from '../notices/webhook.ts'
+import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../preflight/checks.ts'
+import { checkEnvironment, type DoctorFinding } from '../preflight/environment.ts'
+import { deliveredByOthers } from './delivered-events.ts'
+import { type InquiryRouter, startInquiryRouter } from './inquiry-router.ts'
+import type { AnswerInquiry } from './protocol.ts'
+import { supportFiles } from './support-files.ts'
+
+export interface InquiryOptions {
+  readonly config: DaemonPaths &
+    SettingsWithPasswords &
+    Omit<PreflightConfig, 'cluster' | 'mayServe'> & {
+      readonly settings: { readonly cluster: ClusterSettings }
+      readonly events: Pick<Webhook, 'url' | 'key' | 'format'> | null
+      readonly origin: { readonly caFile: string | null }
+    }
+  readonly version: string
+  readonly log: Log
+  readonly onBug: OnBug
+  readonly driver: Pick<CoreDriver, 'status' | 'history' | 'settings' | 'isMember'>
+  readonly identity: Identity
+  readonly tokens: () => readonly Token[]
+  /** How the mesh's datagrams reached each peer lately. */
+  readonly paths: () => object
+  readonly health: LocalHealth
+  readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
+  readonly content: Pick<Content, 'adoptFromPeer'>
+  readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
+  readonly settings: () => Readonly<Record<string, string>>
+}
+
+export interface Inquiry extends InquiryRouter {
+  testEvent(): Promise<CommandAnswer>
+  problems(): HostProblem[]
+}
+
+export function startInquiry(parts: InquiryOptions): Inquiry {
+  const { config, version, log, driver, identity, tokens, paths, settings, health } = parts
+  const { status, history } = driver
+  const secrets = async (): Promise<string[]> => [
+    ...ownSecrets(identity, tokens(), config),
+    ...passwordsInFiles(config),
+    ...(await secretsIn(secretPathsOf(config))),
+  ]
+  const journal = startJournal({
+    log,
+    unit: ownSystemdUnit(process.env),
+    program: () => {
+      const kind = driver.settings()?.settings.distribution
+      return kind === undefined ? null : programLogOf(kind, config)
+    },
+    secrets,
+  })
+  const notices = startNotices({
+    directory: config.stateDirectory,
+    status,
+    history,
+    webhook: config.events && {
+      ...config.events,
+      origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+    },
+    deliveredByOthers: (ids, signal) => deliveredByOthers(inquiries, status(), ids, signal),
+    log: log.write,
+    onBug: parts.onBug,
+  })
+  const checks = async (): Promise<DoctorFinding[]> => {
+    const { cluster } = config.settings
+    const names = CHECKS_BESIDE_MESH.map(async (name) => {
+      const problems = await runCheck(name, { ...config, cluster, mayServe: true })
+      return { name, about: '', problems }
+    })
+    return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
+  }
+
+  const answer: AnswerInquiry = async function* (question, signal, from) {
+    switch (question.about) {
+      case 'logs':
+        return yield* journal.read(question, signal)
+      case 'events':
+        return yield* eventsOf(notices, question.follow, signal)
+      case 'told':
+        return yield* notices.delivered(question.ids)
+      case 'health':
+        return yield await health.machine()
+      case 'apps':
+        return yield* new Redactor(await secrets()).redactAll(await health.apps())
+      case 'manifests':
+        return yield* parts.manifests(question.objects)
+      case 'program': {
+        const given = await parts.give(question)
+        if (given !== null) yield given
+        return
+      }
+      case 'store':
+        if (!status().nodes.some(({ id, role }) => id === from && role === 'server')) return
+        await parts.content.adoptFromPeer(question, signal)
+        return yield question.sha256
+      case 'support': {
+        const censor = new Redactor(await secrets())
+        const events = notices.recent()
+        const files = {
+          version,
+          status: status(),
+          history: history(),
+          events,
+          paths,
+          checks,
+          settings,
+          journal,
+          censor,
+        }
+        return yield* supportFiles(files, signal)
+      }
+    }
+  }
+  const inquiries = startInquiryRouter({ status, isMember: driver.isMember, log: log.write, answer })
+  return {
+    ...inquiries,
+    testEvent: notices.test,
+    problems: notices.problems,
+    async stop() {
+      await inquiries.stop()
+      await notices.stop()
+      journal.stop()
+    },
+  }
+}
+
+async function* eventsOf(
+  notices: Pick<ReturnType<typeof startNotices>, 'recent' | 'follow'>,
+  follow: boolean,
+  signal: AbortSignal,
+): AsyncGenerator<Notice> {
+  const waiting: Notice[] = [...notices.recent()]
+  let wake = (): void => undefined
+  const end = follow
+    ? notices.follow((notice) => {
+        waiting.push(notice)
+        wake()
+      })
+    : () => undefined
+  const leave = (): void => wake()
+  signal.addEventListener('abort', leave)
+  try {
+    for (;;) {
+      yield* waiting.splice(0)
+      if (!follow || signal.aborted) return
+      if (waiting.length > 0) continue
+      await new Promise<void>((resolve) => {
+        wake = resolve
+      })
+    }
+  } finally {
+    signal.removeEventListener('abort', leave)
+    end()
+  }
+}

@@ -1,0 +1,53 @@
+/**
+ * Redacts secrets in facts and problems: failing programs' output goes into the plan, onto the page, to
+ * webhooks.
+ */
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { OsFacts } from '../../../core/plan/os.ts'
+import { Redactor } from './redactor.ts'
+
+export class FactRedactor {
+  #censor = new Redactor([])
+
+  constructor(known: readonly string[]) {
+    this.setSecrets(known)
+  }
+
+  setSecrets(known: readonly string[]): void {
+    this.#censor = new Redactor(known.flatMap(andHalves))
+  }
+
+  text(text: string): string {
+    return this.#censor.redact(text)
+  }
+
+  problems(problems: readonly HostProblem[]): HostProblem[] {
+    return problems.map((problem) => ({
+      ...problem,
+      message: this.#censor.redact(problem.message),
+      hint: this.#censor.redact(problem.hint),
+    }))
+  }
+
+  facts<T extends { readonly problems: readonly HostProblem[] }>(facts: T): T {
+    return { ...facts, problems: this.problems(facts.problems) }
+  }
+
+  osFacts(facts: OsFacts): OsFacts {
+    const { ailment, fallback, problem } = facts
+    return {
+      ...facts,
+      ailment: ailment && this.#censor.redact(ailment),
+      fallback: fallback && { ...fallback, reason: this.#censor.redact(fallback.reason) },
+      problem: problem && this.#censor.redact(problem),
+    }
+  }
+}
+
+/** Output may be cut in the middle of a secret. */
+function andHalves(text: string): string[] {
+  // Half of an address may begin another one.
+  if (text.includes('://')) return [text]
+  const half = Math.ceil(text.length / 2)
+  return [text, text.slice(0, half), text.slice(-half)]
+}

@@ -1,0 +1,92 @@
+import { readFileSync } from 'node:fs'
+import { execa } from 'execa'
+import * as z from 'zod'
+import { jsonOrNull } from '../../base/files/json.ts'
+import { textLines } from '../../base/files/text-lines.ts'
+import type { LogEvent } from '../../base/log/log.ts'
+import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-line.ts'
+import { type LogReader, linesOf } from './log-reader.ts'
+
+/** For slow SD cards. What was read until then counts. */
+const READ_MS = 15_000
+/** Lines are about 1 KiB each. */
+const READ_MAX = 16 * 1024 * 1024
+
+const entrySchema = z.object({
+  /** Bytes if not UTF-8. */
+  MESSAGE: z.union([z.string(), z.array(z.number())]),
+  __REALTIME_TIMESTAMP: z.string().regex(/^\d{1,18}$/),
+  __CURSOR: z.string(),
+})
+
+const eventSchema = z
+  .object({ at: z.string(), level: z.enum(['debug', 'info', 'warn', 'error']), event: z.string() })
+  .catchall(z.union([z.string(), z.number(), z.boolean(), z.null()]))
+
+export function ownSystemdUnit(env: Readonly<Record<string, string | undefined>>): string | null {
+  if (env.JOURNAL_STREAM === undefined) return null
+  try {
+    return /\/([\w@.\\-]+\.service)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1] ?? null
+  } catch {
+    return null
+  }
+}
+
+export function journalReader(source: LogSource, units: readonly string[]): LogReader {
+  let cursor: string | null = null
+  const argumentsFor = (more: readonly string[]): string[] => [
+    ...units.map((unit) => `--unit=${unit}`),
+    // Without --all, messages above 4 KiB come as null.
+    ...['--output=json', '--output-fields=MESSAGE', '--all', '--no-pager', '--quiet'],
+    ...more,
+  ]
+  const lineOf = (text: string): LogLine | null => {
+    const entry = entrySchema.safeParse(jsonOrNull(text))
+    if (!entry.success) return null
+    cursor = entry.data.__CURSOR
+    return lineOfEntry(source, entry.data)
+  }
+  return {
+    async recent({ since, lines }) {
+      const from = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]
+      const { stdout } = await execa('journalctl', argumentsFor([`--lines=${lines}`, ...from]), {
+        reject: false,
+        timeout: READ_MS,
+        maxBuffer: READ_MAX,
+      })
+      return await linesOf((stdout ?? '').split('\n'), lineOf)
+    },
+    follow(onLine) {
+      const from = cursor === null ? '--lines=0' : `--after-cursor=${cursor}`
+      const reading = execa('journalctl', argumentsFor(['--follow', from]), {
+        reject: false,
+        buffer: false,
+        stdin: 'ignore',
+        stderr: 'ignore',
+      })
+      void (async () => {
+        for await (const text of textLines(reading.stdout)) {
+          const line = lineOf(text)
+          if (line !== null) onLine(line)
+        }
+      })().catch(() => undefined)
+      return () => void reading.kill()
+    },
+  }
+}
+
+function lineOfEntry(source: LogSource, entry: z.infer<typeof entrySchema>): LogLine {
+  const { MESSAGE: said, __REALTIME_TIMESTAMP: microseconds } = entry
+  const message = typeof said === 'string' ? said : Buffer.from(said).toString('utf8')
+  const event = source === 'muster' ? eventIn(message) : null
+  if (event !== null) return lineOfEvent(event)
+  return lineOfProgram(source, message, new Date(Number(microseconds) / 1_000).toISOString())
+}
+
+/** Null for output of a program that muster started. */
+function eventIn(message: string): LogEvent | null {
+  const found = eventSchema.safeParse(message.startsWith('{') ? jsonOrNull(message) : null)
+  if (!found.success) return null
+  const { at, level, event, ...fields } = found.data
+  return { at, level, event, fields }
+}

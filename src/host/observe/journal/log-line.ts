@@ -1,0 +1,56 @@
+import * as z from 'zod'
+import type { LogEvent } from '../../base/log/log.ts'
+
+export const LOG_SOURCES = ['muster', 'k3s', 'k0s', 'etcd'] as const
+export type LogSource = (typeof LOG_SOURCES)[number]
+export type ProgramLogSource = Exclude<LogSource, 'muster'>
+
+/** Dumped documents are longer. */
+const TEXT_MAX = 4_096
+/** Cut before redaction, which changes the length. */
+const RAW_MAX = 4 * TEXT_MAX
+
+export const logLineSchema = z.object({
+  /** RFC 3339, by the writer's clock; null if unknown. */
+  at: z.string().max(64).nullable(),
+  source: z.enum(LOG_SOURCES),
+  level: z.enum(['debug', 'info', 'warn', 'error']).nullable(),
+  /** muster's event, or another program's line. */
+  text: z.string().max(TEXT_MAX + 1),
+  fields: z.record(z.string(), z.union([z.string(), z.number(), z.boolean(), z.null()])),
+})
+export type LogLine = z.infer<typeof logLineSchema>
+
+export const lineOfEvent = ({ at, level, event, fields }: LogEvent): LogLine => ({
+  at,
+  source: 'muster',
+  level,
+  text: event,
+  fields,
+})
+
+export function lineOfProgram(source: LogSource, text: string, at: string | null): LogLine {
+  return { at: at ?? timeIn(text), source, level: levelIn(text), text: text.slice(0, RAW_MAX), fields: {} }
+}
+
+/** Only after redaction, which would not recognise a cut secret. */
+export const clipped = (text: string): string =>
+  text.length <= TEXT_MAX ? text : `${text.slice(0, TEXT_MAX)}…`
+
+/** logrus writes `time="…"`, zap `"ts":"…"` or seconds since 1970. */
+function timeIn(text: string): string | null {
+  const [, written, seconds] = /(?:\btime="|"ts":")([^"]{10,40})"|"ts":(\d{9,11}(?:\.\d+)?)/.exec(text) ?? []
+  const at = seconds === undefined ? Date.parse(written ?? '') : Number(seconds) * 1_000
+  return Number.isFinite(at) ? new Date(at).toISOString() : null
+}
+
+const KLOG = { I: 'info', W: 'warn', E: 'error', F: 'error' } as const
+
+function levelIn(text: string): LogLine['level'] {
+  const [, klog] = /^([IWEF])\d{4} [\d:.]+ /.exec(text) ?? []
+  if (klog !== undefined) return KLOG[klog as keyof typeof KLOG]
+  const [, word = ''] = /(?:\blevel=|"level":")(\w+)/.exec(text) ?? []
+  if (/^(error|fatal|panic|dpanic)$/.test(word)) return 'error'
+  if (/^warn(ing)?$/.test(word)) return 'warn'
+  return word === 'info' || word === 'debug' ? word : null
+}

@@ -1,0 +1,70 @@
+/** muster's own secrets: keys, tokens, passwords from the configuration. */
+import type { Secret } from '../../../core/base/secret.ts'
+import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
+import { readKeys } from '../../distribution/backups/s3-keys.ts'
+import type { Identity } from '../../state/identity/identity.ts'
+import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
+
+export interface SettingsWithPasswords {
+  readonly k3s: { readonly externalDb: Secret<string> | null }
+  readonly os: { readonly registries: ReadonlyMap<string, { readonly password: Secret<string> | null }> }
+  readonly origin: { readonly proxies: Secret<Readonly<Record<string, string>>> }
+  readonly backups: { readonly s3: { readonly credentialsFile: string } | null }
+  readonly events: { readonly url: Secret<string>; readonly key: Secret<string> | null } | null
+}
+
+export function ownSecrets(
+  identity: Identity,
+  tokens: readonly Token[],
+  settings: SettingsWithPasswords,
+): string[] {
+  const keys = [identity.privateKeyProtobuf, identity.sealKey.privateKey, identity.wireguard.privateKey]
+  // libp2p's encoding ends with the Ed25519 key: seed, then public key, 64 bytes.
+  const seed = identity.privateKeyProtobuf.reveal().slice(-64, -32)
+  return [
+    ...[...keys.map((key) => key.reveal()), seed].flatMap(encodingsOfBytes),
+    ...tokens.flatMap(tokenEncodings),
+    ...passwordEncodings(settings),
+  ]
+}
+
+export const tokenEncodings = (token: Token): string[] => [
+  ...encodingsOfText(encodeToken(token)),
+  ...encodingsOfBytes(token.secret.reveal()),
+  ...encodingsOfBytes(deriveKeys(token).psk.reveal()),
+]
+
+/** muster rereads them each time. */
+export function passwordsInFiles({ backups }: Pick<SettingsWithPasswords, 'backups'>): string[] {
+  if (backups.s3 === null) return []
+  try {
+    return Object.values(readKeys(backups.s3.credentialsFile)).flatMap((key) =>
+      key === null ? [] : encodingsOfText(key),
+    )
+  } catch {
+    return []
+  }
+}
+
+export const passwordEncodings = (settings: SettingsWithPasswords): string[] =>
+  passwordsIn(settings).flatMap(encodingsOfText)
+
+function passwordsIn({ k3s, os, origin, events }: SettingsWithPasswords): string[] {
+  const addresses = [k3s.externalDb?.reveal() ?? '', ...Object.values(origin.proxies.reveal())]
+  const inAddresses = addresses
+    .join(',')
+    .split(',')
+    .flatMap((address) => /:\/\/[^\s/@:]*:([^\s/]+)@/.exec(address)?.[1] ?? [])
+  const ofRegistries = [...os.registries.values()].flatMap(({ password }) => password?.reveal() ?? [])
+  const ofEvents =
+    events === null ? [] : [events.url.reveal(), ...(events.key === null ? [] : [events.key.reveal()])]
+  return [...inAddresses.flatMap((text) => [text, decoded(text)]), ...ofRegistries, ...ofEvents]
+}
+
+function decoded(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    return text
+  }
+}

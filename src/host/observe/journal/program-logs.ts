@@ -1,0 +1,50 @@
+/** Where the program on the mesh logs, and keeps its secrets. */
+import { join } from 'node:path'
+import type { DistributionKind, KubernetesKind } from '../../../core/base/settings.ts'
+import { K0S } from '../../distribution/k0s/program.ts'
+import { K3S } from '../../distribution/k3s/program.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
+import type { ProgramInfo } from '../../distribution/kubernetes/program/program-info.ts'
+import { type ServiceManager, serviceManager } from '../../distribution/service/service.ts'
+import { type DaemonPaths, distributionPaths } from '../left-running.ts'
+import type { ProgramLog } from './journal.ts'
+
+const PROGRAMS: Readonly<Record<KubernetesKind, ProgramInfo>> = { k3s: K3S, k0s: K0S }
+
+export function programLogOf(
+  kind: DistributionKind,
+  where: DaemonPaths,
+  manager: ServiceManager = serviceManager(),
+): ProgramLog | null {
+  if (kind === 'none') return null
+  const { directory, kubernetes } = distributionPaths(where)
+  if (kind === 'etcd') return { source: 'etcd', file: join(directory, 'etcd.log'), units: [] }
+  const { server, agent } = PROGRAMS[kind].services
+  return {
+    source: kind,
+    file: join(kubernetes.directories[kind], `${kind}.log`),
+    units: manager === 'systemd' ? [`${server}.service`, `${agent}.service`] : [],
+  }
+}
+
+/** They hold only keys, tokens and passwords. */
+export function secretPathsOf(where: DaemonPaths): string[] {
+  const { runDirectory, kubernetes } = distributionPaths(where)
+  const { directories, dataDirectory } = kubernetes
+  const k3s = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s
+  const k0s = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k0s
+  return [
+    join(runDirectory, 'etcd'),
+    ...['server-token', 'agent-token'].map((name) => join(directories.k3s, name)),
+    ...['token', 'agent-token', 'cred', 'tls'].map((name) => join(k3s, 'server', name)),
+    ...[
+      'client-kubelet.key',
+      'client-kube-proxy.key',
+      'client-k3s-controller.key',
+      'serving-kubelet.key',
+    ].map((name) => join(k3s, 'agent', name)),
+    ...['/etc/rancher/k3s/k3s.yaml', '/etc/rancher/node/password'],
+    join(directories.k0s, 'join-token'),
+    ...['pki', 'kubelet/pki', 'kubelet.conf'].map((name) => join(k0s, name)),
+  ]
+}

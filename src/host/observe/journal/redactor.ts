@@ -1,0 +1,43 @@
+/** Redacts secrets in what leaves this machine: known ones, and what looks like one. */
+import { mapTexts, REDACTED, redactSecrets } from '../../../core/base/redact.ts'
+
+/** Shorter words would match by chance. */
+const KNOWN_MIN = 8
+
+const KEY_BEGINS = /-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----(?![\s\S]*-----END)/
+const KEY_ENDS = /-----END [A-Z0-9 ]*PRIVATE KEY-----/
+/** An 8,192-bit key has a hundred. */
+const KEY_LINES_MAX = 128
+
+export class Redactor {
+  readonly #known: readonly string[]
+  /** How many more lines of each stream may belong to a private key. */
+  readonly #keys = new Map<string, number>()
+
+  /** @param known every encoding of each secret */
+  constructor(known: Iterable<string>) {
+    const long = [...new Set(known)].filter((text) => text.length >= KNOWN_MIN)
+    // Longest first: redacting a part would hide the whole.
+    this.#known = long.sort((a, b) => b.length - a.length)
+  }
+
+  redact(text: string): string {
+    let shown = text
+    for (const secret of this.#known) if (shown.includes(secret)) shown = shown.replaceAll(secret, REDACTED)
+    return redactSecrets(shown)
+  }
+
+  redactLine(stream: string, text: string): string {
+    const left = this.#keys.get(stream) ?? 0
+    if (KEY_BEGINS.test(text)) this.#keys.set(stream, KEY_LINES_MAX)
+    else if (left > 0) {
+      this.#keys.set(stream, KEY_ENDS.test(text) ? 0 : left - 1)
+      return REDACTED
+    }
+    return this.redact(text)
+  }
+
+  redactAll<T>(value: T): T {
+    return mapTexts(value, (text) => this.redact(text))
+  }
+}

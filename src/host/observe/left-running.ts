@@ -1,0 +1,99 @@
+/**
+ * What outlives a daemon, so that an update takes no server down. A reset stops it before moving its data.
+ */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Secret } from '../../core/base/secret.ts'
+import type { KubernetesKind } from '../../core/base/settings.ts'
+import type { LogFields } from '../../core/events.ts'
+import { startDistribution } from '../distribution/distribution.ts'
+import type { Hooks } from '../distribution/kubernetes/start/hooks.ts'
+import { HOSTS_FILE, writeHostNames } from '../net/hosts-file.ts'
+import type { WireguardDump } from '../net/mesh/wg.ts'
+import { readDump, removeInterface } from '../net/mesh/wireguard-interface.ts'
+import { removeKeptAddress } from '../net/shared-address/shared-address.ts'
+import { loadOrCreateIdentity } from '../state/identity/identity.ts'
+import { keyText } from '../state/identity/wireguard-keys.ts'
+
+export interface DaemonPaths {
+  readonly stateDirectory: string
+  readonly socketPath: string
+  readonly interfaceName: string
+  readonly k3s: {
+    readonly bin: string | null
+    readonly binDirectory: string | null
+    readonly dataDirectory: string | null
+    readonly hooks: Hooks
+    readonly externalDb: Secret<string> | null
+  }
+}
+
+/** Those that need no running daemon. */
+export function distributionPaths({ stateDirectory, socketPath, k3s }: DaemonPaths) {
+  const directories: Readonly<Record<KubernetesKind, string>> = {
+    k3s: join(stateDirectory, 'k3s'),
+    k0s: join(stateDirectory, 'k0s'),
+  }
+  return {
+    directory: join(stateDirectory, 'etcd'),
+    runDirectory: socketPath.replace(/\.sock$/, '.run'),
+    kubernetes: {
+      socketPath,
+      directories,
+      root: '/',
+      dataDirectory: k3s.dataDirectory,
+      binary: k3s.bin,
+      binDirectory: k3s.binDirectory,
+      externalDatastore: k3s.externalDb?.reveal() ?? null,
+      hooks: k3s.hooks,
+      serviceManager: null,
+    },
+  }
+}
+
+/**
+ * No daemon may be running.
+ * @returns such as `etcd`, `k3s`, `192.0.2.10`, `muster0`
+ * @throws DatastoreError if something goes on; its data must stay in place
+ */
+export async function stopLeftRunning(places: DaemonPaths): Promise<string[]> {
+  const ended: string[] = []
+  for (const kind of ['etcd', 'k3s', 'k0s'] as const) {
+    if (!existsSync(join(places.stateDirectory, kind))) continue
+    const { kubernetes, ...own } = distributionPaths(places)
+    const log = (_level: string, event: string, _fields: LogFields): void => {
+      if (event === 'datastore.ending') ended.push(kind)
+    }
+    const distribution = startDistribution({
+      ...own,
+      expected: kind,
+      kubernetes: { ...kubernetes, content: null, drainTimeoutMs: 0, clusterName: '' },
+      onFacts: () => undefined,
+      log,
+      count: () => undefined,
+    })
+    await distribution.stop()
+  }
+  const address = await removeKeptAddress(places.stateDirectory)
+  if (address !== null) ended.push(address)
+  const { interfaceName } = places
+  const dump = await readDump(interfaceName).catch(() => null)
+  const isOurs = dump !== null && (await isOurMesh(places, dump))
+  if (isOurs) {
+    await removeInterface(interfaceName)
+    ended.push(interfaceName)
+  }
+  // After a reboot only the names in /etc/hosts remain. That file may be read-only.
+  if (isOurs || dump === null) await writeHostNames(HOSTS_FILE, interfaceName, []).catch(() => undefined)
+  return ended
+}
+
+/** Others may use the same name, but not the same key. */
+async function isOurMesh({ stateDirectory }: DaemonPaths, dump: WireguardDump): Promise<boolean> {
+  const store = {
+    directory: stateDirectory,
+    load: () => ({ kind: 'state', value: null, version: 1 }) as const,
+  }
+  const identity = await loadOrCreateIdentity(store).catch(() => null)
+  return identity !== null && dump.publicKey === keyText(identity.wireguard.publicKey)
+}

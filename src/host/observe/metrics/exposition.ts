@@ -1,0 +1,44 @@
+/** Renders the metrics in Prometheus' text format. */
+import { Counter, Registry } from 'prom-client'
+import { guarded, type OnBug } from '../../../core/status/guard.ts'
+import type { CounterSeries } from './metrics.ts'
+import { gauge, STATE_METRICS, type StateMetrics } from './state-metrics.ts'
+
+export function expose(
+  counters: ReadonlyMap<string, ReadonlyMap<string, CounterSeries>>,
+  state: StateMetrics | null,
+  onBug: OnBug,
+): Promise<string> {
+  const registry = new Registry()
+  const part = (name: string, add: () => void): void => guarded(onBug, `metrics.${name}`, add, undefined)
+  for (const [name, all] of counters) part('counters', () => exposeCounter(registry, name, [...all.values()]))
+  part('process', () => exposeProcess(registry))
+  if (state !== null)
+    for (const [name, add] of Object.entries(STATE_METRICS)) part(name, () => add(registry, state))
+  return registry.metrics()
+}
+
+const metricName = (name: string): string => name.replaceAll(/[^a-zA-Z0-9]+/g, '_').toLowerCase()
+
+function exposeCounter(registry: Registry, name: string, all: readonly CounterSeries[]): void {
+  const labelNames = [...new Set(all.flatMap((series) => Object.keys(series.labels)))].sort()
+  const full = `muster_${metricName(name)}_total`
+  if (registry.getSingleMetric(full) !== undefined) return
+  const counter = new Counter({ name: full, help: `How often: ${name}`, labelNames, registers: [registry] })
+  for (const series of all) counter.inc(series.labels, series.count)
+}
+
+function exposeProcess(registry: Registry): void {
+  const { user, system } = process.cpuUsage()
+  const cpu = 'process_cpu_seconds_total'
+  new Counter({ name: cpu, help: 'CPU time of this daemon', registers: [registry] }).inc(
+    (user + system) / 1e6,
+  )
+  gauge(
+    registry,
+    'process_resident_memory_bytes',
+    'Resident memory of this daemon',
+    process.memoryUsage.rss(),
+  )
+  gauge(registry, 'process_uptime_seconds', 'Time since this daemon started', process.uptime())
+}

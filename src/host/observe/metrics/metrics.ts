@@ -1,0 +1,57 @@
+/**
+ * Counters for Prometheus, named after log events: `message.refused` becomes muster_message_refused_total.
+ */
+import { type OnBug, rethrow } from '../../../core/status/guard.ts'
+import type { StateMetrics } from './state-metrics.ts'
+
+export type MetricLabels = Readonly<Record<string, string>>
+
+export interface Metrics {
+  /** Labels never come from a peer. */
+  count(name: string, labels?: MetricLabels): void
+  value(name: string, labels?: MetricLabels): number
+  /** @param state null for counters only */
+  text(state: StateMetrics | null, onBug?: OnBug): Promise<string>
+}
+
+export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+
+/** The rest counts as `other`. */
+const SERIES_MAX = 64
+const COUNTERS_MAX = 512
+
+export interface CounterSeries {
+  readonly labels: MetricLabels
+  count: number
+}
+
+export function createMetrics(): Metrics {
+  const counters = new Map<string, Map<string, CounterSeries>>()
+
+  const seriesOf = (name: string, labels: MetricLabels): CounterSeries => {
+    const counter = counters.has(name) || counters.size < COUNTERS_MAX ? name : 'other'
+    const all = counters.get(counter) ?? new Map<string, CounterSeries>()
+    counters.set(counter, all)
+    const kept = all.has(keyOf(labels)) || all.size < SERIES_MAX ? labels : otherwise(labels)
+    const series = all.get(keyOf(kept)) ?? { labels: kept, count: 0 }
+    all.set(keyOf(kept), series)
+    return series
+  }
+
+  return {
+    count(name, labels = {}) {
+      seriesOf(name, labels).count += 1
+    },
+    value: (name, labels = {}) => counters.get(name)?.get(keyOf(labels))?.count ?? 0,
+    async text(state, onBug = rethrow) {
+      // Only when scraped, to save memory.
+      const { expose } = await import('./exposition.ts')
+      return await expose(counters, state, onBug)
+    },
+  }
+}
+
+const keyOf = (labels: MetricLabels): string => JSON.stringify(Object.entries(labels).sort())
+
+const otherwise = (labels: MetricLabels): MetricLabels =>
+  Object.fromEntries(Object.keys(labels).map((name) => [name, 'other']))

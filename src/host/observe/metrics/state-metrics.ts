@@ -1,0 +1,178 @@
+/**
+ * Prometheus metrics from status and mesh. `node` is the machine that a metric is about, Prometheus' own
+ * `instance` the one that was scraped.
+ */
+import { Counter, Gauge, type Registry } from 'prom-client'
+import { rolloutKind, type StatusDocument, type StatusRollout } from '../../../core/status/status.ts'
+import type { PeerTraffic } from '../../net/mesh/wg.ts'
+
+export interface StateMetrics {
+  readonly version: string
+  readonly status: StatusDocument
+  readonly traffic: readonly PeerTraffic[]
+}
+
+const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
+  'discovering',
+  'founding',
+  'formed',
+  'degraded',
+  'conflict',
+]
+const SEVERITIES = ['info', 'warning', 'error'] as const
+
+export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: StateMetrics) => void>> = {
+  cluster: exposeCluster,
+  problems: (registry, { status }) => exposeProblems(registry, status),
+  rollouts: (registry, { status }) => exposeRollouts(registry, status),
+  nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
+}
+
+function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {
+  const { cluster, self, distribution } = status
+  const several = <Name extends string>(name: string, help: string, labelNames: readonly Name[]) =>
+    new Gauge({ name, help, labelNames, registers: [registry] })
+
+  several('muster_build_info', 'Release of this daemon', ['version']).set({ version }, 1)
+  several('muster_node_info', 'This machine', ['node', 'network', 'role']).set(
+    { node: self.name, network: cluster.network, role: self.role },
+    1,
+  )
+  gauge(registry, 'muster_ready', 'Whether this node is ready', Number(self.stage === 'ready'))
+  gauge(registry, 'muster_leader', 'Whether this node is the leader', Number(cluster.leader === self.id))
+  gauge(registry, 'muster_has_leader', 'Whether this node knows a leader', Number(cluster.leader !== null))
+  gauge(registry, 'muster_expect', 'Machines expected on the first day', cluster.expect)
+  gauge(registry, 'muster_term', 'Term of the leader', cluster.term)
+  if (cluster.planIndex !== null) gauge(registry, 'muster_plan_index', 'Index of the plan', cluster.planIndex)
+  const state = several('muster_cluster_state', '1 for the state of the cluster, 0 for all others', ['state'])
+  for (const name of CLUSTER_STATES) state.set({ state: name }, Number(cluster.state === name))
+  gauge(
+    registry,
+    'muster_distribution_healthy',
+    'Whether the datastore is healthy',
+    Number(distribution.healthy),
+  )
+  const member = several('muster_datastore_member_healthy', 'Whether a member of the datastore is healthy', [
+    'node',
+    'voter',
+  ])
+  for (const { name, voter, healthy } of distribution.members) {
+    member.set({ node: name, voter: String(voter) }, Number(healthy))
+  }
+  gauge(registry, 'muster_act', 'Whether an act is held', Number(status.act !== null))
+  gauge(
+    registry,
+    'muster_act_age_seconds',
+    'How long the act has been held',
+    (status.act?.ageMs ?? 0) / 1_000,
+  )
+  gauge(registry, 'muster_waiting_for', 'How many things this node is waiting for', status.waitingFor.length)
+}
+
+function exposeProblems(registry: Registry, { problems }: StatusDocument): void {
+  const counted = new Gauge({
+    name: 'muster_problems',
+    help: 'Problems that status shows',
+    labelNames: ['severity'],
+    registers: [registry],
+  })
+  for (const severity of SEVERITIES) {
+    counted.set({ severity }, problems.filter((problem) => problem.severity === severity).length)
+  }
+  const each = new Gauge({
+    name: 'muster_problem',
+    help: '1 for each problem that status shows, with its code in the status document',
+    labelNames: ['code', 'severity'],
+    registers: [registry],
+  })
+  for (const { code, severity } of problems) each.set({ code, severity }, 1)
+}
+
+function exposeRollouts(registry: Registry, { rollout, beside }: StatusDocument): void {
+  const state = new Gauge({
+    name: 'muster_rollout_state',
+    help: '1 for the state of the last rollout of its kind, 0 for all others',
+    labelNames: ['kind', 'state'],
+    registers: [registry],
+  })
+  const machines = new Gauge({
+    name: 'muster_rollout_machines',
+    help: 'Machines of the last rollout of its kind, by their state',
+    labelNames: ['kind', 'state'],
+    registers: [registry],
+  })
+  for (const shown of [rollout, beside]) {
+    if (shown === null) continue
+    const kind = rolloutKind(shown)
+    for (const name of ROLLOUT_STATES) state.set({ kind, state: name }, Number(shown.state === name))
+    for (const name of MACHINE_STATES) {
+      machines.set({ kind, state: name }, shown.nodes.filter((node) => node.state === name).length)
+    }
+  }
+}
+
+const ROLLOUT_STATES: readonly StatusRollout['state'][] = ['running', 'paused', 'halted', 'aborted', 'done']
+const MACHINE_STATES: readonly StatusRollout['nodes'][number]['state'][] = [
+  'waiting',
+  'changing',
+  'done',
+  'failed',
+  'skipped',
+]
+
+function exposeNodes(
+  registry: Registry,
+  { nodes, self }: StatusDocument,
+  traffic: readonly PeerTraffic[],
+): void {
+  const known = new Gauge({
+    name: 'muster_nodes',
+    help: 'Known nodes',
+    labelNames: ['role', 'alive'],
+    registers: [registry],
+  })
+  for (const node of nodes) known.inc({ role: node.role, alive: String(node.alive) })
+
+  const peer = { labelNames: ['node'], registers: [registry] }
+  const alive = new Gauge({
+    ...peer,
+    name: 'muster_peer_alive',
+    help: 'Whether another machine is alive',
+    labelNames: ['node', 'role'],
+  })
+  const direct = new Gauge({
+    ...peer,
+    name: 'muster_peer_direct',
+    help: 'Whether the mesh has a direct path to it, not a relayed one',
+  })
+  const handshake = new Gauge({
+    ...peer,
+    name: 'muster_peer_last_handshake_timestamp_seconds',
+    help: 'Time of the last WireGuard handshake with it',
+  })
+  const received = new Counter({
+    ...peer,
+    name: 'muster_peer_received_bytes_total',
+    help: 'Received from it through the mesh',
+  })
+  const sent = new Counter({
+    ...peer,
+    name: 'muster_peer_sent_bytes_total',
+    help: 'Sent to it through the mesh',
+  })
+  const counted = new Map(traffic.map((item) => [String(item.id), item]))
+  for (const { id, name: node, role, alive: isAlive, path } of nodes) {
+    if (id === self.id) continue
+    alive.set({ node, role }, Number(isAlive))
+    direct.set({ node }, Number(path === 'direct'))
+    const item = counted.get(id)
+    if (item === undefined) continue
+    if (item.handshakeS !== null) handshake.set({ node }, item.handshakeS)
+    received.inc({ node }, item.receivedBytes)
+    sent.inc({ node }, item.sentBytes)
+  }
+}
+
+export function gauge(registry: Registry, name: string, help: string, value: number): void {
+  new Gauge({ name, help, registers: [registry] }).set(value)
+}

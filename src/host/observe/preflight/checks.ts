@@ -1,0 +1,222 @@
+/**
+ * Obstacles that a machine finds before the founding. Checks change nothing, and report the same problem as
+ * the part that would fail later.
+ */
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { access, constants } from 'node:fs/promises'
+import { delimiter, dirname, join } from 'node:path'
+import { errorCode } from '../../../core/base/error-text.ts'
+import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import { freeBytes } from '../../base/files/free-space.ts'
+import { clusterCidrs } from '../../distribution/cluster-cidrs.ts'
+import { DatastoreError } from '../../distribution/datastore-problems.ts'
+import { etcdVersion } from '../../distribution/etcd/process.ts'
+import type { EtcdArchives } from '../../distribution/etcd/release.ts'
+import { checkPortFree } from '../../distribution/free-port.ts'
+import { findCidrOverlap } from '../../distribution/kubernetes/machine/cidr-overlap.ts'
+import { readMachineNetwork } from '../../distribution/kubernetes/machine/machine-network.ts'
+import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
+import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
+import { ownArchitecture } from '../../distribution/kubernetes/program/elf.ts'
+import {
+  MeshError,
+  noTun,
+  noWireguard,
+  portTaken,
+  rangeOverlap,
+  rangeTaken,
+  toolMissing,
+} from '../../net/mesh/mesh-problems.ts'
+import {
+  conflictingRoute,
+  linkNamed,
+  overlappingRoute,
+  surveyNetwork,
+} from '../../net/mesh/network-survey.ts'
+import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
+import { lacksKernelModule, lacksKernelWireguard } from './kernel-module.ts'
+import { existingKubernetes } from './kubernetes-program.ts'
+
+export interface PreflightConfig {
+  readonly cluster: ClusterSettings
+  readonly etcd: EtcdArchives
+  readonly stateDirectory: string
+  readonly interfaceName: string
+  readonly k3s: { readonly dataDirectory: string | null }
+  /** UDP. */
+  readonly meshPort: number
+  readonly mayServe: boolean
+  readonly root?: string
+}
+
+type Check = (prospect: PreflightConfig) => Promise<readonly HostProblem[]>
+
+const CHECKS = {
+  programs: async (prospect) => [
+    ...(await meshPrograms(prospect)),
+    ...(await podNetwork(prospect)),
+    ...(await etcdProgram(prospect)),
+  ],
+  ranges: async (prospect) => [...(await meshRange(prospect)), ...podRanges(prospect)],
+  ports: async (prospect) => [...(await meshPort(prospect)), ...(await datastorePorts(prospect))],
+  disk: diskSpace,
+} satisfies Readonly<Record<string, Check>>
+export type CheckName = keyof typeof CHECKS
+export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]
+/** The cluster itself holds the ports and uses the ranges. */
+export const CHECKS_BESIDE_MESH: readonly CheckName[] = ['programs', 'disk']
+
+export interface PreflightResult {
+  readonly problems: readonly HostProblem[]
+  readonly routes: string
+}
+
+export async function runChecks(prospect: PreflightConfig): Promise<PreflightResult> {
+  const routes = readKernelRoutes()
+  return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, prospect)))).flat() }
+}
+
+/** The part concerned reports the problem later. */
+export const runCheck = (name: CheckName, prospect: PreflightConfig): Promise<readonly HostProblem[]> =>
+  CHECKS[name](prospect).catch(asProblem)
+
+const asProblem = (error: unknown): HostProblem[] =>
+  error instanceof MeshError || error instanceof DatastoreError ? [error.problem] : []
+
+// --- programs ----------------------------------------------------------------------------------------------
+
+async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]> {
+  if (cluster.vpnMode === 'none') return []
+  const missing: HostProblem[] = []
+  for (const tool of ['ip', 'wg'] as const)
+    if (!(await isInPath(tool))) missing.push(toolMissing(tool).problem)
+  const hasUserspace = await isInPath('wireguard-go')
+  if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard()))
+    missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
+  return missing
+}
+
+async function podNetwork({ cluster: { distribution, k3s } }: PreflightConfig): Promise<HostProblem[]> {
+  const needsVxlan = distribution === 'k3s' && k3s?.flannel === 'vxlan'
+  return needsVxlan && (await lacksKernelModule('vxlan')) ? [noVxlan()] : []
+}
+
+async function isInPath(program: string): Promise<boolean> {
+  const directories = (process.env.PATH ?? '').split(delimiter).filter((directory) => directory !== '')
+  const found = directories.map((directory) => access(join(directory, program), constants.X_OK))
+  return await Promise.any(found).then(
+    () => true,
+    () => false,
+  )
+}
+
+async function etcdProgram({ cluster, etcd, mayServe }: PreflightConfig): Promise<HostProblem[]> {
+  if (etcd.some(({ arch }) => arch === ownArchitecture())) return []
+  if (cluster.distribution === 'etcd' && mayServe) await etcdVersion('/usr/bin/etcd')
+  return []
+}
+
+// --- ranges ------------------------------------------------------------------------------------------------
+
+async function meshRange({ cluster, interfaceName }: PreflightConfig): Promise<HostProblem[]> {
+  if (cluster.vpnMode === 'none') return []
+  const route = overlappingRoute(cluster.vpnCidr, (await surveyNetwork()).routes, interfaceName)
+  return route === null ? [] : [rangeOverlap(cluster.vpnCidr, route).problem]
+}
+
+/** The mesh itself reports what keeps it down. */
+export async function meshRangeConflicts(
+  { vpnMode, vpnCidr }: Pick<ClusterSettings, 'vpnMode' | 'vpnCidr'>,
+  interfaceName: string,
+): Promise<readonly HostProblem[]> {
+  if (vpnMode === 'none') return []
+  const seen = await surveyNetwork()
+  const isUp = (linkNamed(seen, interfaceName)?.addr_info.length ?? 0) > 0
+  const route = isUp ? conflictingRoute(vpnCidr, seen, interfaceName) : null
+  return route === null ? [] : [rangeTaken(vpnCidr, route).problem]
+}
+
+function podRanges({ cluster }: PreflightConfig): HostProblem[] {
+  const { distribution: kind, k3s } = cluster
+  if (!isKubernetes(kind) || k3s === null) return []
+  const found = findCidrOverlap(clusterCidrs(cluster), readMachineNetwork('').ranges, [])
+  if (found === null) return []
+  const { flag, range, with: other } = found
+  return [
+    {
+      code: `${kind}.range-overlap`,
+      severity: 'error',
+      message: `the range ${range} of ${flag === 'cluster-cidr' ? 'pods' : 'services'} overlaps ${other}`,
+      hint:
+        kind === 'k0s'
+          ? 'k0s always uses this range: use k3s, or give this machine another network'
+          : `set another one on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster; an existing cluster keeps its ranges, so move the other network instead`,
+    },
+  ]
+}
+
+// --- ports -------------------------------------------------------------------------------------------------
+
+async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<HostProblem[]> {
+  if (cluster.vpnMode === 'none') return []
+  const socket = createSocket('udp4')
+  try {
+    socket.bind({ port, exclusive: true })
+    await once(socket, 'listening')
+    return []
+  } catch (error) {
+    return errorCode(error) === 'EADDRINUSE' ? [portTaken(port).problem] : []
+  } finally {
+    socket.close()
+  }
+}
+
+/**
+ * The datastore will listen on the mesh, which does not exist yet. On this loopback address, a port is taken
+ * only if a program listens on all.
+ */
+const ANY_OTHER = '127.0.0.86'
+
+async function datastorePorts({
+  cluster,
+  mayServe,
+  k3s: { dataDirectory },
+  root = '/',
+}: PreflightConfig): Promise<HostProblem[]> {
+  const { distribution: kind, k3s } = cluster
+  const before = isKubernetes(kind) ? existingKubernetes(kind, dataDirectory, root) : null
+  if (before !== null) return [before.problem]
+  if (kind === 'none' || !mayServe) return []
+  if (isKubernetes(kind)) await checkPortFree('0.0.0.0', API_PORT)
+  if (k3s?.external === true) return []
+  const address = kind === 'k3s' ? '127.0.0.1' : ANY_OTHER
+  for (const port of [ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree(address, port)
+  return []
+}
+
+// --- disk --------------------------------------------------------------------------------------------------
+
+const GIB = 2 ** 30
+/** Kubernetes also needs room for images; etcd stops at 2 GiB. */
+const NEEDED_BYTES = { kubernetes: 4 * GIB, etcd: GIB, none: GIB / 8 }
+
+async function diskSpace({ cluster, stateDirectory }: PreflightConfig): Promise<HostProblem[]> {
+  const { distribution: kind } = cluster
+  const needed = NEEDED_BYTES[isKubernetes(kind) ? 'kubernetes' : kind]
+  let place = stateDirectory
+  while (!existsSync(place)) place = dirname(place)
+  const free = await freeBytes(place)
+  if (free >= needed) return []
+  const amount = (bytes: number): string => `${Math.floor(bytes / 2 ** 20)} MiB`
+  return [
+    {
+      code: 'disk.small',
+      severity: 'warning',
+      message: `${place} has only ${amount(free)} free, and distribution.kind ${kind} needs ${amount(needed)}`,
+      hint: 'free some space on that file system, or set muster.state to a directory on a larger one',
+    },
+  ]
+}

@@ -1,0 +1,138 @@
+/** Checks of `muster doctor` alone: none delays a founding. */
+import { existsSync, readFileSync } from 'node:fs'
+import { release } from 'node:os'
+import { join } from 'node:path'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { isKubernetes } from '../../../core/base/settings.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
+import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
+import { probeTcp } from '../../net/reachability.ts'
+import type { PreflightConfig } from './checks.ts'
+
+export interface DoctorFinding {
+  readonly name: string
+  readonly about: string
+  readonly problems: readonly HostProblem[]
+}
+
+export interface EnvironmentOptions extends Pick<PreflightConfig, 'cluster'> {
+  readonly peers: readonly string[]
+}
+
+export interface KernelFiles {
+  readonly root: string
+  readonly now: () => number
+}
+
+const REAL: KernelFiles = { root: '/', now: Date.now }
+
+export async function checkEnvironment(
+  { cluster, peers }: EnvironmentOptions,
+  { root, now }: KernelFiles = REAL,
+): Promise<DoctorFinding[]> {
+  return [
+    { name: 'kernel', about: release(), problems: kernelProblems(cluster, root) },
+    { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
+    ...(await Promise.all(peers.map(checkPeer))),
+  ]
+}
+
+// --- kernel ------------------------------------------------------------------------------------------------
+
+/** Without these a kubelet exits at once. */
+const CONTROLLERS = ['cpu', 'cpuset', 'memory', 'pids']
+
+function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root: string): HostProblem[] {
+  if (!isKubernetes(kind)) return []
+  const offered = controllersIn(root)
+  const missing = offered === null ? [] : CONTROLLERS.filter((name) => !offered.includes(name))
+  return missing.length === 0 ? [] : [noCgroups(kind, `no cgroup controllers for ${missing.join(', ')}`)]
+}
+
+function controllersIn(root: string): readonly string[] | null {
+  const unified = textOf(join(root, 'sys/fs/cgroup/cgroup.controllers'))
+  if (unified !== null) return unified.trim().split(/\s+/)
+  // Columns: name, hierarchy, groups, enabled (cgroups(7)).
+  const lines = textOf(join(root, 'proc/cgroups'))?.split('\n') ?? null
+  return (
+    lines?.map((line) => line.split('\t')).flatMap(([name, , , on]) => (on === '1' && name ? [name] : [])) ??
+    null
+  )
+}
+
+// --- clock -------------------------------------------------------------------------------------------------
+
+/** Without a clock battery, machines start in 1970, or when their image was built. */
+const RELEASED = Date.UTC(2026, 0, 1)
+
+function clockProblems(root: string, now: number): HostProblem[] {
+  const hint =
+    'certificates are not valid with such a clock: run `timedatectl set-ntp true`, and allow outgoing 123/udp'
+  if (now < RELEASED) {
+    const message = `the clock says ${new Date(now).toISOString()}, which is far in the past`
+    return [{ code: 'clock.past', severity: 'error', message, hint }]
+  }
+  // systemd-timesyncd creates the directory when it starts, and the file after hearing a time server.
+  const timesync = join(root, 'run/systemd/timesync')
+  if (!existsSync(timesync) || existsSync(join(timesync, 'synchronized'))) return []
+  const message = 'no time server has set the clock yet'
+  return [{ code: 'clock.unset', severity: 'warning', message, hint }]
+}
+
+// --- peers -------------------------------------------------------------------------------------------------
+
+/** UDP reveals nothing until muster runs on both sides; then the daemons check it. */
+async function checkPeer(text: string): Promise<DoctorFinding> {
+  const { host, port } = endpointOf(parseAddress(text))
+  const name = `way to ${text}`
+  const answer = await probeTcp(host, port)
+  if (answer === 'open') return { name, about: `${port}/tcp answers`, problems: [] }
+  if (answer === 'refused')
+    return {
+      name,
+      about: `${port}/tcp refuses connections: muster is not running there yet, or a router does not forward the port`,
+      problems: [],
+    }
+  const problem: HostProblem = {
+    code: 'peer.unanswered',
+    severity: 'warning',
+    message: `nothing answers at ${host}, ${port}/tcp`,
+    hint: `switch that machine on; on both sides, open ${port}/tcp, and for the mesh the UDP port that \`muster --help\` names`,
+  }
+  return { name, about: '', problems: [problem] }
+}
+
+export async function checkRendezvous(wanted: {
+  readonly rendezvous: readonly string[]
+  readonly rendezvousProtocol: string
+}): Promise<DoctorFinding[]> {
+  if (wanted.rendezvous.length === 0) return []
+  const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
+  const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol)
+  return statuses.map(({ address, fault, seen }) => {
+    const name = `way to ${address}`
+    if (fault === null)
+      return { name, about: `the rendezvous answers, and sees this machine at ${seen}`, problems: [] }
+    const problem: HostProblem = {
+      code: 'rendezvous.shut',
+      severity: 'warning',
+      message: `no rendezvous there: ${fault}`,
+      hint: 'correct the address under muster.discovery.rendezvous, or let this machine connect to its port',
+    }
+    return { name, about: '', problems: [problem] }
+  })
+}
+
+function endpointOf(address: Multiaddr): { readonly host: string; readonly port: number } {
+  const [host, tcp] = address.getComponents()
+  return { host: host?.value ?? '', port: Number(tcp?.value) }
+}
+
+function textOf(path: string): string | null {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    return null
+  }
+}

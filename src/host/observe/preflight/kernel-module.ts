@@ -1,0 +1,36 @@
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { release } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { TOOL_TIMEOUT_MS } from '../../net/mesh/mesh-timing.ts'
+import { toolEnvironment } from '../../net/mesh/run-tool.ts'
+
+/** True only if certain: a container cannot see its kernel's modules. */
+export async function lacksKernelModule(name: string, root = '/'): Promise<boolean> {
+  if (existsSync(join(root, 'sys/module', name))) return false
+  const modules = join(root, 'lib/modules', release())
+  const lists = ['modules.builtin', 'modules.dep'].map((list) => readFile(join(modules, list), 'utf8'))
+  const texts = await Promise.all(lists).catch(() => null)
+  return texts !== null && !texts.some((text) => text.includes(`/${name}.ko`))
+}
+
+/**
+ * Many kernels have no list of modules, such as those of containers and of small virtual machines. So the
+ * kernel is asked for an interface, in a network namespace that ends with the question.
+ */
+export async function lacksKernelWireguard(): Promise<boolean> {
+  if (existsSync('/sys/module/wireguard')) return false
+  const asRoot = process.getuid?.() === 0 ? [] : ['--map-root-user']
+  const add = ['ip', 'link', 'add', 'dev', 'probe', 'type', 'wireguard']
+  const options = {
+    env: toolEnvironment(),
+    extendEnv: false,
+    reject: false,
+    timeout: TOOL_TIMEOUT_MS,
+  } as const
+  const { failed, stderr } = await execa('unshare', [...asRoot, '--net', ...add], options)
+  if (!failed) return false
+  const isUnknown = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(stderr)
+  return isUnknown || (await lacksKernelModule('wireguard'))
+}

@@ -1,0 +1,68 @@
+/** Checks the k3s or k0s that a person installed. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { isKubernetes, type KubernetesKind, type Settings } from '../../../core/base/settings.ts'
+import { type DatastoreError, problemOf } from '../../distribution/datastore-problems.ts'
+import { readData as readDataOfK0s } from '../../distribution/k0s/data.ts'
+import { k0sPaths as placesOfK0s } from '../../distribution/k0s/paths.ts'
+import { readData as readDataOfK3s } from '../../distribution/k3s/data.ts'
+import { k3sPaths as placesOfK3s } from '../../distribution/k3s/paths.ts'
+import { findExistingCluster } from '../../distribution/kubernetes/machine/existing-cluster.ts'
+import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/paths.ts'
+import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
+import { findProgram } from '../../distribution/kubernetes/program/program.ts'
+import { type DaemonPaths, distributionPaths } from '../left-running.ts'
+import type { DoctorFinding } from './environment.ts'
+
+const PATHS = { k3s: placesOfK3s, k0s: placesOfK0s }
+
+/** Null also if it is muster's. */
+export function existingKubernetes(
+  kind: KubernetesKind,
+  dataDirectory: string | null,
+  root: string,
+): DatastoreError | null {
+  const options = {
+    directory: '',
+    runDirectory: '',
+    root,
+    binDirectory: null,
+    dataDirectory: dataDirectory ?? join(root, DEFAULT_DATA_DIRECTORY[kind]),
+  }
+  if (kind === 'k0s') {
+    const places = placesOfK0s(options)
+    return findExistingCluster(places, readDataOfK0s(places), root)
+  }
+  const places = placesOfK3s(options)
+  return findExistingCluster(places, readDataOfK3s(places.server), root)
+}
+
+/** Empty if muster downloads the program, or a cluster ran here before, whose own settings count. */
+export async function checkKubernetesProgram(
+  config: DaemonPaths & { readonly settings: Settings },
+): Promise<DoctorFinding[]> {
+  const { distribution: kind, k3s: settings } = config.settings.cluster
+  if (!isKubernetes(kind) || settings === null || settings.artefacts.length > 0) return []
+  const { kubernetes, runDirectory } = distributionPaths(config)
+  if (existsSync(kubernetes.directories[kind])) return []
+  const paths = PATHS[kind]({
+    ...kubernetes,
+    runDirectory,
+    directory: kubernetes.directories[kind],
+    dataDirectory: kubernetes.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
+  })
+  const sources = {
+    paths,
+    local: kubernetes.binary,
+    store: null,
+    checksums: new ChecksumCache(),
+    path: PATH,
+  }
+  const getting = { signal: AbortSignal.timeout(60_000), onProblem: () => undefined }
+  try {
+    const { path, version } = await findProgram(settings, sources, getting)
+    return [{ name: kind, about: `${version} at ${path}`, problems: [] }]
+  } catch (error) {
+    return [{ name: kind, about: '', problems: [problemOf(error, paths.state)] }]
+  }
+}

@@ -1,0 +1,37 @@
+import { once } from 'node:events'
+import { createServer } from 'node:net'
+import type { Multiaddr } from '@multiformats/multiaddr'
+import { errorCode } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import { formatAddress, ipOf, parseAddress, portOf } from '../../net/p2p/addresses/addresses.ts'
+import { listenError } from '../../net/p2p/addresses/listen-error.ts'
+import type { DoctorFinding } from './environment.ts'
+
+export async function checkListenAddresses(listen: readonly string[]): Promise<DoctorFinding> {
+  const addresses = listen.map((text) => parseAddress(text))
+  const problems: HostProblem[] = []
+  // In a row: some systems take `::` and `0.0.0.0` for the same.
+  for (const address of addresses) {
+    const problem = await problemAt(address)
+    if (problem !== null) problems.push(problem)
+  }
+  return { name: 'listening', about: addresses.map(formatAddress).join(', '), problems }
+}
+
+async function problemAt(address: Multiaddr): Promise<HostProblem | null> {
+  const ip = ipOf(address)
+  const server = createServer()
+  try {
+    server.listen({ host: ip ?? undefined, port: portOf(address) ?? 0, ipv6Only: true, exclusive: true })
+    await once(server, 'listening')
+    return null
+  } catch (error) {
+    const isTaken = errorCode(error) === 'EADDRINUSE'
+    // The daemon then skips `::`.
+    if (ip === '::' && !isTaken) return null
+    const { message, hint } = listenError(error, [address])
+    return { code: isTaken ? 'listen.port-taken' : 'listen.failed', severity: 'error', message, hint }
+  } finally {
+    server.close()
+  }
+}

@@ -1,0 +1,112 @@
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
+
+/** Beyond it, fresh certificates are not yet valid elsewhere. */
+const CLOCK_OFF_MS = 60_000
+/** After a change of a site's addresses or the token, the mesh needs some 20 s to find its paths. */
+export const LASTS_MS = 30_000
+export const FORGET_MS = 30_000
+
+interface Neighbour {
+  word: NeighbourReport
+  aheadMs: number
+  /** Monotonic; null while they agree. Machines set their clocks soon after boot. */
+  apartSince: number | null
+  heardAt: number
+}
+
+export class Neighbours {
+  readonly #heard = new Map<string, Neighbour>()
+  /** When data first did not arrive, and when last tried. */
+  readonly #failures = new Map<string, { readonly since: number; readonly at: number }>()
+
+  hear(peer: string, word: NeighbourReport, wallMs: number, now: number): void {
+    const aheadMs = word.now - wallMs
+    const isApart = Math.abs(aheadMs) > CLOCK_OFF_MS
+    const apartSince = isApart ? (this.#heard.get(peer)?.apartSince ?? now) : null
+    this.#heard.set(peer, { word, aheadMs, apartSince, heardAt: now })
+  }
+
+  tried(peer: string, path: NeighbourPath, arrives: boolean, now: number): void {
+    const key = `${peer} ${path}`
+    const known = this.#failures.get(key)
+    const isOngoing = known !== undefined && now - known.at <= FORGET_MS
+    if (arrives) this.#failures.delete(key)
+    else this.#failures.set(key, { since: isOngoing ? known.since : now, at: now })
+  }
+
+  /** Disconnected peers may return on another path. */
+  forgetBut(connected: ReadonlySet<string>): void {
+    for (const key of this.#failures.keys())
+      if (!connected.has(key.slice(0, key.indexOf(' ')))) this.#failures.delete(key)
+  }
+
+  /** Earlier failures no longer count. */
+  changed(peer: string): void {
+    for (const path of NEIGHBOUR_PATHS) this.#failures.delete(`${peer} ${path}`)
+    const known = this.#heard.get(peer)
+    if (known !== undefined) this.#heard.set(peer, { ...known, word: { ...known.word, lost: [] } })
+  }
+
+  isDoubted(peer: string): boolean {
+    const isApart = (this.#heard.get(peer)?.apartSince ?? null) !== null
+    return isApart || NEIGHBOUR_PATHS.some((path) => this.#failures.has(`${peer} ${path}`))
+  }
+
+  lostTo(peer: string, now: number): NeighbourPath[] {
+    return NEIGHBOUR_PATHS.filter((path) => {
+      const failure = this.#failures.get(`${peer} ${path}`)
+      return failure !== undefined && now - failure.at <= FORGET_MS && failure.at - failure.since >= LASTS_MS
+    })
+  }
+
+  problems(now: number, port: number, interfaceName: string): HostProblem[] {
+    for (const [peer, { heardAt }] of this.#heard) if (now - heardAt > FORGET_MS) this.#heard.delete(peer)
+    const known = [...this.#heard].sort(([, a], [, b]) => (a.word.name < b.word.name ? -1 : 1))
+    const names = (test: (peer: string, neighbour: Neighbour) => boolean): string =>
+      known
+        .filter(([peer, neighbour]) => test(peer, neighbour))
+        .map(([, { word }]) => word.name)
+        .join(', ')
+    const rules = { udp: `allow ${port}/udp`, mesh: `allow in on ${interfaceName}` }
+    const what = { udp: `to ${port}/udp`, mesh: `through the mesh (${interfaceName})` }
+    const problems: HostProblem[] = []
+    for (const path of NEIGHBOUR_PATHS) {
+      const hint = (where: string): string =>
+        `allow them ${where}: with ufw \`ufw ${rules[path]}\`; \`muster --help\` lists everything that must be open`
+      const there = names((peer) => this.lostTo(peer, now).includes(path))
+      if (there !== '')
+        problems.push({
+          code: `firewall.${path}`,
+          severity: 'warning',
+          message: `packets from this machine ${what[path]} do not reach ${there}: most likely a firewall drops them`,
+          hint: hint(`on ${there}`),
+        })
+      const here = names((_, { word }) => word.lost.includes(path))
+      if (here !== '')
+        problems.push({
+          code: `firewall.${path}-here`,
+          severity: 'warning',
+          message: `packets from ${here} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
+          hint: hint('on this machine'),
+        })
+    }
+    for (const [, { word, aheadMs, apartSince, heardAt }] of known) {
+      if (apartSince !== null && heardAt - apartSince >= LASTS_MS)
+        problems.push({
+          code: `clock.differs.${word.name}`,
+          severity: 'warning',
+          message: `the clock of ${word.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
+          hint: 'certificates of one may not be valid on the other: correct the clock that is wrong, such as with `timedatectl set-ntp true`',
+        })
+      for (const { code, message, hint } of word.problems)
+        problems.push({
+          code: `${code}.${word.name}`,
+          severity: 'warning',
+          message: `${word.name}: ${message}`,
+          hint: `on ${word.name}: ${hint}`,
+        })
+    }
+    return problems
+  }
+}

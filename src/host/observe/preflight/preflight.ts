@@ -1,0 +1,228 @@
+/**
+ * Finds obstacles until this machine is ready, on itself and on the paths to others. The core decides which
+ * delay the founding. Later it only watches for networks that use the mesh's range.
+ */
+
+import type { NodeId } from '../../../core/base/ids.ts'
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import type { LogFields } from '../../../core/events.ts'
+import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
+import { coalescedSleep } from '../../base/shared-timer.ts'
+import { ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
+import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
+import type { PeerTraffic } from '../../net/mesh/wg.ts'
+import { isOnLocalNetwork } from '../../net/p2p/addresses/addresses.ts'
+import { addressesOn, isVirtualInterface } from '../../net/p2p/addresses/interfaces.ts'
+import type { Network } from '../../net/p2p/network.ts'
+import { answersTcp, isUdpRefused } from '../../net/reachability.ts'
+import {
+  meshRangeConflicts,
+  type PreflightConfig,
+  type PreflightResult,
+  runCheck,
+  runChecks,
+} from './checks.ts'
+import {
+  NEIGHBOUR_PROTOCOL,
+  type NeighbourPath,
+  type NeighbourReport,
+  readReport,
+  STREAMS_MAX,
+  sendReport,
+} from './neighbour-protocol.ts'
+import { Neighbours } from './neighbours.ts'
+
+const ROUND_MS = 10_000
+const EXCHANGE_MS = 5_000
+/** WireGuard answers data within 10 s, even if a firewall drops the content. */
+const HEARD_MS = 30_000
+/** Per round, and as many again where something fails. */
+const PEERS_MAX = 8
+const PROBLEMS_MAX = 8
+
+const stableAddresses = (meshInterface: string): string =>
+  [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
+
+const isOfRanges = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
+/** A possible overlap delays the founding like a real one. */
+const PERHAPS = 'perhaps.range-overlap'
+
+export interface PreflightOptions {
+  readonly prospect: PreflightConfig
+  readonly first: PreflightResult
+  readonly status: () => StatusDocument
+  readonly planned: () => ClusterSettings | null
+  readonly traffic: () => Promise<readonly PeerTraffic[]>
+  readonly onFindings: (codes: readonly string[]) => void
+  readonly log: (level: 'warn', event: string, fields: LogFields) => void
+  readonly routes?: () => string
+}
+
+export interface Preflight {
+  problems(): HostProblem[]
+  /** Before the core hears of the peer, with which it may found a cluster at once. */
+  connected(peer: NodeId, addresses: readonly string[]): void
+  join(network: Pick<Network, 'streams' | 'connected'>): Promise<void>
+  stop(): Promise<void>
+}
+
+export function startPreflight(options: PreflightOptions): Preflight {
+  const { prospect, first, status, planned, traffic, onFindings, log, routes = readKernelRoutes } = options
+  const isFounded = (): boolean => planned() !== null
+  const { meshPort, interfaceName } = prospect
+  const hasMesh = prospect.cluster.vpnMode !== 'none'
+  const neighbours = new Neighbours()
+  const addresses = new Map<NodeId, string>()
+  const received = new Map<NodeId, { readonly bytes: number; readonly grewAt: number }>()
+  const ending = new AbortController()
+  let own: readonly HostProblem[] = []
+  let later: readonly HostProblem[] = []
+  let ownAddresses = stableAddresses(interfaceName)
+  let routesThen = first.routes
+  let loop: Promise<void> = Promise.resolve()
+  let turn = 0
+
+  const take = (found: readonly HostProblem[]): void => {
+    for (const { code, message } of found)
+      if (!own.some((known) => known.code === code)) log('warn', 'preflight.problem', { code, message })
+    own = found
+  }
+  const tell = (more: readonly string[] = []): void => onFindings([...own.map(({ code }) => code), ...more])
+  const look = async (): Promise<void> => {
+    const found = isFounded() ? null : await runChecks(prospect)
+    routesThen = found?.routes ?? routesThen
+    take(found?.problems ?? [])
+    tell()
+  }
+  /** DHCP may answer, or a cable be plugged in, long after the first check. */
+  const lookAtNewNetworks = async (): Promise<void> => {
+    const routesNew = routes()
+    if (routesNew === routesThen) return
+    routesThen = routesNew
+    const cluster = planned()
+    if (cluster !== null) {
+      later = await meshRangeConflicts(cluster, interfaceName).catch(() => later)
+      return
+    }
+    tell([PERHAPS])
+    const found = await runCheck('ranges', prospect)
+    take([...own.filter((problem) => !isOfRanges(problem)), ...found])
+    tell()
+  }
+  const obstacles = (): readonly HostProblem[] => (isFounded() ? [] : own)
+
+  const reportFor = (peer: NodeId): NeighbourReport => {
+    const { self, cluster } = status()
+    const problems = obstacles().map(({ code, message, hint }) => ({
+      code: code.slice(0, 40),
+      message: message.slice(0, 400),
+      hint: hint.slice(0, 400),
+    }))
+    return {
+      name: self.name,
+      now: Date.now(),
+      idlePort: cluster.id === null && hasMesh ? meshPort : null,
+      lost: neighbours.lostTo(peer, performance.now()),
+      problems: problems.slice(0, PROBLEMS_MAX),
+    }
+  }
+
+  const hearOf = (peer: NodeId, word: NeighbourReport): void =>
+    neighbours.hear(peer, word, Date.now(), performance.now())
+
+  const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
+    const address = addresses.get(peer)
+    // Once WireGuard listens there, the mesh knows the path. Between sites, hole punching comes later.
+    const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
+    const tried = (way: NeighbourPath, arrives: boolean): void =>
+      neighbours.tried(peer, way, arrives, performance.now())
+    tried('udp', !isIdle || (await isUdpRefused(address, idlePort)))
+    const { self, nodes } = status()
+    const node = nodes.find(({ id }) => id === peer)
+    const isMeshed = hasMesh && self.address !== null && node?.path === 'direct' && node.address !== null
+    const arrives = !isMeshed || (await answersTcp(node.address, ETCD_PEER_PORT))
+    tried('mesh', arrives || !(await isHeard(peer)))
+  }
+
+  /** If not, the path itself is lost, not blocked by a firewall on the mesh. */
+  const isHeard = async (peer: NodeId): Promise<boolean> => {
+    const bytes = (await traffic()).find(({ id }) => id === peer)?.receivedBytes ?? 0
+    const [now, known] = [performance.now(), received.get(peer)]
+    const hasGrown = known !== undefined && bytes > known.bytes
+    const grewAt = hasGrown ? now : (known?.grewAt ?? Number.NEGATIVE_INFINITY)
+    received.set(peer, { bytes, grewAt })
+    return now - grewAt <= HEARD_MS
+  }
+
+  const visit = async (peer: NodeId, network: Pick<Network, 'streams'>): Promise<void> => {
+    const signal = AbortSignal.any([ending.signal, AbortSignal.timeout(EXCHANGE_MS)])
+    const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, STREAMS_MAX, signal)
+    signal.addEventListener('abort', () => stream.abort(new Error('no answer in time')), { once: true })
+    await sendReport(stream, reportFor(peer))
+    const word = await readReport(stream)
+    hearOf(peer, word)
+    await probePaths(peer, word)
+  }
+
+  const nextPeers = (peers: readonly NodeId[]): NodeId[] => {
+    const first = peers.length === 0 ? 0 : (turn * PEERS_MAX) % peers.length
+    turn += 1
+    return [...peers.slice(first), ...peers.slice(0, first)].slice(0, PEERS_MAX)
+  }
+
+  const live = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
+    while (!ending.signal.aborted) {
+      // Only after a problem: trying a port could disturb its user.
+      if (own.length > 0) await look()
+      await lookAtNewNetworks()
+      const peers = network.connected()
+      const here = new Set(peers)
+      neighbours.forgetBut(here)
+      const addressesNow = stableAddresses(interfaceName)
+      if (addressesNow !== ownAddresses) for (const peer of peers) neighbours.changed(peer)
+      ownAddresses = addressesNow
+      for (const peer of addresses.keys()) if (!here.has(peer)) addresses.delete(peer)
+      for (const peer of received.keys()) if (!here.has(peer)) received.delete(peer)
+      // Somebody may have fixed them.
+      const doubted = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_MAX)
+      const asked = new Set([...doubted, ...(status().self.stage === 'ready' ? [] : nextPeers(peers))])
+      await Promise.all([...asked].map((peer) => visit(peer, network).catch(() => undefined)))
+      await coalescedSleep(ROUND_MS, ending.signal)
+    }
+  }
+
+  take(first.problems)
+  return {
+    problems: () => [
+      ...obstacles(),
+      ...later,
+      ...neighbours.problems(performance.now(), meshPort, interfaceName),
+    ],
+    connected: (peer, seen) => {
+      void lookAtNewNetworks()
+      neighbours.changed(peer)
+      const address = seen.map((text) => /^\/ip[46]\/([^/]+)/.exec(text)?.[1]).find((ip) => ip !== undefined)
+      if (address !== undefined) addresses.set(peer, address)
+    },
+    async join(network) {
+      await network.streams.handle(NEIGHBOUR_PROTOCOL, STREAMS_MAX, (from, stream) => {
+        const answer = async (): Promise<void> => {
+          const word = await readReport(stream)
+          hearOf(from, word)
+          await sendReport(stream, reportFor(from))
+          // Ready machines ask nobody, and learn of paths only here.
+          await probePaths(from, word)
+        }
+        answer().catch((error: unknown) =>
+          stream.abort(error instanceof Error ? error : new Error('no word')),
+        )
+      })
+      loop = live(network)
+    },
+    async stop() {
+      ending.abort()
+      await loop
+    },
+  }
+}

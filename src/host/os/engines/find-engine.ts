@@ -1,0 +1,66 @@
+/**
+ * Finds this machine's engine. Retries while the slots cannot be read, as when a service starts: or a running
+ * trial would never be confirmed.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { OsFacts } from '../../../core/plan/os.ts'
+import { type SlotEngine, SlotError } from '../slot-engine.ts'
+import type { SlotKind, SlotsSettings } from '../slot-settings.ts'
+import { detectSlots, type EngineContext, engineOf } from './detect.ts'
+
+export interface FoundEngine {
+  readonly engine: SlotEngine
+  readonly kind: SlotKind
+}
+
+export interface SearchOptions {
+  readonly signal: AbortSignal
+  onFault(fault: SlotError): void
+  readonly againMs?: number
+}
+
+const AGAIN_MS = 10_000
+
+export async function searchEngine(
+  machine: EngineContext,
+  settings: SlotsSettings,
+  { signal, onFault, againMs = AGAIN_MS }: SearchOptions,
+): Promise<FoundEngine | null> {
+  let told: string | null = null
+  while (!signal.aborted) {
+    try {
+      const kind = await detectSlots(machine, settings)
+      return kind === 'none' ? null : { engine: await engineOf(kind, machine, settings), kind }
+    } catch (error) {
+      const fault = faultIn(error)
+      if (fault.message !== told) onFault(fault)
+      told = fault.message
+    }
+    await sleep(againMs, undefined, { signal }).catch(() => undefined)
+  }
+  return null
+}
+
+export function faultIn(error: unknown): SlotError {
+  if (error instanceof SlotError) return error
+  const message = errorText(error)
+  return new SlotError('MUSTER_E_SLOT_IO', message, 'see the log', { cause: error })
+}
+
+export const unreadable = (engine: string, { message, hint }: SlotError): OsFacts => ({
+  engine,
+  booted: { slot: null, digest: null, version: null },
+  ...{ staged: null, isReversible: false, fetched: null, isOpen: false, drained: null },
+  ...{
+    armed: null,
+    armedVersion: null,
+    trial: null,
+    isOrdered: false,
+    isLeaving: false,
+    trialForMs: 0,
+    ailment: null,
+    fallback: null,
+  },
+  problem: `its slots cannot be read: ${message}; ${hint}`,
+})

@@ -1,0 +1,263 @@
+/**
+ * File operations on the slots' partition, durable when they resolve, `write` and `move` also for the boot
+ * loader. Only `copy` and `seal` may leave garbage, in files that nothing boots.
+ */
+import { createHash } from 'node:crypto'
+import { copyFile, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { execa } from 'execa'
+import { errorCode } from '../../../../core/base/error-text.ts'
+import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../base/files/durable-file.ts'
+import { freeBytes } from '../../../base/files/free-space.ts'
+import { SlotError } from '../../slot-engine.ts'
+import { readSuperblock, type Superblock } from './superblock.ts'
+
+export interface SlotDisk {
+  read(path: string): Promise<Uint8Array | null>
+  size(path: string): Promise<number | null>
+  free(path: string): Promise<number>
+  superblock(path: string): Promise<Superblock | null>
+  digest(path: string): Promise<string>
+  /** Atomic; for small files. */
+  write(path: string, content: Uint8Array): Promise<void>
+  /** @returns the copy's SHA-256 */
+  copy(from: string, to: string): Promise<string>
+  /** For images that are not in use. */
+  seal(path: string, as: Superblock): Promise<void>
+  move(from: string, to: string): Promise<void>
+  remove(path: string): Promise<void>
+  writable<T>(act: () => Promise<T>): Promise<T>
+  withRecovery<T>(act: () => Promise<T>): Promise<T | null>
+}
+
+const CHUNK_BYTES = 4 * 1024 * 1024
+/** On a slow SD card it may wait for a whole image's sync. */
+const TUNE_TIMEOUT_MS = 120_000
+/** For some megabytes of journal. */
+const FREEZE_TIMEOUT_MS = 30_000
+
+export interface DiskOptions {
+  /** Remounted if read-only. */
+  readonly mountPoint: string
+  readonly oemPoint: string
+  readonly recoveryPoint: string
+}
+
+export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): SlotDisk {
+  const checkpointOf = async (path: string): Promise<void> => {
+    const point = [mountPoint, oemPoint, recoveryPoint].find((at) => path.startsWith(`${at}/`))
+    if (point !== undefined && (await mountMode(point)) !== null) await checkpoint(point)
+  }
+  return {
+    read: (path) => orNull(readFile(path)),
+    size: async (path) => (await orNull(stat(path)))?.size ?? null,
+    free: freeBytes,
+    superblock: readSuperblock,
+    digest: (path) => digestOf(path),
+    write: async (path, content) => {
+      await makeDirectoryDurably(dirname(path))
+      await writeDurably(path, content, 0o644)
+      await checkpointOf(path)
+    },
+    copy,
+    seal,
+    move: async (from, to) => {
+      await rename(from, to)
+      await syncDirectory(dirname(to))
+      if (dirname(from) !== dirname(to)) await syncDirectory(dirname(from))
+      await checkpointOf(to)
+    },
+    remove: async (path) => {
+      await rm(path, { force: true })
+      await syncDirectory(dirname(path))
+    },
+    writable: async (act) => {
+      if ((await mountMode(oemPoint)) !== null) await thaw(oemPoint)
+      return await whileWritable(mountPoint, act)
+    },
+    withRecovery: (act) => whileRecoveryIsWritable(recoveryPoint, act),
+  }
+}
+
+async function orNull<T>(reading: Promise<T>): Promise<T | null> {
+  try {
+    return await reading
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return null
+    throw error
+  }
+}
+
+async function digestOf(path: string): Promise<string> {
+  const hash = createHash('sha256')
+  for await (const chunk of chunksOf(path)) hash.update(chunk)
+  return hash.digest('hex')
+}
+
+/** The kernel copies. While the disk writes, both files are compared, which is most of staging's time. */
+async function copy(from: string, to: string): Promise<string> {
+  await rm(to, { force: true })
+  await copyFile(from, to)
+  const target = await open(to, 'r+')
+  try {
+    await target.chmod(0o600)
+    const [digest] = await Promise.all([digestOfSame(from, to), target.sync()])
+    await syncDirectory(dirname(to))
+    return digest
+  } finally {
+    await target.close()
+  }
+}
+
+async function digestOfSame(from: string, to: string): Promise<string> {
+  const hash = createHash('sha256')
+  const source = chunksOf(from)
+  for await (const chunk of chunksOf(to)) {
+    const { value } = await source.next()
+    if (value === undefined || !chunk.equals(value)) throw notWhatWasWritten(to)
+    hash.update(chunk)
+  }
+  if ((await source.next()).done !== true) throw notWhatWasWritten(to)
+  return hash.digest('hex')
+}
+
+const notWhatWasWritten = (path: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_IO',
+    `${path} does not contain what was written`,
+    'the disk is failing: look at `dmesg`; the slots are unchanged',
+  )
+
+/** A chunk is valid until the next one is requested. */
+async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
+  const source = await open(path, 'r')
+  const buffers = [Buffer.allocUnsafe(CHUNK_BYTES), Buffer.allocUnsafe(CHUNK_BYTES)] as const
+  let at = 0
+  let next = source.read(buffers[0], 0, CHUNK_BYTES, at)
+  try {
+    for (let turn = 1; ; turn++) {
+      const { bytesRead, buffer } = await next
+      if (bytesRead === 0) return undefined
+      at += bytesRead
+      next = source.read(turn % 2 === 0 ? buffers[0] : buffers[1], 0, CHUNK_BYTES, at)
+      yield buffer.subarray(0, bytesRead)
+    }
+  } finally {
+    await next.catch(() => undefined)
+    await source.close()
+  }
+}
+
+/** tune2fs also updates the superblock's copies and checksums. */
+export async function seal(path: string, { label, uuid }: Superblock): Promise<void> {
+  const options = { reject: false, timeout: TUNE_TIMEOUT_MS, input: '', env: { LC_ALL: 'C' } }
+  const tune = () => execa('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
+  let result = await tune()
+  if (result.failed) {
+    // An ext4 that has been mounted must be checked before its UUID can change.
+    await execa('e2fsck', ['-f', '-p', path], options)
+    result = await tune()
+  }
+  if (result.failed) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_IMAGE',
+      `tune2fs cannot label ${path}: ${result.stderr || result.shortMessage}`,
+      'the image must be an ext2, ext3 or ext4 file system, and e2fsprogs must be installed',
+    )
+  }
+  const file = await open(path, 'r+')
+  try {
+    await file.sync()
+  } finally {
+    await file.close()
+  }
+}
+
+async function whileWritable<T>(mountPoint: string, act: () => Promise<T>): Promise<T> {
+  const mode = await mountMode(mountPoint)
+  // Not a mount point of its own, so the boot loader does not read this file system.
+  if (mode === null) return await act()
+  if (mode === 'ro') await remount(mountPoint)
+  else await thaw(mountPoint)
+  try {
+    return await act()
+  } finally {
+    // Fails while the running slot's deleted file is in use; the partition then stays writable until the
+    // reboot.
+    if (mode === 'ro') await execa('mount', ['-o', 'remount,ro', mountPoint], { reject: false })
+  }
+}
+
+const RECOVERY_DEVICE = '/dev/disk/by-label/COS_RECOVERY'
+
+async function whileRecoveryIsWritable<T>(mountPoint: string, act: () => Promise<T>): Promise<T | null> {
+  if ((await mountMode(mountPoint)) !== null) return await whileWritable(mountPoint, act)
+  if ((await orNull(stat(RECOVERY_DEVICE))) === null) return null
+  return await whileMounted(RECOVERY_DEVICE, mountPoint, 'rw', act)
+}
+
+/** Unmounting writes out the journal. */
+export async function whileMounted<T>(
+  device: string,
+  mountPoint: string,
+  mode: 'ro' | 'rw',
+  act: () => Promise<T>,
+): Promise<T> {
+  await mkdir(mountPoint, { recursive: true })
+  // A daemon killed during `act` left it mounted.
+  await execa('umount', [mountPoint], { reject: false })
+  const { failed, stderr, shortMessage } = await execa('mount', ['-o', mode, device, mountPoint], {
+    reject: false,
+  })
+  if (failed) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_IO',
+      `cannot mount ${device}: ${stderr || shortMessage}`,
+      'look at `dmesg` for errors of that disk; it is unchanged',
+    )
+  }
+  try {
+    return await act()
+  } finally {
+    await execa('umount', [mountPoint], { reject: false })
+  }
+}
+
+/**
+ * Freezes the file system to write out its journal, which boot loaders do not replay (Linux: fs/ext4/super.c,
+ * ext4_freeze). If that fails, a power cut within the journal's few seconds may pair an old kernel with a new
+ * image for one boot.
+ *
+ * busybox knows only the long options. One process does both steps, and survives a killed daemon.
+ */
+async function checkpoint(mountPoint: string): Promise<void> {
+  const both = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'
+  const options = { reject: false, cleanup: false, timeout: FREEZE_TIMEOUT_MS }
+  const { timedOut } = await execa('sh', ['-c', both, mountPoint], options)
+  if (timedOut) await thaw(mountPoint)
+}
+
+/** Also ends a freeze that a killed daemon left: it would block writes for ever. */
+async function thaw(mountPoint: string): Promise<void> {
+  await execa('fsfreeze', ['--unfreeze', mountPoint], { reject: false, timeout: FREEZE_TIMEOUT_MS })
+}
+
+async function mountMode(mountPoint: string): Promise<'ro' | 'rw' | null> {
+  const mounts = await readFile('/proc/self/mounts', 'utf8')
+  const fields = mounts
+    .split('\n')
+    .map((line) => line.split(' '))
+    .findLast(([, point]) => point === mountPoint)
+  if (fields === undefined) return null
+  return fields[3]?.split(',').includes('ro') === true ? 'ro' : 'rw'
+}
+
+async function remount(mountPoint: string): Promise<void> {
+  const result = await execa('mount', ['-o', `remount,rw`, mountPoint], { reject: false })
+  if (!result.failed) return
+  throw new SlotError(
+    'MUSTER_E_SLOT_IO',
+    `cannot remount ${mountPoint} for writing: ${result.stderr || result.shortMessage}`,
+    'muster must run as root; look at `dmesg` for errors of that disk',
+  )
+}

@@ -1,0 +1,146 @@
+/**
+ * MicroOS and SLE Micro: transactional-update over btrfs snapshots (transactional-update: man; snapper:
+ * cmd-list.cc; health-checker). A new snapshot boots next. health-checker confirms it or rolls back by
+ * itself, asking plugins such as muster's (/usr/local/libexec/health-checker).
+ */
+import { createHash } from 'node:crypto'
+import * as z from 'zod'
+import { compareText } from '../../../core/base/ids.ts'
+import type { ImageOrigin } from '../../../core/plan/os.ts'
+import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
+import { changed } from './rpm-ostree.ts'
+import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
+import { parseToolOutput } from './tool-output.ts'
+
+const listSchema = z.record(
+  z.string(),
+  z.array(
+    z.object({
+      number: z.number().int(),
+      default: z.boolean(),
+      active: z.boolean(),
+      description: z.string().nullish(),
+    }),
+  ),
+)
+const REPOSITORY = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
+/** Local indexes differ between machines, whatever they contain. */
+const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
+/** Indexes of zypper's last refresh, which all snapshots share. */
+const OFFERED = '/var/cache/zypp/raw'
+/** These install the repositories' newest packages. */
+const VERBS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
+const sumOf = (parts: readonly string[]): string =>
+  createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 12)
+const HEALTH_CHECKER = '/usr/sbin/health-checker'
+const STATE = '/var/lib/misc/health-check.state'
+/** Or health-checker's next failing check would return to what muster gives up. */
+const WORKS = `
+[ -e "$0" ] || exit 0
+set -- $(btrfs subvolume get-default /)
+printf 'LAST_WORKING_BTRFS_ID=%s\\nLAST_WORKING_SNAPSHOT=%s\\n' "$2" "$9" >"$0.new" && mv "$0.new" "$0"
+`
+
+export class SnapperTool implements SlotTool {
+  readonly name = 'transactional-update'
+  readonly declares: EngineTraits
+  readonly #shell: Shell
+  readonly #arch: string
+
+  private constructor(shell: Shell, confirmsItself: boolean, arch: string) {
+    this.#shell = shell
+    this.#arch = arch
+    this.declares = { ...NO_TRAITS, stageArms: true, confirmsItself }
+  }
+
+  static async start(shell: Shell, arch: string = process.arch): Promise<SnapperTool> {
+    return new SnapperTool(shell, await shell.has(HEALTH_CHECKER), arch)
+  }
+
+  async facts(): Promise<ToolFacts> {
+    const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list'])
+    const { root = [] } = parseToolOutput('snapper', text, listSchema)
+    // 0 is the running system.
+    const snapshots = root.filter(({ number }) => number > 0)
+    return {
+      booted: snapshots.find(({ active }) => active)?.number.toString() ?? null,
+      next: { slot: snapshots.find((each) => each.default)?.number.toString() ?? null, once: false },
+      slots: snapshots.slice(-16).map(({ number }) => ({
+        slot: String(number),
+        digest: null,
+        version: null,
+        state: 'unknown',
+      })),
+    }
+  }
+
+  async stage({ ref }: StageTarget): Promise<string | null> {
+    if (ref === null) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_UNSUPPORTED',
+        'transactional-update needs dup, up, patch or an image',
+        'give one of them',
+      )
+    }
+    const verb = VERBS.has(ref) ? [ref] : ['apply-oci', '--image', ref]
+    await runOrThrow(this.#shell, 'transactional-update', ['--non-interactive', ...verb], {
+      timeoutMs: STAGE_MS,
+    })
+    const { booted, next } = await this.facts()
+    // Nothing newer in the repositories.
+    return next.slot === booted ? null : next.slot
+  }
+
+  async rootOf(slot: string): Promise<string> {
+    return `/.snapshots/${slot}/snapshot`
+  }
+
+  async origin({ ref }: StageTarget): Promise<ImageOrigin | null> {
+    if (ref === null || !VERBS.has(ref)) return null
+    const { exitCode, stdout } = await this.#shell.run('zypper', ['--xmlout', 'repos', '--show-enabled-only'])
+    if (exitCode !== 0) return null
+    const asked = Array.from(stdout.matchAll(REPOSITORY), ([, alias = '', url = '']) => ({ alias, url }))
+      .filter(({ url }) => !LOCAL.test(url))
+      .sort((a, b) => compareText(a.alias, b.alias))
+    const indexes: string[] = []
+    for (const { alias } of asked) {
+      const index = await this.#shell.read(`${OFFERED}/${alias}/repodata/repomd.xml`)
+      // Without all indexes nothing can be compared.
+      if (index === null) return null
+      indexes.push(index)
+    }
+    if (asked.length === 0) return null
+    const names = asked.flatMap(({ alias, url }) => [alias, url])
+    return { repositories: sumOf([this.#arch, ...names]), offer: sumOf(indexes) }
+  }
+
+  async arm({ slot }: ArmedSlot): Promise<void> {
+    const { next } = await this.facts()
+    if (next.slot !== slot) throw changed(this.name, slot, next.slot)
+  }
+
+  async confirm(): Promise<void> {
+    // The default stays. health-checker judges by its plugins.
+  }
+
+  async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
+    // Its state file tells nothing more: with systemd-boot it is empty after a healthy boot (health-checker
+    // 1.13).
+    if (!this.declares.confirmsItself) return null
+    const { booted } = await this.facts()
+    return {
+      reason: 'died',
+      evidence: `health-checker went back from ${slot} to ${booted}; its journal says why`,
+    }
+  }
+
+  async rollback({ from }: ArmedSlot): Promise<void> {
+    // snapper refuses to roll back to the current default (cmd-rollback.cc).
+    if (from === null || (await this.facts()).next.slot !== from)
+      await runOrThrow(this.#shell, 'transactional-update', ['rollback', from ?? 'last'], {
+        timeoutMs: STAGE_MS,
+      })
+    if (this.declares.confirmsItself) await runOrThrow(this.#shell, 'sh', ['-c', WORKS, STATE])
+  }
+}

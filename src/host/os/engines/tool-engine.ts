@@ -1,0 +1,366 @@
+/**
+ * An engine on top of an operating system's own tool. muster's record adds which slot holds which image of
+ * the cluster, what was armed in which boot, and how that ended. It is written before the tool acts, so that
+ * after a power cut the next boot knows the intention.
+ *
+ *     <state>/slots.json
+ */
+import { readFile } from 'node:fs/promises'
+import * as z from 'zod'
+import { errorCode } from '../../../core/base/error-text.ts'
+import { versionFrom } from '../../../core/plan/os.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
+import {
+  type Fallback,
+  notInAnySlot,
+  type SlotEngine,
+  SlotError,
+  type SlotStatus,
+  type StagedRoot,
+  type StageTarget,
+  type TrialBoot,
+} from '../slot-engine.ts'
+import { parseSlotRecord } from './parse-slot-record.ts'
+import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
+import { refuseOnTrial, toConfirm, toRollBack } from './trial-checks.ts'
+
+const name = z.string().max(256)
+const attempt = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER)
+const recordSchema = z.strictObject({
+  version: z.literal(1),
+  /** Newest last. `own` is the tool's digest. */
+  known: z
+    .array(z.strictObject({ slot: name, own: name.nullable(), digest: name, version: name.nullable() }))
+    .max(32),
+  staged: z.strictObject({ slot: name, own: name.nullable(), digest: name }).nullable(),
+  armed: z
+    .strictObject({
+      attempt,
+      digest: name,
+      slot: name,
+      own: name.nullable(),
+      from: name.nullable(),
+      bootId: name,
+      /** Booting anything else is now a fallback. */
+      isSet: z.boolean(),
+    })
+    .nullable(),
+  ended: z
+    .strictObject({
+      attempt,
+      digest: name,
+      slot: name,
+      from: name.nullable(),
+      how: z.enum(['confirmed', 'rolled-back']),
+      reason: z.string().max(1_024).nullable(),
+    })
+    .nullable(),
+  /** In this boot; the tool may not have acted yet. */
+  leaving: z
+    .strictObject({ bootId: name, reason: z.string().max(1_024) })
+    .nullable()
+    .default(null),
+})
+type Record = z.infer<typeof recordSchema>
+const EMPTY: Record = { version: 1, known: [], staged: null, armed: null, ended: null, leaving: null }
+const KNOWN_MAX = 32
+
+const NEVER_SET: FallbackCause = {
+  reason: 'never-armed',
+  evidence: 'the power was cut before the next boot was set, or at that moment',
+}
+const NO_REASON: FallbackCause = {
+  reason: 'unknown',
+  evidence: 'the armed slot is not the one that runs; the system does not record why',
+}
+
+export interface ToolEngineOptions {
+  readonly tool: SlotTool
+  readonly path: string
+  bootId(): Promise<string>
+}
+
+interface Facts extends ToolFacts {
+  readonly record: Record
+  readonly bootId: string
+  readonly running: ToolSlot | null
+}
+
+export class ToolEngine implements SlotEngine {
+  readonly #tool: SlotTool
+  readonly #path: string
+  readonly #bootId: () => Promise<string>
+  #unwritten: Record | null = null
+
+  constructor({ tool, path, bootId }: ToolEngineOptions) {
+    this.#tool = tool
+    this.#path = path
+    this.#bootId = bootId
+  }
+
+  get declares(): SlotEngine['declares'] {
+    return this.#tool.declares
+  }
+
+  get reboot(): SlotEngine['reboot'] {
+    return this.#tool.reboot?.bind(this.#tool)
+  }
+
+  get prefetch(): SlotEngine['prefetch'] {
+    return this.#tool.prefetch?.bind(this.#tool)
+  }
+
+  async begin(): Promise<void> {
+    // The tool counts boots.
+  }
+
+  async status(): Promise<SlotStatus> {
+    const facts = await this.#facts()
+    const { record, running, bootId, slots } = facts
+    const fallback = await this.#fallback(facts)
+    const trial = trialOf(facts)
+    const shown = slots.map((slot) => {
+      const known = knownOf(record, slot)
+      const isTrial = trial !== null && slot.slot === record.armed?.slot
+      const isBad = fallback !== null && known?.digest === fallback.from && slot.slot !== running?.slot
+      const state = isTrial ? 'trial' : isBad && slot.state !== 'empty' ? 'bad' : slot.state
+      return {
+        slot: slot.slot,
+        digest: known?.digest ?? slot.digest,
+        version: known?.version ?? slot.version,
+        state,
+      }
+    })
+    const booted = shown.find(({ slot }) => slot === running?.slot)
+    return {
+      booted: {
+        slot: facts.booted,
+        digest: booted?.digest ?? null,
+        version: booted?.version ?? null,
+      },
+      next: facts.next,
+      slots: shown,
+      bootId,
+      staged:
+        record.staged === null || !isThere(facts, record.staged) ? null : { digest: record.staged.digest },
+      trial,
+      fallback,
+      reversible: reversibleIn(facts),
+    }
+  }
+
+  async stage(target: StageTarget): Promise<void> {
+    const facts = await this.#facts()
+    const { record } = facts
+    refuseOnTrial(trialOf(facts))
+    const ready = readyIn(facts)
+    if (ready?.digest === target.digest && isThere(facts, ready)) return
+    if (target.path === null && target.ref === null) {
+      const there = facts.slots.find(
+        (slot) => slot !== facts.running && (knownOf(record, slot)?.digest ?? slot.digest) === target.digest,
+      )
+      if (there === undefined) throw notInAnySlot(target.digest)
+      await this.#write({ ...record, staged: { slot: there.slot, own: there.digest, digest: target.digest } })
+      return
+    }
+    // With two slots this overwrites the previous image.
+    const ended = record.ended?.how === 'confirmed' ? null : record.ended
+    const begun = { ...record, staged: null, ended }
+    await this.#write(begun)
+    const slot = await this.#tool.stage(target)
+    const after = await this.#tool.facts()
+    const written = after.slots.find((each) => each.slot === (slot ?? after.booted))
+    if (written === undefined || slot === after.booted) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_ADAPTER',
+        `${this.#tool.name} says that the image is in ${slot}, ${written === undefined ? 'which it does not list' : 'which is the running one'}`,
+        'look at the status of that tool; the running system is unchanged',
+      )
+    }
+    const put = { slot: written.slot, own: written.digest, digest: target.digest }
+    const origin = (await this.#tool.origin?.(target)) ?? null
+    const version = origin === null ? target.version : versionFrom(target.version ?? '', origin)
+    const others = record.known.filter((each) => each.slot !== written.slot)
+    const known = [...others, { ...put, version }].slice(-KNOWN_MAX)
+    await this.#write({ ...begun, known, staged: slot === null ? null : put })
+  }
+
+  async stagedRoot(): Promise<StagedRoot | null> {
+    const { staged } = await this.#read()
+    const path = staged === null ? null : ((await this.#tool.rootOf?.(staged.slot)) ?? null)
+    return path === null ? null : { path, tool: this.#tool.name.split(' ')[0] ?? null }
+  }
+
+  async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
+    const facts = await this.#facts()
+    const { record, bootId, running } = facts
+    // An attempt that fell back is armed again for its second try.
+    const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
+    if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
+    const ready = readyIn(facts)
+    if (ready?.digest !== digest || !isThere(facts, ready)) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_NOT_STAGED',
+        `no image with digest ${digest} is staged here`,
+        'stage it first; if you did, the system has dropped it since: look at its own status',
+      )
+    }
+    const { slot, own } = ready
+    const armed = { attempt: number, digest, slot, own, from: running?.slot ?? null, bootId, isSet: false }
+    const begun = { ...record, armed, ended: null, leaving: null }
+    await this.#write(begun)
+    await this.#tool.arm(armed)
+    await this.#write({ ...begun, armed: { ...armed, isSet: true }, staged: null })
+  }
+
+  async confirm(number: number): Promise<void> {
+    const facts = await this.#facts()
+    const { record } = facts
+    const armed = toConfirm(record, trialOf(facts), number)
+    if (armed === null) return
+    await this.#tool.confirm(armed)
+    await this.#write(withEnd(record, armed, 'confirmed', null))
+  }
+
+  async rollback(number: number, reason: string): Promise<void> {
+    const { record, bootId } = await this.#facts()
+    const last: ArmedSlot | null = toRollBack(record, number)
+    if (last === null) return
+    const leaving = { bootId, reason: reason.slice(0, 1_024) }
+    // Written first, because some tools reboot at once. The power may still be cut before the tool acts.
+    await this.#note({ ...record, leaving })
+    try {
+      await this.#tool.rollback(last, reason)
+    } catch (error) {
+      await this.#note(record)
+      throw error
+    }
+    await this.#note(withEnd(record, last, 'rolled-back', leaving.reason))
+  }
+
+  async unstage(): Promise<void> {
+    const { record, running, next } = await this.#facts()
+    await this.#write({ ...record, staged: null })
+    if (running === null || next.slot === null || next.slot === running.slot) return
+    const staged = { attempt: 0, digest: record.staged?.digest ?? '', slot: next.slot, from: running.slot }
+    await this.#tool.rollback(staged, 'its turn ended before it was armed')
+  }
+
+  async #fallback(facts: Facts): Promise<Fallback | null> {
+    const { record, bootId } = facts
+    const { armed, ended } = record
+    if (armed === null) {
+      if (ended?.how !== 'rolled-back') return null
+      const { attempt: number, digest, reason } = ended
+      return { from: digest, attempt: number, reason: 'unhealthy', evidence: reason ?? 'it was given up' }
+    }
+    if (armed.bootId === bootId || isTarget(facts, armed)) return null
+    // Marks that a tool sets while it writes a slot say nothing about a boot. If arming is the reboot, the
+    // machine may have gone down before `isSet` was recorded.
+    const isSet = armed.isSet || this.declares.armReboots
+    const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
+    return { from: armed.digest, attempt: armed.attempt, ...why }
+  }
+
+  async #facts(): Promise<Facts> {
+    const facts = await this.#tool.facts()
+    const running = facts.slots.find(({ slot }) => slot === facts.booted) ?? null
+    const bootId = await this.#bootId()
+    return { ...facts, record: afterLeaving(await this.#read(), running, bootId), running, bootId }
+  }
+
+  async #read(): Promise<Record> {
+    return this.#unwritten ?? (await readRecord(this.#path))
+  }
+
+  async #write(record: Record): Promise<void> {
+    await writeDurably(this.#path, `${JSON.stringify(record, null, 2)}\n`)
+    this.#unwritten = null
+  }
+
+  /**
+   * A full disk must not stop a rollback: this process still knows the record, and the next boot finds an
+   * armed image that does not run, a fallback without its reason.
+   */
+  async #note(record: Record): Promise<void> {
+    this.#unwritten = record
+    await this.#write(record).catch(() => undefined)
+  }
+}
+
+async function readRecord(path: string): Promise<Record> {
+  let text: string
+  try {
+    text = await readFile(path, 'utf8')
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return EMPTY
+    throw error
+  }
+  return parseSlotRecord(path, text, recordSchema)
+}
+
+/** As the tool that armed it names it. */
+export async function lastArmed(path: string): Promise<string | null> {
+  const { armed, ended } = await readRecord(path)
+  return (armed ?? ended)?.slot ?? null
+}
+
+function withEnd(
+  record: Record,
+  { attempt: number, digest, slot, from }: ArmedSlot,
+  how: 'confirmed' | 'rolled-back',
+  reason: string | null,
+): Record {
+  return {
+    ...record,
+    armed: null,
+    ended: { attempt: number, digest, slot, from, how, reason },
+    leaving: null,
+  }
+}
+
+/** After the reboot. If the same image still runs, it must be rolled back again. */
+function afterLeaving(record: Record, running: ToolSlot | null, bootId: string): Record {
+  const { leaving } = record
+  const last = record.armed ?? record.ended
+  if (leaving === null || last === null || leaving.bootId === bootId) return record
+  if (running?.slot === last.slot) return { ...record, leaving: null }
+  return withEnd(record, last, 'rolled-back', leaving.reason)
+}
+
+/** Staged, or armed for a turn that ended before the reboot. */
+const readyIn = ({ record: { staged, armed }, bootId }: Facts): Record['staged'] =>
+  staged ?? (armed?.bootId === bootId && armed.isSet ? armed : null)
+
+/** By the tool's own digest. */
+const isThere = (
+  { slots }: ToolFacts,
+  { slot, own }: { readonly slot: string; readonly own: string | null },
+): boolean => slots.some((each) => each.slot === slot && each.digest === own)
+
+const knownOf = ({ known }: Record, { slot, digest }: ToolSlot): Record['known'][number] | undefined =>
+  known.find((each) => each.slot === slot && each.own === digest)
+
+const isTarget = (
+  { running }: Facts,
+  armed: { readonly slot: string; readonly own: string | null },
+): boolean => running?.slot === armed.slot && running.digest === armed.own
+
+function reversibleIn({ record: { ended, armed }, running }: Facts): number | null {
+  if (ended === null || armed !== null || running === null || running.slot !== ended.slot) return null
+  return ended.from === null || ended.from === running.slot ? null : ended.attempt
+}
+
+function trialOf(facts: Facts): SlotStatus['trial'] {
+  const { record, bootId } = facts
+  const { armed } = record
+  if (armed === null) return null
+  const of = (isBooted: boolean): SlotStatus['trial'] => ({
+    attempt: armed.attempt,
+    digest: armed.digest,
+    triesLeft: null,
+    isBooted,
+  })
+  if (isTarget(facts, armed)) return of(true)
+  return armed.bootId === bootId && armed.isSet ? of(false) : null
+}

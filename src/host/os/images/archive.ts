@@ -1,0 +1,112 @@
+/**
+ * Container images in one file: an OCI layout, or from `docker save`. Files are stored under their digest, so
+ * names and links in the archive lead nowhere.
+ */
+import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { mkdir, open, readFile, rename } from 'node:fs/promises'
+import { join, posix } from 'node:path'
+import * as z from 'zod'
+import { errorCode, errorText } from '../../../core/base/error-text.ts'
+import { jsonOrNull } from '../../base/files/json.ts'
+import { tarEntries } from '../../base/files/tar.ts'
+import { SlotError } from '../slot-engine.ts'
+import type { OciDescriptor } from './oci.ts'
+import { checkedSmall, type ImageBlobs, taggedRoot } from './registry/blobs.ts'
+
+const dockerSchema = z.array(z.object({ Config: z.string(), Layers: z.array(z.string()).min(1) })).length(1)
+
+interface Kept {
+  readonly digest: string
+  readonly size: number
+}
+
+export async function archiveBlobs(
+  path: string,
+  work: string,
+  tag: string | null = null,
+): Promise<ImageBlobs> {
+  const name = `the archive ${path}`
+  await mkdir(work, { recursive: true })
+  const kept = await unpack(path, work, name)
+  const at = (digest: string): string => join(work, digest.slice('sha256:'.length))
+  const sizes = new Map([...kept.values()].map(({ digest, size }) => [digest, size]))
+  const file = async ({ digest, size }: OciDescriptor): Promise<string> => {
+    if (sizes.get(digest) === size) return at(digest)
+    throw unfit(name, `it has no file with the digest ${digest} and ${size} bytes`)
+  }
+  return {
+    name,
+    root: async () => {
+      const index = kept.get('index.json')
+      if (index !== undefined) {
+        const bytes = await readFile(at(index.digest))
+        return tag === null ? bytes : taggedRoot(bytes, tag, name)
+      }
+      const docker = kept.get('manifest.json')
+      if (docker === undefined) throw unfit(name, 'it has neither index.json nor manifest.json')
+      return manifestOf(await readFile(at(docker.digest)), kept, name)
+    },
+    document: async (descriptor) => readFile(await file(checkedSmall(descriptor, name))),
+    file,
+  }
+}
+
+function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, Kept>, name: string): Uint8Array {
+  const parsed = dockerSchema.safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
+  if (!parsed.success) throw unfit(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
+  const [{ Config, Layers }] = parsed.data as [z.infer<typeof dockerSchema>[number]]
+  const of = (file: string): Kept => {
+    const found = kept.get(posix.normalize(file))
+    if (found === undefined) throw unfit(name, `it has no file ${file}`)
+    return found
+  }
+  return Buffer.from(JSON.stringify({ config: of(Config), layers: Layers.map(of) }))
+}
+
+async function unpack(path: string, work: string, name: string): Promise<Map<string, Kept>> {
+  const kept = new Map<string, Kept>()
+  const links: [from: string, to: string][] = []
+  try {
+    for await (const { header, body } of tarEntries(createReadStream(path))) {
+      const at = posix.normalize(header.name)
+      if (header.type === 'symlink') links.push([at, posix.join(posix.dirname(at), header.linkname ?? '')])
+      if (header.type === 'link') links.push([at, posix.normalize(header.linkname ?? '')])
+      if (header.type === undefined || header.type === 'file') kept.set(at, await keep(body, work))
+    }
+  } catch (error) {
+    if (errorCode(error) !== null) throw error
+    throw unfit(name, errorText(error))
+  }
+  for (const [from, to] of links) {
+    const target = kept.get(to)
+    if (target !== undefined) kept.set(from, target)
+  }
+  return kept
+}
+
+async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<Kept> {
+  const hash = createHash('sha256')
+  const beside = join(work, 'unnamed')
+  let size = 0
+  const file = await open(beside, 'w', 0o600)
+  try {
+    for await (const chunk of body) {
+      hash.update(chunk)
+      size += chunk.length
+      await file.writeFile(chunk)
+    }
+  } finally {
+    await file.close()
+  }
+  const hex = hash.digest('hex')
+  await rename(beside, join(work, hex))
+  return { digest: `sha256:${hex}`, size }
+}
+
+const unfit = (name: string, why: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `${name} contains no container image: ${why}`,
+    'make it with `docker save` or `skopeo copy … oci-archive:FILE`; the slots are unchanged',
+  )

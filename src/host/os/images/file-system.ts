@@ -1,0 +1,96 @@
+/** Makes a slot's ext2 image from a directory, without mounts or loop devices. */
+import { lstatSync, type Stats } from 'node:fs'
+import { opendir } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { execa } from 'execa'
+import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
+import { LABELS } from '../engines/kairos/layout.ts'
+import { SlotError } from '../slot-engine.ts'
+
+const BLOCK_BYTES = 4_096
+const MIB = 1024 * 1024
+/** For the file system's tables, and changes by hand. */
+const OVERHEAD = 1.06
+const SPARE_BYTES = 16 * MIB
+const SPARE_INODES = 1_024
+const INODE_BYTES = 256
+/** By name: mke2fs.conf may add some that GRUB or older tools do not know. */
+const FEATURES = 'none,ext_attr,resize_inode,dir_index,filetype,sparse_super,large_file'
+
+interface TreeSize {
+  readonly bytes: number
+  readonly inodes: number
+}
+
+export async function makeFileSystem(tree: string, path: string, signal?: AbortSignal): Promise<void> {
+  const { bytes, inodes } = await sizeOfTree(tree)
+  const count = Math.ceil(inodes * OVERHEAD) + SPARE_INODES
+  const size = Math.ceil(((bytes + count * INODE_BYTES) * OVERHEAD + SPARE_BYTES) / MIB)
+  await checkRoom(dirname(path), bytes + SPARE_BYTES)
+  const options = [
+    '-t',
+    'ext2',
+    '-b',
+    String(BLOCK_BYTES),
+    '-O',
+    FEATURES,
+    '-m',
+    '0',
+    '-N',
+    String(count),
+    '-L',
+    LABELS.active,
+  ]
+  const result = await execa('mke2fs', ['-q', '-F', ...options, '-d', tree, path, `${size}M`], {
+    reject: false,
+    env: { LC_ALL: 'C' },
+    ...(signal && { cancelSignal: signal }),
+  })
+  if (!result.failed) return
+  signal?.throwIfAborted()
+  throw new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `mke2fs cannot make a file system from ${tree}: ${result.stderr.slice(0, 500) || result.shortMessage}`,
+    'e2fsprogs must be installed, and the disk must have room; the slots are unchanged',
+  )
+}
+
+export async function checkRoom(directory: string, needed: number): Promise<void> {
+  const free = await freeBytes(directory)
+  if (free >= needed) return
+  throw new SlotError(
+    'MUSTER_E_SLOT_SPACE',
+    `${directory} has ${inMebibytes(free)} free, the image needs ${inMebibytes(needed)}`,
+    'make room there; the slots are unchanged',
+  )
+}
+
+/** Hard links count once. */
+async function sizeOfTree(tree: string): Promise<TreeSize> {
+  const root = lstatSync(tree)
+  const seen = new Set<string>()
+  let bytes = 0
+  let inodes = 0
+  const add = (entry: Stats): void => {
+    if (entry.nlink > 1 && !entry.isDirectory()) {
+      const key = `${entry.dev}:${entry.ino}`
+      if (seen.has(key)) return
+      seen.add(key)
+    }
+    inodes += 1
+    bytes += entry.isFile() || entry.isDirectory() ? roundedUp(Math.max(entry.size, 1)) : roundedUp(1)
+  }
+  const walk = async (directory: string): Promise<void> => {
+    for await (const { name } of await opendir(directory)) {
+      const path = join(directory, name)
+      const entry = lstatSync(path)
+      add(entry)
+      if (entry.isDirectory() && entry.dev === root.dev) await walk(path)
+    }
+  }
+  add(root)
+  await walk(tree)
+  return { bytes, inodes }
+}
+
+const roundedUp = (bytes: number): number => Math.ceil(bytes / BLOCK_BYTES) * BLOCK_BYTES

@@ -1,0 +1,229 @@
+/**
+ * Unpacks the layers of a container image over each other (image-spec: layer.md), reading each twice: first
+ * for whiteouts and paths that lead outside, then GNU tar extracts it, with owners, devices, extended
+ * attributes and holes.
+ * A layer may write through a symlink of a lower one, as to `lib64/ld.so`, where `lib64` points to
+ * `usr/lib64`. As with containerd, that goes to the link's target inside the tree.
+ */
+import { createHash, type Hash } from 'node:crypto'
+import { createReadStream, lstatSync, readlinkSync } from 'node:fs'
+import { readdir, rm } from 'node:fs/promises'
+import { join, posix } from 'node:path'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { createGunzip } from 'node:zlib'
+import { execa } from 'execa'
+import { errorText } from '../../../core/base/error-text.ts'
+import { tarEntries } from '../../base/files/tar.ts'
+import { SlotError } from '../slot-engine.ts'
+import { unpackedFrames } from './zstd.ts'
+
+const WHITEOUT = '.wh.'
+const OPAQUE = '.wh..wh..opq'
+
+export type LayerEntryKind = 'directory' | 'symlink' | 'other'
+
+export interface LayerEntry {
+  /** Without leading or trailing slash; '' is the root. */
+  readonly path: string
+  readonly kind: LayerEntryKind
+}
+
+export interface LayerPlan {
+  readonly remove: readonly string[]
+  /** Their lower content is hidden (opaque whiteout). */
+  readonly empty: readonly string[]
+  /** Lower layers' symlinks, with their targets. */
+  readonly through: ReadonlyMap<string, string>
+}
+
+export interface LowerLayers {
+  kindOf(path: string): LayerEntryKind | null
+  /** Null if it leads to no directory. */
+  leadsTo(link: string): string | null
+}
+
+/** Streams: a layer may have 100,000 entries. */
+export async function planLayer(
+  entries: AsyncIterable<LayerEntry> | Iterable<LayerEntry>,
+  { kindOf, leadsTo }: LowerLayers,
+): Promise<LayerPlan> {
+  const remove = new Set<string>()
+  const empty = new Set<string>()
+  const through = new Map<string, string>()
+  const own = new Map<string, LayerEntryKind>()
+  const removed = (path: string): boolean =>
+    remove.has(path) || ancestors(path).some((each) => remove.has(each) || empty.has(each))
+  const kind = (path: string): LayerEntryKind | null => own.get(path) ?? (removed(path) ? null : kindOf(path))
+  const linkAbove = (path: string): string | undefined =>
+    ancestors(path).find((each) => kind(each) === 'symlink')
+  const placeOf = (path: string): string => {
+    const link = linkAbove(path)
+    if (link === undefined) return path
+    const home = own.has(link) ? null : leadsTo(link)
+    const place = home === null ? path : posix.join(home, path.slice(link.length + 1))
+    if (home === null || linkAbove(place) !== undefined)
+      throw new Error(`an entry goes through the symbolic link ${link}: ${path}`)
+    through.set(link, home)
+    return place
+  }
+  for await (const entry of entries) {
+    if (entry.path.startsWith('/') || entry.path.split('/').some((part) => part === '..')) {
+      throw new Error(`an entry leads outside: ${entry.path}`)
+    }
+    const path = placeOf(entry.path)
+    const name = posix.basename(path)
+    const parent = posix.dirname(path) === '.' ? '' : posix.dirname(path)
+    if (name === OPAQUE) {
+      empty.add(parent)
+    } else if (name.startsWith(WHITEOUT)) {
+      remove.add(posix.join(parent, name.slice(WHITEOUT.length)))
+    } else {
+      const before = kindOf(path)
+      if (path !== '' && before !== null && (before === 'directory') !== (entry.kind === 'directory')) {
+        remove.add(path)
+      }
+      own.set(path, entry.kind)
+    }
+  }
+  return { remove: [...remove], empty: [...empty], through }
+}
+
+function ancestors(path: string): string[] {
+  const parts = path.split('/').slice(0, -1)
+  return parts.map((_, i) => parts.slice(0, i + 1).join('/'))
+}
+
+/** @param diffId digest of its uncompressed content */
+export async function extractLayer(
+  path: string,
+  diffId: string,
+  tree: string,
+  name: string,
+  signal?: AbortSignal,
+): Promise<void> {
+  const refuse = (error: unknown): SlotError =>
+    new SlotError(
+      'MUSTER_E_SLOT_IMAGE',
+      `a layer of ${name} cannot be extracted: ${errorText(error)}`,
+      'build the image again; the slots are unchanged',
+      { cause: error },
+    )
+  let preparation: LayerPlan
+  try {
+    preparation = await planLayer(entriesOf(path, diffId), {
+      kindOf: (at) => kindIn(tree, at),
+      leadsTo: (link) => directoryBehind(tree, link),
+    })
+  } catch (error) {
+    throw refuse(error)
+  }
+  for (const at of preparation.empty) {
+    const inside = kindIn(tree, at) === 'directory' ? await readdir(join(tree, at)) : []
+    for (const child of inside) await rm(join(tree, at, child), { recursive: true, force: true })
+  }
+  for (const at of preparation.remove) await rm(join(tree, at), { recursive: true, force: true })
+  await untar(path, tree, preparation.through, signal).catch((error: unknown) => {
+    signal?.throwIfAborted()
+    throw refuse(error)
+  })
+}
+
+async function* entriesOf(path: string, diffId: string): AsyncGenerator<LayerEntry> {
+  const hash = createHash('sha256')
+  const bytes = Readable.from(hashed(await uncompressed(path), hash), { objectMode: false })
+  for await (const { header } of tarEntries(bytes)) {
+    const kind = header.type === 'directory' || header.type === 'symlink' ? header.type : 'other'
+    yield { path: normalized(header.name), kind }
+  }
+  const found = `sha256:${hash.digest('hex')}`
+  if (found !== diffId) throw new Error(`its content is ${found}, not ${diffId}`)
+}
+
+async function* hashed(bytes: Readable, hash: Hash): AsyncGenerator<Uint8Array> {
+  for await (const chunk of bytes) {
+    hash.update(chunk as Uint8Array)
+    yield chunk as Uint8Array
+  }
+  // Many archives lack the two empty blocks at the end, because Go accepts that. Here the digest proves
+  // completeness.
+  yield new Uint8Array(2 * 512)
+}
+
+function normalized(name: string): string {
+  const path = posix.normalize(name).replace(/\/+$/, '')
+  return path === '.' ? '' : path
+}
+
+/** By the first bytes, because media types can be wrong. */
+async function uncompressed(path: string): Promise<Readable> {
+  const head: number[] = []
+  for await (const chunk of createReadStream(path, { end: 3 })) head.push(...(chunk as Uint8Array))
+  const source = createReadStream(path)
+  const isGzip = head[0] === 0x1f && head[1] === 0x8b
+  const isZstd = head[0] === 0x28 && head[1] === 0xb5 && head[2] === 0x2f && head[3] === 0xfd
+  if (isZstd) return Readable.from(unpackedFrames(source), { objectMode: false })
+  if (!isGzip) return source
+  const plain = createGunzip()
+  // Errors of the source reach the reader.
+  pipeline(source, plain).catch((error: unknown) => plain.destroy(error instanceof Error ? error : undefined))
+  return plain
+}
+
+function kindIn(tree: string, path: string): LayerEntryKind | null {
+  const found = lstatSync(join(tree, path), { throwIfNoEntry: false })
+  if (found === undefined) return null
+  return found.isDirectory() ? 'directory' : found.isSymbolicLink() ? 'symlink' : 'other'
+}
+
+const LINKS_MAX = 40
+
+/** As the system inside the tree would: `/usr` is the tree's own. */
+function directoryBehind(tree: string, link: string): string | null {
+  let at = ''
+  const ahead = link.split('/')
+  for (let links = 0; ahead.length > 0; ) {
+    const next = posix.join('/', at, ahead.shift() ?? '').slice(1)
+    const kind = next === '' ? 'directory' : kindIn(tree, next)
+    if (kind === 'directory') {
+      at = next
+    } else if (kind === 'symlink' && ++links <= LINKS_MAX) {
+      const target = readlinkSync(join(tree, next))
+      if (target.startsWith('/')) at = ''
+      ahead.unshift(...target.split('/').filter((part) => part !== ''))
+    } else return null
+  }
+  return at
+}
+
+/** For members' names and hard link targets, not for symlink targets. */
+const changedPath = ([link, home]: readonly [string, string]): string => {
+  const quoted = link.replaceAll(/[\\^$.*[\],]/g, '\\$&')
+  const to = home === '' ? '' : `${home.replaceAll(/[\\&,]/g, '\\$&')}/`
+  return `--transform=flags=rhS;s,^\\(\\./\\)*${quoted}/,${to},`
+}
+
+async function untar(
+  path: string,
+  tree: string,
+  through: LayerPlan['through'],
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const options = ['--numeric-owner', '--same-owner', '-p', '--xattrs', '--xattrs-include=*', '--acls']
+  const names = [...[...through].map(changedPath), '--exclude=.wh.*']
+  const result = await execa('tar', ['-x', '-f', '-', '-C', tree, ...options, ...names], {
+    input: await uncompressed(path),
+    reject: false,
+    env: { LC_ALL: 'C' },
+    ...(signal && { cancelSignal: signal }),
+  })
+  if (!result.failed) return
+  if (/No space left on device/.test(result.stderr)) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_SPACE',
+      `${tree} has too little room for the image’s files`,
+      'make room there; the slots are unchanged',
+    )
+  }
+  throw new Error(result.stderr.slice(0, 500) || result.shortMessage)
+}

@@ -1,0 +1,116 @@
+/**
+ * Parses a container image's index, manifest and configuration (opencontainers/image-spec; Docker's schema 2
+ * differs only in names).
+ */
+import * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
+import { SlotError } from '../slot-engine.ts'
+
+const blobDigestSchema = z.string().regex(/^sha256:[0-9a-f]{64}$/)
+
+const descriptorSchema = z.object({
+  mediaType: z.string().max(256).optional(),
+  digest: blobDigestSchema,
+  size: z.number().int().min(0),
+  platform: z
+    .object({
+      architecture: z.string().max(64),
+      os: z.string().max(64),
+      variant: z.string().max(64).optional(),
+    })
+    .optional(),
+  annotations: z.record(z.string(), z.string()).optional(),
+})
+export type OciDescriptor = z.infer<typeof descriptorSchema>
+
+/** Layers or manifests; no builder makes more. */
+const MANY = 512
+
+const indexSchema = z.object({ manifests: z.array(descriptorSchema).min(1).max(MANY) })
+const manifestSchema = z.object({
+  config: descriptorSchema,
+  layers: z.array(descriptorSchema).min(1).max(MANY),
+})
+export type OciManifest = z.infer<typeof manifestSchema>
+
+const configSchema = z.object({
+  architecture: z.string().max(64),
+  os: z.string().max(64),
+  config: z.object({ Labels: z.record(z.string(), z.string()).nullish() }).nullish(),
+  rootfs: z.object({ diff_ids: z.array(blobDigestSchema).min(1).max(MANY) }),
+})
+export type ImageConfig = z.infer<typeof configSchema>
+
+export type OciDocument =
+  | { readonly kind: 'index'; readonly manifests: readonly OciDescriptor[] }
+  | { readonly kind: 'manifest'; readonly manifest: OciManifest }
+
+/** Usually some kilobytes. */
+export const DOCUMENT_BYTES_MAX = 4 * 1024 * 1024
+
+export function parseDocument(bytes: Uint8Array, what: string): OciDocument {
+  const json = parseJson(bytes, what)
+  const index = indexSchema.safeParse(json)
+  if (index.success) return { kind: 'index', manifests: index.data.manifests }
+  const manifest = manifestSchema.safeParse(json)
+  if (manifest.success) return { kind: 'manifest', manifest: manifest.data }
+  throw unreadable(what, z.prettifyError(manifest.error))
+}
+
+export function parseConfig(bytes: Uint8Array, what: string): ImageConfig {
+  const config = configSchema.safeParse(parseJson(bytes, what))
+  if (config.success) return config.data
+  throw unreadable(what, z.prettifyError(config.error))
+}
+
+/** In OCI's names, which differ from Node's. */
+export function platformArchitecture(arch: string = process.arch): string {
+  const names: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
+  return names[arch] ?? arch
+}
+
+/** One without a platform counts only if it is the only one. */
+export function chooseManifest(
+  manifests: readonly OciDescriptor[],
+  what: string,
+  architecture = platformArchitecture(),
+): OciDescriptor {
+  const [only, ...more] = manifests
+  if (only !== undefined && more.length === 0 && only.platform === undefined) return only
+  const fitting = manifests.find(
+    ({ platform }) => platform?.os === 'linux' && platform.architecture === architecture,
+  )
+  if (fitting !== undefined) return fitting
+  const offered = manifests.flatMap(({ platform }) =>
+    platform === undefined ? [] : [`${platform.os}/${platform.architecture}`],
+  )
+  throw new SlotError(
+    'MUSTER_E_SLOT_ARCHITECTURE',
+    `${what} has no image for linux/${architecture}, only for ${offered.join(', ') || 'unnamed platforms'}`,
+    'build it for this machine too, or name another image; the slots are unchanged',
+  )
+}
+
+/** Most trusted first. */
+const VERSION_LABELS = ['org.opencontainers.image.version', 'KAIROS_VERSION', 'version']
+
+export function versionIn(config: ImageConfig): string | null {
+  const labels = config.config?.Labels ?? {}
+  const label = VERSION_LABELS.find((name) => (labels[name] ?? '') !== '')
+  return label === undefined ? null : (labels[label]?.slice(0, 256) ?? null)
+}
+
+function parseJson(bytes: Uint8Array, what: string): unknown {
+  try {
+    return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
+  } catch (error) {
+    throw unreadable(what, errorText(error))
+  }
+}
+
+const unreadable = (what: string, why: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `${what} is not a container image: ${why}`,
+    'check the source; the slots are unchanged',
+  )

@@ -1,0 +1,279 @@
+/**
+ * Turns a source that a person named into an image for a slot, and checks all before a slot is touched.
+ * Container images and directories become a file system image, which one machine builds and the others get by
+ * its digest.
+ * Signed is the file system image, or the container's manifest (or index) as the registry serves it.
+ */
+import { createHash } from 'node:crypto'
+import { mkdir, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Artefact } from '../../../core/file-sources.ts'
+import { sha256Of } from '../../base/files/checksum.ts'
+import { syncDirectory } from '../../base/files/durable-file.ts'
+import { type PreparedImage, SlotError } from '../slot-engine.ts'
+import { type ImageSource, parseSource } from '../sources/image-source.ts'
+import { archiveBlobs } from './archive.ts'
+import { checkRoom, makeFileSystem } from './file-system.ts'
+import { inspectImage } from './inspect-image.ts'
+import { extractLayer } from './layers.ts'
+import { type MinisignKey, parseSignature, verifySignature } from './minisign.ts'
+import { addMountPoints } from './mount-points.ts'
+import {
+  chooseManifest,
+  type OciManifest,
+  parseConfig,
+  parseDocument,
+  platformArchitecture,
+  versionIn,
+} from './oci.ts'
+import { type ImageBlobs, layoutBlobs } from './registry/blobs.ts'
+import type { RegistrySettings } from './registry/reference.ts'
+import { registryBlobs } from './registry/registry.ts'
+
+export interface PrepareRequest {
+  readonly source: string
+  /** SHA-256 of the image, or a container's manifest; null accepts any. */
+  readonly digest: string | null
+  readonly signature: string | null
+  readonly version: string | null
+}
+
+export interface PrepareOptions {
+  /** Outlives the daemon, so downloads can resume. */
+  readonly directory: string
+  readonly keys: readonly MinisignKey[]
+  readonly registries: ReadonlyMap<string, RegistrySettings>
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly signal: AbortSignal
+  ensure(artefact: Artefact): Promise<string>
+  readonly arch?: string
+  readonly backoffMs?: number
+}
+
+/** A registry's, until the image is built. */
+const LAYERS = 'layers'
+/** Nested indexes; nobody makes more. */
+const INDEXES_MAX = 2
+const WORK = 'container-'
+
+export async function prepareImage(wanted: PrepareRequest, options: PrepareOptions): Promise<PreparedImage> {
+  const source = parseSource(wanted.source)
+  await mkdir(options.directory, { recursive: true, mode: 0o700 })
+  refuseUnsigned(wanted, source, options)
+  switch (source.kind) {
+    case 'file':
+      return await finished(await existing(source.path), wanted, options)
+    case 'address':
+      return await finished(await fetched(source.url, wanted, options), wanted, options)
+    case 'directory':
+      return await built(options, (path) => makeFileSystem(source.path, path, options.signal), wanted.version)
+    case 'registry':
+    case 'archive':
+    case 'layout':
+      return await container(source, wanted, options)
+  }
+}
+
+/** Before anything is downloaded. */
+function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { keys }: PrepareOptions): void {
+  if (keys.length === 0) return
+  const refuse = (what: string, hint: string): SlotError =>
+    new SlotError('MUSTER_E_SLOT_SIGNATURE', what, `${hint}; the slots are unchanged`)
+  if (source.kind === 'directory') {
+    throw refuse(
+      'os.keys requires a signature, and a directory cannot be signed',
+      'make an image from it, and sign that',
+    )
+  }
+  if (signature === null) {
+    throw refuse(
+      'the image is not signed, and os.keys requires a signature',
+      'sign it with `minisign -S -m IMAGE`',
+    )
+  }
+  parseSignature(signature)
+}
+
+async function existing(path: string): Promise<string> {
+  const found = await stat(path).catch(() => null)
+  if (found?.isFile() === true) return path
+  throw new SlotError(
+    'MUSTER_E_SLOT_SOURCE',
+    `${path} does not exist`,
+    'check the path; it must be on this machine',
+  )
+}
+
+async function fetched(url: string, { digest }: PrepareRequest, { ensure }: PrepareOptions): Promise<string> {
+  if (digest === null) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_DIGEST',
+      'an image from the network needs its digest',
+      'give its SHA-256: `sha256sum IMAGE`',
+    )
+  }
+  const name = new URL(url).pathname.split('/').at(-1) ?? ''
+  try {
+    return await ensure({ sha256: digest, size: null, url, name: name.slice(-128) || 'image' })
+  } catch (error) {
+    if (!(error instanceof Error) || !('code' in error)) throw error
+    const code = error.code === 'MUSTER_E_CONTENT_CHECKSUM' ? 'MUSTER_E_SLOT_DIGEST' : 'MUSTER_E_SLOT_SOURCE'
+    const hint = 'hint' in error ? String(error.hint) : 'check the address'
+    throw new SlotError(code, error.message, hint, { cause: error })
+  }
+}
+
+async function finished(
+  path: string,
+  wanted: PrepareRequest,
+  options: PrepareOptions,
+): Promise<PreparedImage> {
+  const digest = await sha256Of(path)
+  if (wanted.digest !== null && digest !== wanted.digest) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_DIGEST',
+      `${path} has digest ${digest}, not ${wanted.digest}`,
+      'the image is damaged, or a different one: fetch it again; the slots are unchanged',
+    )
+  }
+  await verified(path, wanted, options)
+  const found = await inspectImage(path, options.arch)
+  const { size } = await stat(path)
+  return { path, digest, size, version: wanted.version ?? found.version, ref: null }
+}
+
+async function container(
+  source: Extract<ImageSource, { kind: 'registry' | 'archive' | 'layout' }>,
+  wanted: PrepareRequest,
+  options: PrepareOptions,
+): Promise<PreparedImage> {
+  // A daemon killed during this work left gigabytes.
+  for (const name of await readdir(options.directory)) {
+    if (name.startsWith(WORK)) await rm(join(options.directory, name), { recursive: true })
+  }
+  const work = await mkdtemp(join(options.directory, WORK))
+  try {
+    const blobs = await blobsOf(source, work, options)
+    const manifest = await rootOf(blobs, wanted, work, options)
+    const config = parseConfig(await blobs.document(manifest.config), `the configuration of ${blobs.name}`)
+    chooseManifest([{ ...manifest.config, platform: config }], blobs.name, architectureOf(options))
+    const { diff_ids: diffIds } = config.rootfs
+    if (diffIds.length !== manifest.layers.length) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_IMAGE',
+        `${blobs.name} has ${manifest.layers.length} layers, but ${diffIds.length} diff IDs`,
+        'build the image again; the slots are unchanged',
+      )
+    }
+    await clearLayers(options.directory, manifest)
+    // Packed layers, unpacked tree and file system exist at the same time.
+    await checkRoom(options.directory, 3 * manifest.layers.reduce((sum, { size }) => sum + size, 0))
+    const tree = join(work, 'root')
+    await mkdir(tree)
+    for (const [i, layer] of manifest.layers.entries()) {
+      options.signal.throwIfAborted()
+      await extractLayer(await blobs.file(layer), diffIds[i] ?? '', tree, blobs.name, options.signal)
+    }
+    const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
+    const image = await built(options, make, wanted.version ?? versionIn(config))
+    await rm(join(options.directory, LAYERS), { recursive: true, force: true })
+    return image
+  } finally {
+    await rm(work, { recursive: true, force: true })
+  }
+}
+
+/** Layers of other, unfinished images only take space. */
+async function clearLayers(directory: string, { layers }: OciManifest): Promise<void> {
+  const own = new Set(layers.map(({ digest }) => digest.slice('sha256:'.length)))
+  for (const name of await readdir(join(directory, LAYERS)).catch(() => [])) {
+    if (!own.has(name.replace(/\.part$/, ''))) await rm(join(directory, LAYERS, name))
+  }
+}
+
+const architectureOf = ({ arch }: PrepareOptions): string => platformArchitecture(arch ?? process.arch)
+
+async function blobsOf(
+  source: Extract<ImageSource, { kind: 'registry' | 'archive' | 'layout' }>,
+  work: string,
+  { directory, registries, env, signal, backoffMs }: PrepareOptions,
+): Promise<ImageBlobs> {
+  switch (source.kind) {
+    case 'archive':
+      return await archiveBlobs(source.path, join(work, 'archive'))
+    case 'layout':
+      return layoutBlobs(source.path, source.tag)
+    case 'registry': {
+      const { reference } = source
+      const work = join(directory, LAYERS)
+      const patience = backoffMs === undefined ? {} : { backoffMs }
+      return registryBlobs({ reference, registries, work, env, signal, ...patience })
+    }
+  }
+}
+
+/** This machine's, below a root whose digest and signature were checked. */
+async function rootOf(
+  blobs: ImageBlobs,
+  wanted: PrepareRequest,
+  work: string,
+  options: PrepareOptions,
+): Promise<OciManifest> {
+  const root = await blobs.root()
+  const digest = createHash('sha256').update(root).digest('hex')
+  if (wanted.digest !== null && wanted.digest !== digest) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_DIGEST',
+      `the manifest of ${blobs.name} has digest ${digest}, not ${wanted.digest}`,
+      'the tag points to another image now, or the digest is not that of the manifest; the slots are unchanged',
+    )
+  }
+  const signed = join(work, 'manifest')
+  await writeFile(signed, root)
+  await verified(signed, wanted, options)
+  let document = parseDocument(root, blobs.name)
+  // `docker save` and buildx nest the image's index in that of the archive.
+  for (let depth = 0; document.kind === 'index' && depth < INDEXES_MAX; depth++) {
+    const chosen = chooseManifest(document.manifests, blobs.name, architectureOf(options))
+    document = parseDocument(await blobs.document(chosen), blobs.name)
+  }
+  if (document.kind === 'manifest') return document.manifest
+  throw new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `${blobs.name} is an index of indexes`,
+    'name one of the images in it by its digest; the slots are unchanged',
+  )
+}
+
+async function verified(
+  path: string,
+  { signature }: PrepareRequest,
+  { keys }: PrepareOptions,
+): Promise<void> {
+  if (keys.length === 0 || signature === null) return
+  await verifySignature(path, parseSignature(signature), keys)
+}
+
+async function built(
+  options: PrepareOptions,
+  make: (path: string) => Promise<void>,
+  version: string | null,
+): Promise<PreparedImage> {
+  const beside = join(options.directory, 'unfinished.img')
+  for (const name of await readdir(options.directory)) {
+    if (name.endsWith('.img')) await rm(join(options.directory, name))
+  }
+  try {
+    await make(beside)
+    await addMountPoints(beside)
+    const found = await inspectImage(beside, options.arch)
+    const digest = await sha256Of(beside)
+    const path = join(options.directory, `${digest}.img`)
+    await rename(beside, path)
+    await syncDirectory(options.directory)
+    const { size } = await stat(path)
+    return { path, digest, size, version: version ?? found.version, ref: null }
+  } finally {
+    await rm(beside, { force: true })
+  }
+}

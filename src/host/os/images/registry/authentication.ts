@@ -1,0 +1,194 @@
+/**
+ * Authenticated requests to registries, by distribution's token flow or HTTP basic. Credentials belong to a
+ * host: neither a mirror nor a redirect's target sees the registry's password.
+ */
+import type { IncomingMessage } from 'node:http'
+import { request } from 'node:https'
+import * as z from 'zod'
+import { jsonOrNull } from '../../../base/files/json.ts'
+import { FINAL_STATUS, reasonOf, redactedUrl, secureAgent } from '../../../downloads/origin.ts'
+import { retryAfterMs, retryAfterText } from '../../../downloads/retry-after.ts'
+import { DOCUMENT_BYTES_MAX } from '../oci.ts'
+import { parseChallenges } from './challenges.ts'
+import { PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
+
+const REDIRECTS_MAX = 8
+const SILENCE_MS = 30_000
+
+const tokenSchema = z.union([
+  z.object({ token: z.string().min(1) }).transform(({ token }) => token),
+  z.object({ access_token: z.string().min(1) }).transform(({ access_token }) => access_token),
+])
+
+export class RegistryError extends Error {
+  readonly isFinal: boolean
+  /** By Retry-After. */
+  readonly restMs: number | null
+  constructor(
+    message: string,
+    isFinal: boolean,
+    options?: ErrorOptions & { readonly restMs?: number | null },
+  ) {
+    super(message, options)
+    this.isFinal = isFinal
+    this.restMs = options?.restMs ?? null
+  }
+}
+
+interface LoginOptions {
+  readonly registries: ReadonlyMap<string, RegistrySettings>
+  /** In PEM, for hosts without their own. */
+  readonly caFile: string | null
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly signal: AbortSignal
+}
+
+export type RegistryRequest = (
+  url: string,
+  headers: Readonly<Record<string, string>>,
+  /** For a registry that names none. */
+  scope: string,
+) => Promise<IncomingMessage>
+
+export function authenticatedRequests({ registries, caFile, env, signal }: LoginOptions): RegistryRequest {
+  const accesses = new Map([...registries].map(([host, access]) => [hostOf(host), access]))
+  const accessTo = (host: string): RegistrySettings => accesses.get(host) ?? PLAIN_REGISTRY
+  const authorizations = new Map<string, string>()
+
+  const send: RegistryRequest = async (url, headers, scope) => {
+    const renewed = new Set<string>()
+    for (;;) {
+      const { response, host } = await follow(url, headers, (each) => authorizations.get(each))
+      const { statusCode = 0 } = response
+      if (statusCode === 200 || statusCode === 206) return response
+      response.destroy()
+      if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw wantsLogin(host)
+      if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw answered(response)
+      // Tokens expire within minutes. Harbor offers a new one only to requests without the old.
+      if (authorizations.delete(host)) continue
+      renewed.add(host)
+      authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', scope))
+    }
+  }
+
+  const basicFor = (host: string): string | null => {
+    const { username, password } = accessTo(host)
+    if (username === null || password === null) return null
+    return `Basic ${Buffer.from(`${username}:${password.reveal()}`).toString('base64')}`
+  }
+
+  const login = async (host: string, offered: string, scope: string): Promise<string> => {
+    const challenges = parseChallenges(offered)
+    const bearer = challenges.find(({ scheme }) => scheme === 'bearer')?.parameters
+    const realm = bearer?.get('realm') ?? ''
+    if (bearer !== undefined && realm.startsWith('https://') && URL.canParse(realm)) {
+      const url = new URL(realm)
+      const service = bearer.get('service')
+      if (service !== undefined) url.searchParams.set('service', service)
+      url.searchParams.set('scope', bearer.get('scope') ?? scope)
+      return `Bearer ${await tokenFrom(url, host)}`
+    }
+    const basic = basicFor(host)
+    if (basic === null) throw wantsLogin(host)
+    if (challenges.some(({ scheme }) => scheme === 'basic')) return basic
+    const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
+    throw new RegistryError(
+      bearer === undefined
+        ? `it offers no login with a name and a password (${offers.slice(0, 100)})`
+        : `its tokens come from ${redactedUrl(realm)}, which is not an https address`,
+      true,
+    )
+  }
+
+  const tokenFrom = async (url: URL, host: string): Promise<string> => {
+    const basic = basicFor(host)
+    const { response } = await follow(url.href, {}, (each) =>
+      each === url.host && basic !== null ? basic : undefined,
+    )
+    const { statusCode = 0 } = response
+    if (statusCode !== 200) {
+      response.destroy()
+      if (statusCode === 429) throw answered(response)
+      if (basic === null && [401, 403].includes(statusCode)) throw wantsLogin(host)
+      const why = `${redactedUrl(url.href)} did not give a token (HTTP status ${statusCode})`
+      throw new RegistryError(why, FINAL_STATUS.has(statusCode))
+    }
+    const token = tokenSchema.safeParse(jsonOrNull((await readBounded(response)).toString('utf8')))
+    if (!token.success) throw new RegistryError(`${redactedUrl(url.href)} did not give a token`, true)
+    return token.data
+  }
+
+  const follow = async (
+    url: string,
+    headers: Readonly<Record<string, string>>,
+    authorizationFor: (host: string) => string | undefined,
+  ): Promise<{ response: IncomingMessage; host: string }> => {
+    let at = new URL(url)
+    for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
+      const authorization = authorizationFor(at.host)
+      const own = {
+        'user-agent': 'muster',
+        ...headers,
+        ...(authorization === undefined ? {} : { authorization }),
+      }
+      const agent = secureAgent({ caFile: accessTo(at.host).caFile ?? caFile, env })
+      const response = await new Promise<IncomingMessage>((resolve, reject) => {
+        const fail = (error: Error): void =>
+          reject(new RegistryError(reasonOf(error), false, { cause: error }))
+        const asked = request(at, { agent, signal, headers: own })
+        asked.setTimeout(SILENCE_MS, () => asked.destroy(new Error('no answer')))
+        asked.on('response', resolve)
+        asked.on('error', fail)
+        asked.end()
+      })
+      const { statusCode = 0, headers: given } = response
+      if (![301, 302, 303, 307, 308].includes(statusCode) || given.location === undefined)
+        return { response, host: at.host }
+      response.destroy()
+      const next = URL.canParse(given.location, at.href) ? new URL(given.location, at) : null
+      if (next?.protocol !== 'https:')
+        throw new RegistryError('it redirects to an address that is not https', true)
+      at = next
+    }
+    throw new RegistryError(`it redirects more than ${REDIRECTS_MAX} times`, true)
+  }
+
+  return send
+}
+
+/** Normalised as in URLs: `Registry.example.org:443` is `registry.example.org`. */
+const hostOf = (domain: string): string => new URL(`https://${domain}`).host
+
+const wantsLogin = (host: string): RegistryError =>
+  new RegistryError(`it requires credentials, and os.registries has none for ${host}`, true)
+
+export async function readBounded(response: IncomingMessage): Promise<Buffer> {
+  const chunks: Uint8Array[] = []
+  let length = 0
+  try {
+    for await (const chunk of response) {
+      const bytes = chunk as Uint8Array
+      length += bytes.length
+      if (length > DOCUMENT_BYTES_MAX) throw new RegistryError('it sends a document that is too long', true)
+      chunks.push(bytes)
+    }
+  } catch (error) {
+    if (error instanceof RegistryError) throw error
+    throw new RegistryError(error instanceof Error ? reasonOf(error) : String(error), false, { cause: error })
+  }
+  return Buffer.concat(chunks)
+}
+
+export const LIMITED = 'too many requests'
+
+function answered({ statusCode: status = 0, headers }: IncomingMessage): RegistryError {
+  const words: Readonly<Record<number, string>> = {
+    401: 'it rejects the credentials',
+    403: 'access is denied',
+    404: 'there is no such image',
+    429: LIMITED,
+  }
+  const restMs = retryAfterMs(headers['retry-after'], Date.now())
+  const said = `${words[status] ?? `HTTP status ${status}`}${retryAfterText(restMs)}`
+  return new RegistryError(said, FINAL_STATUS.has(status), { restMs })
+}

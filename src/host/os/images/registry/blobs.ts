@@ -1,0 +1,87 @@
+/** A container image's blobs from an OCI layout, an archive or a registry, verified by digest and size. */
+import { readFile, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorText } from '../../../../core/base/error-text.ts'
+import { sha256Of } from '../../../base/files/checksum.ts'
+import { SlotError } from '../../slot-engine.ts'
+import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseDocument } from '../oci.ts'
+
+export interface ImageBlobs {
+  readonly name: string
+  /** What the tag or digest names. */
+  root(): Promise<Uint8Array>
+  document(descriptor: OciDescriptor): Promise<Uint8Array>
+  file(descriptor: OciDescriptor): Promise<string>
+}
+
+/** See image-spec: image-layout.md. */
+export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
+  const name = `the OCI layout ${directory}`
+  const file = async (descriptor: OciDescriptor): Promise<string> => {
+    const path = join(directory, 'blobs/sha256', descriptor.digest.slice('sha256:'.length))
+    await checkFile(path, descriptor)
+    return path
+  }
+  return {
+    name,
+    root: async () => {
+      const index = await reading(readFile(join(directory, 'index.json')), name)
+      return tag === null ? index : taggedRoot(index, tag, name)
+    },
+    document: async (descriptor) => readFile(await file(checkedSmall(descriptor, name))),
+    file,
+  }
+}
+
+const REF_NAME = 'org.opencontainers.image.ref.name'
+const CONTAINERD_NAME = 'io.containerd.image.name'
+
+export function taggedRoot(index: Uint8Array, tag: string, name: string): Uint8Array {
+  const document = parseDocument(index, name)
+  const all = document.kind === 'index' ? document.manifests : []
+  const manifests = all.filter(
+    ({ annotations }) =>
+      annotations?.[REF_NAME] === tag || annotations?.[CONTAINERD_NAME]?.endsWith(`:${tag}`) === true,
+  )
+  if (manifests.length > 0) return Buffer.from(JSON.stringify({ manifests }))
+  throw new SlotError(
+    'MUSTER_E_SLOT_SOURCE',
+    `${name} has no image with the tag ${tag}`,
+    'give a tag that its index.json has, or none if it has only one image',
+  )
+}
+
+export function checkedSmall(descriptor: OciDescriptor, name: string): OciDescriptor {
+  if (descriptor.size <= DOCUMENT_BYTES_MAX) return descriptor
+  throw new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `${name} has a manifest or configuration of ${descriptor.size} bytes, which is too large`,
+    'check the source; the slots are unchanged',
+  )
+}
+
+export async function checkFile(path: string, { digest, size }: OciDescriptor): Promise<void> {
+  const found = await reading(stat(path), path)
+  const isSame = found.size === size && `sha256:${await sha256Of(path)}` === digest
+  if (!isSame) throw damaged(path, digest)
+}
+
+export const damaged = (where: string, digest: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_DIGEST',
+    `${where} does not match its digest ${digest}`,
+    'the image is damaged or was changed: fetch it again; the slots are unchanged',
+  )
+
+async function reading<T>(what: Promise<T>, name: string): Promise<T> {
+  try {
+    return await what
+  } catch (error) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_SOURCE',
+      `${name} cannot be read: ${errorText(error)}`,
+      'check the path, and whether the image is complete',
+      { cause: error },
+    )
+  }
+}

@@ -1,0 +1,63 @@
+/**
+ * Parses container image references (distribution: reference/reference.go). The first part is a domain if it
+ * has a dot or a port, or is `localhost`; without one it is Docker Hub.
+ */
+import type { Secret } from '../../../../core/base/secret.ts'
+
+export interface ImageReference {
+  readonly registry: string
+  readonly repository: string
+  /** The tag or digest (`sha256:…`) to request. */
+  readonly target: string
+  readonly digest: string | null
+}
+
+export interface RegistrySettings {
+  /**
+   * With a path if its images are below one. What it lacks comes from the registry. Its settings are under
+   * its own host.
+   */
+  readonly mirror: string | null
+  readonly username: string | null
+  readonly password: Secret<string> | null
+  /** In PEM, besides the system's CAs. */
+  readonly caFile: string | null
+}
+
+export const PLAIN_REGISTRY: RegistrySettings = { mirror: null, username: null, password: null, caFile: null }
+
+const DOMAIN =
+  /^(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?)(?:\.[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?)*(?::\d{1,5})?$/
+const COMPONENT = /^[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*$/
+const TAG = /^\w[\w.-]{0,127}$/
+const DIGEST = /^sha256:[0-9a-f]{64}$/
+const LENGTH_MAX = 512
+
+export const DOCKER_HUB = 'registry-1.docker.io'
+const HUB_NAMES: ReadonlySet<string> = new Set(['docker.io', 'index.docker.io'])
+
+export function parseReference(text: string): ImageReference | null {
+  if (text.length > LENGTH_MAX) return null
+  const at = text.indexOf('@')
+  const digest = at === -1 ? null : text.slice(at + 1)
+  if (digest !== null && !DIGEST.test(digest)) return null
+  const named = at === -1 ? text : text.slice(0, at)
+  const colon = named.lastIndexOf(':')
+  const hasTag = colon > named.lastIndexOf('/')
+  const tag = hasTag ? named.slice(colon + 1) : null
+  if (tag !== null && !TAG.test(tag)) return null
+  const name = hasTag ? named.slice(0, colon) : named
+  const slash = name.indexOf('/')
+  const first = name.slice(0, Math.max(0, slash))
+  const isDomain = /[.:]/.test(first) || first === 'localhost'
+  if (isDomain && !(DOMAIN.test(first) && URL.canParse(`https://${first}`))) return null
+  const isHub = !isDomain || HUB_NAMES.has(first)
+  const path = isDomain ? name.slice(slash + 1) : name
+  if (!path.split('/').every((component) => COMPONENT.test(component))) return null
+  return {
+    registry: isHub ? DOCKER_HUB : first,
+    repository: isHub && !path.includes('/') ? `library/${path}` : path,
+    target: digest ?? tag ?? 'latest',
+    digest,
+  }
+}

@@ -1,0 +1,223 @@
+/**
+ * Pulls container images from a registry (opencontainers/distribution-spec), over HTTPS only. Interrupted
+ * downloads resume, even with the next daemon.
+ */
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { mkdir, open, rename, rm, stat } from 'node:fs/promises'
+import type { IncomingMessage } from 'node:http'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorCode, errorText } from '../../../../core/base/error-text.ts'
+import { reasonOf } from '../../../downloads/origin.ts'
+import { SlotError } from '../../slot-engine.ts'
+import type { OciDescriptor } from '../oci.ts'
+import { authenticatedRequests, LIMITED, RegistryError, readBounded } from './authentication.ts'
+import { checkedSmall, checkFile, damaged, type ImageBlobs } from './blobs.ts'
+import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
+
+export interface RegistryOptions {
+  readonly reference: ImageReference
+  /** By host, the mirror's too. */
+  readonly registries: ReadonlyMap<string, RegistrySettings>
+  /** For downloads; outlives the daemon. */
+  readonly work: string
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly signal: AbortSignal
+  readonly backoffMs?: number
+}
+
+const ACCEPTED = [
+  'application/vnd.oci.image.index.v1+json',
+  'application/vnd.oci.image.manifest.v1+json',
+  'application/vnd.docker.distribution.manifest.list.v2+json',
+  'application/vnd.docker.distribution.manifest.v2+json',
+].join(', ')
+/** In a row, without progress. */
+const TRIES_MAX = 4
+const BACKOFF_MS = 1_000
+/** People hear of longer ones: Docker Hub's last for hours. */
+const REST_MAX_MS = 5 * 60_000
+
+export function registryBlobs(options: RegistryOptions): ImageBlobs {
+  const { reference, registries, work, env, signal } = options
+  const { registry, repository, target, digest } = reference
+  const name = `${registry}/${repository}${digest === null ? `:${target}` : `@${digest}`}`
+  const { mirror, caFile } = registries.get(registry) ?? PLAIN_REGISTRY
+  const hosts = mirror === null ? [registry] : [mirror, registry]
+  const send = authenticatedRequests({ registries, caFile, env, signal })
+
+  /** Tells a mirror of several registries which one is meant, as containerd does. */
+  const original = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
+
+  const withoutDamagedMirror = async <T>(act: () => Promise<T>): Promise<T> => {
+    try {
+      return await act()
+    } catch (error) {
+      const isDamaged = error instanceof SlotError && error.code === 'MUSTER_E_SLOT_DIGEST'
+      if (!isDamaged || hosts.length === 1) throw error
+      hosts.shift()
+      return await act()
+    }
+  }
+
+  const get = async (path: string, headers: Record<string, string>): Promise<IncomingMessage> => {
+    const faults: string[] = []
+    const rests: number[] = []
+    let isFinal = true
+    for (const host of hosts) {
+      try {
+        // A mirror may keep images below a path of its own, as Harbor's proxy projects do.
+        const [domain, ...below] = host.split('/')
+        const name = [...below, repository].join('/')
+        const url = `https://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
+        return await send(url, headers, `repository:${name}:pull`)
+      } catch (error) {
+        if (!(error instanceof RegistryError)) throw error
+        isFinal &&= error.isFinal
+        faults.push(`${host}: ${error.message}`)
+        if (error.restMs !== null) rests.push(error.restMs)
+      }
+    }
+    throw new RegistryError(faults.join('; '), isFinal, {
+      restMs: rests.length === 0 ? null : Math.min(...rests),
+    })
+  }
+
+  const withRetries = async <T>(what: string, act: () => Promise<T>, progress = () => 0): Promise<T> => {
+    let failures = 0
+    for (;;) {
+      const before = progress()
+      try {
+        return await act()
+      } catch (error) {
+        signal.throwIfAborted()
+        if (!(error instanceof RegistryError)) throw error
+        failures = progress() > before ? 1 : failures + 1
+        const restMs = error.restMs ?? 0
+        if (error.isFinal || failures >= TRIES_MAX || restMs > REST_MAX_MS) throw unreachable(what, error)
+        await sleep(Math.max(restMs, (options.backoffMs ?? BACKOFF_MS) * 2 ** failures), undefined, {
+          signal,
+        })
+      }
+    }
+  }
+
+  const small = (path: string, headers: Record<string, string>): Promise<Uint8Array> =>
+    withRetries(name, async () => readBounded(await get(path, headers)))
+
+  const file = async (descriptor: OciDescriptor): Promise<string> => {
+    const hex = descriptor.digest.slice('sha256:'.length)
+    const path = join(work, hex)
+    if (existsSync(path)) {
+      // A power cut may have lost its last bytes.
+      const isWhole = await checkFile(path, descriptor).then(
+        () => true,
+        () => false,
+      )
+      if (isWhole) return path
+      await rm(path)
+    }
+    await mkdir(work, { recursive: true, mode: 0o700 })
+    const part = `${path}.part`
+    let got = existsSync(part) ? (await stat(part)).size : 0
+    if (got > descriptor.size) {
+      await rm(part)
+      got = 0
+    }
+    await withRetries(
+      `a layer of ${name}`,
+      async () => {
+        if (got === descriptor.size) return
+        const range: Record<string, string> = got > 0 ? { range: `bytes=${got}-` } : {}
+        const response = await get(`blobs/${descriptor.digest}`, range)
+        if (response.statusCode === 200) got = 0
+        await received(response, part, got, descriptor.size, (count) => {
+          got += count
+        })
+        if (got < descriptor.size) throw new RegistryError('the connection broke', false)
+      },
+      () => got,
+    )
+    try {
+      await checkFile(part, descriptor)
+    } catch (error) {
+      await rm(part, { force: true })
+      throw error
+    }
+    await rename(part, path)
+    return path
+  }
+
+  const root = async (): Promise<Uint8Array> => {
+    const bytes = await small(`manifests/${target}`, { accept: ACCEPTED })
+    const found = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+    if (digest !== null && found !== digest) throw damaged(name, digest)
+    return bytes
+  }
+
+  const document = async (descriptor: OciDescriptor): Promise<Uint8Array> => {
+    checkedSmall(descriptor, name)
+    const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
+    const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
+    const bytes = await small(path, isManifest ? { accept: ACCEPTED } : {})
+    const found = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
+    if (found !== descriptor.digest) throw damaged(name, descriptor.digest)
+    return bytes
+  }
+
+  return {
+    name,
+    root: () => withoutDamagedMirror(root),
+    document: (descriptor) => withoutDamagedMirror(() => document(descriptor)),
+    file: (descriptor) => withoutDamagedMirror(() => file(descriptor)),
+  }
+}
+
+async function received(
+  response: IncomingMessage,
+  path: string,
+  start: number,
+  size: number,
+  onBytes: (count: number) => void,
+): Promise<void> {
+  let total = start
+  const file = await open(path, start === 0 ? 'w' : 'a', 0o600)
+  try {
+    for await (const chunk of response) {
+      const bytes = chunk as Uint8Array
+      total += bytes.length
+      if (total > size) throw new RegistryError('it sends more bytes than the layer has', true)
+      await file.writeFile(bytes).catch((error: unknown) => {
+        throw diskFault(path, error)
+      })
+      // Only bytes that are in the file: the next request resumes after them.
+      onBytes(bytes.length)
+    }
+  } catch (error) {
+    if (error instanceof RegistryError || error instanceof SlotError) throw error
+    throw new RegistryError(error instanceof Error ? reasonOf(error) : String(error), false, { cause: error })
+  } finally {
+    await file.close()
+  }
+}
+
+function diskFault(path: string, error: unknown): SlotError {
+  const isFull = ['ENOSPC', 'EDQUOT'].includes(errorCode(error) ?? '')
+  return new SlotError(
+    isFull ? 'MUSTER_E_SLOT_SPACE' : 'MUSTER_E_SLOT_IO',
+    `${path} cannot be written: ${errorText(error)}`,
+    isFull ? 'make room there; muster keeps what it has fetched' : 'look at `dmesg` for errors of that disk',
+    { cause: error },
+  )
+}
+
+const unreachable = (what: string, fault: RegistryError): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_SOURCE',
+    `cannot get ${what}: ${fault.message}`,
+    fault.message.includes(LIMITED)
+      ? 'the registry limits requests: log in there, set a mirror (os.registries), or try again later; muster then continues where it stopped'
+      : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then continues where it stopped',
+    { cause: fault },
+  )

@@ -1,0 +1,158 @@
+/** Carries out the core's orders for this machine's operating system, and prepares images for rollouts. */
+import { join } from 'node:path'
+import type { LogFields } from '../../core/events.ts'
+import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
+import { makeDirectoryDurably } from '../base/files/durable-file.ts'
+import type { NodeDrainer } from '../distribution/node-drainer.ts'
+import type { Content } from '../downloads/content.ts'
+import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
+import { pinBranch } from './engines/ostree.ts'
+import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
+import type { RegistrySettings } from './images/registry/reference.ts'
+import { type Shell, systemShell } from './shell.ts'
+import { SlotController } from './slot-controller.ts'
+import type { SlotError } from './slot-engine.ts'
+import type { HealthSettings, SlotKind, SlotsSettings } from './slot-settings.ts'
+import { fetchForSystem, fetchImage } from './sources/fetch-image.ts'
+import { type ImageOffer, type OfferOptions, type OfferRequest, offerImage } from './sources/image-offer.ts'
+import { KeptImages } from './sources/kept-images.ts'
+import { delayMissingImage } from './sources/missing-image.ts'
+import { noteStarted } from './turn/failed-start.ts'
+import { startHealthChecks } from './turn/health-checks.ts'
+import { isWindowOpen } from './turn/maintenance-window.ts'
+import { rebootMachine } from './turn/reboot.ts'
+import { stagedImageFault } from './turn/staged-image-check.ts'
+
+export interface OsUpdaterOptions {
+  /** Outlives the daemon and reboots. */
+  readonly directory: string
+  readonly root: string
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly os: SlotsSettings & {
+    readonly keys: readonly string[]
+    readonly health: HealthSettings
+    readonly registries: ReadonlyMap<string, RegistrySettings>
+  }
+  /** In memory, so that a reboot clears its notes. */
+  readonly notes: string
+  readonly drainer: NodeDrainer
+  readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'keep'>
+  readonly bundled?: OfferOptions['bundled']
+  /** Null if muster knows no slots here. */
+  onFacts(facts: OsFacts | null): void
+  readonly againMs?: number
+  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+}
+
+export interface OsUpdater {
+  /** Counts once the slots can be read. */
+  apply(order: OsOrder): void
+  offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
+  stop(): Promise<void>
+}
+
+/** Their branches point to commits. */
+const BY_COMMIT: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomic'])
+
+export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
+  noteStarted(options.root)
+  const { directory, env, os, content, log } = options
+  const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root: options.root })
+  // Or a power cut could lose it with its record.
+  await makeDirectoryDurably(directory)
+  const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => {
+    content.keep(sha256s, 'os').catch((error: unknown) => {
+      log('warn', 'slots.not-cleared', { message: String(error) })
+    })
+  })
+  const stopping = new AbortController()
+  let kind: SlotKind = 'none'
+  let fault: SlotError | null = null
+  let slots: SlotController | null = null
+  let ordered: OsOrder | null = null
+  const looked = Promise.withResolvers<void>()
+  const search = async (): Promise<void> => {
+    const found = await searchEngine({ shell, stateDirectory: directory, root: options.root }, os, {
+      signal: stopping.signal,
+      ...(options.againMs === undefined ? {} : { againMs: options.againMs }),
+      onFault: (error) => {
+        fault = error
+        log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
+        options.onFacts(unreadable(os.slots, error))
+        looked.resolve()
+      },
+    })
+    fault = null
+    if (found === null) {
+      if (!stopping.signal.aborted) options.onFacts(null)
+    } else {
+      kind = found.kind
+      slots = slotsOf(found, shell, options)
+      if (ordered !== null) slots.apply(ordered)
+    }
+    looked.resolve()
+  }
+  const searching = search()
+  let offering: Promise<unknown> = Promise.resolve()
+  const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
+    await looked.promise
+    if (fault !== null) throw fault
+    const { registries } = os
+    const offered = await offerImage(wanted, {
+      ...{ kind, directory, env, registries, content, signal },
+      ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
+      keys: keysOf(os),
+      ...(BY_COMMIT.has(kind) ? { pin: (words) => pinBranch(shell, words) } : {}),
+    })
+    await kept.offer(offered.images.map(({ digest }) => digest))
+    log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
+    return offered
+  }
+  return {
+    apply: (order) => {
+      ordered = order
+      slots?.apply(order)
+      kept
+        .order(order.target?.images.map(({ digest }) => digest) ?? [])
+        .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
+    },
+    // One at a time, as offers share downloads.
+    offer: (wanted, signal) => {
+      const until = AbortSignal.any([signal, stopping.signal])
+      const next = offering.then(() => offer(wanted, until))
+      offering = next.catch(() => undefined)
+      return next
+    },
+    stop: async () => {
+      stopping.abort(new Error('the daemon stops'))
+      await Promise.all([searching, offering])
+      await slots?.stop()
+    },
+  }
+}
+
+function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdaterOptions): SlotController {
+  const { directory, root, env, os, drainer, content, onFacts, log } = options
+  log('info', 'slots.found', { engine: kind })
+  const fetch = { directory: join(directory, 'images'), env, keys: keysOf(os), ensure: content.ensure }
+  return new SlotController({
+    engine,
+    name: kind,
+    directory,
+    drainer,
+    prepare: async (target, signal, onProgress) => {
+      using patient = delayMissingImage(onProgress)
+      const fetching = { ...fetch, signal, progress: patient.onProgress }
+      return await (kind === 'kairos' ? fetchImage(target, fetching) : fetchForSystem(target, kind, fetching))
+    },
+    reboot: () => rebootMachine(engine, shell, root),
+    stagedImageFault: () => stagedImageFault(engine, { shell, point: join(options.notes, 'new-root'), log }),
+    health: startHealthChecks({ ...os.health, env }),
+    isOpen: (window) => isWindowOpen(window, new Date()),
+    onFacts,
+    log,
+  })
+}
+
+const keysOf = ({ keys }: OsUpdaterOptions['os']): MinisignKey[] =>
+  keys.flatMap((text) => parseSigningKey(text) ?? [])

@@ -1,0 +1,125 @@
+/** Finds operators in Kubernetes that reboot machines, such as kured, without regard to muster's quorum. */
+import * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { LogFields } from '../../../core/events.ts'
+import { coalescedSleep } from '../../base/shared-timer.ts'
+import {
+  type LocalControlPlane,
+  leadsControlPlane,
+  parseKubeconfig,
+} from '../../distribution/control-plane.ts'
+import { connectKubernetes, type KubernetesApi } from '../../distribution/kubernetes/api.ts'
+import type { RebootingProgram } from './rebooters.ts'
+
+const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
+  'operator.kairos.io': {
+    unit: 'the Kairos operator',
+    does: 'upgrades and reboots machines for each NodeOpUpgrade, all at once unless that says otherwise',
+    off: 'kubectl delete -n operator-system deployment operator-kairos-operator; kubectl delete crd nodeops.operator.kairos.io nodeopupgrades.operator.kairos.io',
+  },
+  'upgrade.cattle.io': {
+    unit: 'system-upgrade-controller',
+    does: 'upgrades and reboots machines for each Plan',
+    off: 'kubectl delete -n system-upgrade deployment system-upgrade-controller; kubectl delete crd plans.upgrade.cattle.io',
+  },
+}
+
+const BY_IMAGE: Readonly<Record<string, string>> = {
+  kured: 'reboots machines that ask for it',
+  'flatcar-linux-update-operator': 'reboots machines as soon as an update of Flatcar is written',
+}
+/** kured is fine if it reboots through this. */
+const BY_MUSTER = /\bmuster act run\b/
+
+const groupsSchema = z.object({ groups: z.array(z.object({ name: z.string() })) })
+const daemonSetsSchema = z.object({
+  items: z.array(
+    z.object({
+      metadata: z.object({ name: z.string().max(253), namespace: z.string().max(253) }),
+      spec: z.object({
+        template: z.object({
+          spec: z.object({
+            containers: z.array(
+              z.object({
+                image: z.string().default(''),
+                command: z.array(z.string()).default([]),
+                args: z.array(z.string()).default([]),
+              }),
+            ),
+          }),
+        }),
+      }),
+    }),
+  ),
+})
+
+export async function findClusterRebooters(
+  api: Pick<KubernetesApi, 'request'>,
+): Promise<readonly RebootingProgram[]> {
+  const { groups } = groupsSchema.parse(JSON.parse(await api.request('GET', '/apis')))
+  const { items } = daemonSetsSchema.parse(JSON.parse(await api.request('GET', '/apis/apps/v1/daemonsets')))
+  const onMachines = items.flatMap(({ metadata: { name, namespace }, spec }): RebootingProgram[] => {
+    const found = spec.template.spec.containers.flatMap(({ image, command, args }) =>
+      BY_MUSTER.test([...command, ...args].join(' ')) ? [] : (BY_IMAGE[nameOf(image)] ?? []),
+    )
+    const off = `kubectl delete -n ${namespace} daemonset ${name}`
+    return found.slice(0, 1).map((does) => ({ unit: `${namespace}/${name}`, does, off }))
+  })
+  return [...groups.flatMap(({ name }) => BY_GROUP[name] ?? []), ...onMachines]
+}
+
+/** `ghcr.io/kubereboot/kured:1.23.0` → `kured`. */
+const nameOf = (image: string): string => /([^/:@]+)(?::[^/:@]*)?(?:@[^/]*)?$/.exec(image)?.[1] ?? ''
+
+export interface ClusterRebooters {
+  /** Empty on servers that do not lead. */
+  found(): readonly RebootingProgram[]
+  stop(): Promise<void>
+}
+
+/** How soon a new leader checks. */
+const LOOK_MS = 10_000
+/** People may install such programs later. */
+const AGAIN_MS = 10 * 60_000
+
+export function watchClusterRebooters(
+  options: LocalControlPlane & { log(level: 'warn', event: string, fields: LogFields): void },
+): ClusterRebooters {
+  const stopping = new AbortController()
+  const { signal } = stopping
+  let found: readonly RebootingProgram[] = []
+  const run = async (): Promise<void> => {
+    let next = 0
+    for (; !signal.aborted; await coalescedSleep(LOOK_MS, signal)) {
+      if (!leadsControlPlane(options)) {
+        found = []
+        next = 0
+      } else if (performance.now() >= next) {
+        next = performance.now() + AGAIN_MS
+        try {
+          found = await look(options)
+        } catch (error) {
+          options.log('warn', 'rebooter.unknown', { message: errorText(error) })
+        }
+      }
+    }
+  }
+  const running = run()
+  return {
+    found: () => found,
+    stop: async () => {
+      stopping.abort()
+      await running
+    },
+  }
+}
+
+async function look(options: LocalControlPlane): Promise<readonly RebootingProgram[]> {
+  const { server, credentials } = parseKubeconfig(await options.kubeconfig())
+  const api = connectKubernetes(server, credentials)
+  try {
+    return await findClusterRebooters(api)
+  } finally {
+    api.close()
+  }
+}

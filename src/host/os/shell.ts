@@ -1,0 +1,139 @@
+/** How engines run an operating system's tools and read its files. */
+import { access, constants, mkdir, readFile, writeFile } from 'node:fs/promises'
+import { delimiter, join } from 'node:path'
+import { execa } from 'execa'
+import { anonymousFile, readTail } from '../base/files/anonymous-file.ts'
+import { SlotError } from './slot-engine.ts'
+
+export interface ProgramResult {
+  readonly exitCode: number
+  readonly stdout: string
+  readonly stderr: string
+}
+
+export interface Shell {
+  run(program: string, args: readonly string[], options?: RunOptions): Promise<ProgramResult>
+  read(path: string): Promise<string | null>
+  note(name: string, text: string): Promise<void>
+  noted(name: string): Promise<string | null>
+  has(program: string): Promise<boolean>
+}
+
+export interface RunOptions {
+  readonly input?: string
+  readonly timeoutMs?: number
+}
+
+/** Some programs ask a service first. */
+export const QUESTION_MS = 60_000
+/** 5 GB at 2 Mbit/s. */
+export const STAGE_MS = 6 * 3_600_000
+/** More if the program logs to stdout. */
+const OUTPUT_MAX = 4 * 1024 * 1024
+const LAST_WORDS = 4 * 1024
+const SHOWN = 500
+
+export interface ShellOptions {
+  readonly env: Readonly<Record<string, string | undefined>>
+  /** In memory, so that a reboot clears it. */
+  readonly notes: string
+  /** For reading; programs are always this machine's. */
+  readonly root?: string
+}
+
+export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
+  return {
+    run: async (program, args, { input = '', timeoutMs = QUESTION_MS } = {}) => {
+      await using asked = await anonymousFile(input)
+      await using answer = await anonymousFile()
+      await using log = await anonymousFile()
+      const result = await execa(program, args, {
+        reject: false,
+        timeout: timeoutMs,
+        killDescendants: true,
+        stdin: asked.createReadStream(KEPT),
+        stdout: answer.createWriteStream(KEPT),
+        stderr: log.createWriteStream(KEPT),
+        env: { ...env, LC_ALL: 'C' },
+      })
+      if (result.exitCode !== undefined && !result.timedOut) {
+        const stdout = await readTail(answer, OUTPUT_MAX)
+        return { exitCode: result.exitCode, stdout, stderr: await readTail(log, LAST_WORDS) }
+      }
+      throw new SlotError(
+        'MUSTER_E_SLOT_ADAPTER',
+        `${[program, ...args].join(' ')}: ${result.shortMessage ?? 'it did not run'}`.slice(0, SHOWN),
+        `check whether ${program} is installed, and whether it works when you run it`,
+      )
+    },
+    read: async (path) => {
+      try {
+        return await readFile(join(root, path), 'utf8')
+      } catch {
+        return null
+      }
+    },
+    note: async (name, text) => {
+      await mkdir(notes, { recursive: true, mode: 0o700 })
+      await writeFile(join(notes, name), text)
+    },
+    noted: (name) => readFile(join(notes, name), 'utf8').catch(() => null),
+    has: async (program) => {
+      const paths = program.includes('/')
+        ? [program]
+        : (env.PATH ?? '').split(delimiter).map((at) => join(at, program))
+      for (const path of paths) {
+        const isThere = await access(path, constants.X_OK).then(
+          () => true,
+          () => false,
+        )
+        if (isThere) return true
+      }
+      return false
+    },
+  }
+}
+
+/** The program inherits these files. */
+const KEPT = { autoClose: false }
+
+/** How tools report a registry's rate limit. */
+const LIMITED = /toomanyrequests|too many requests|\bstatus(?: code)?:? 429\b/i
+
+export async function runOrThrow(
+  shell: Shell,
+  program: string,
+  args: readonly string[],
+  options?: RunOptions,
+): Promise<string> {
+  const ended = await shell.run(program, args, options)
+  if (ended.exitCode === 0) return ended.stdout
+  throw toolError(program, args, ended)
+}
+
+export function toolError(
+  program: string,
+  args: readonly string[],
+  { exitCode, stdout, stderr }: ProgramResult,
+): SlotError {
+  // Some programs report errors on stdout (kairos-agent).
+  const said = (stderr.trim() || stdout.trim()).slice(-SHOWN)
+  if (LIMITED.test(said))
+    return new SlotError(
+      'MUSTER_E_SLOT_SOURCE',
+      `the registry refuses ${program}, because of too many requests: ${said}`,
+      `each machine downloads for itself: log in to the registry, or set a mirror nearby, in the settings of ${program}; or run \`muster rollout resume\` later`,
+    )
+  return new SlotError(
+    'MUSTER_E_SLOT_ADAPTER',
+    `${[program, ...args].join(' ')} exited with code ${exitCode}: ${said}`,
+    `the log of ${program} may say more`,
+  )
+}
+
+export const unexpectedOutput = (program: string, why: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_ADAPTER',
+    `cannot understand the answer of ${program}: ${why.slice(0, SHOWN)}`,
+    `muster may not know this version of ${program}`,
+  )

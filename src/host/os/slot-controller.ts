@@ -1,0 +1,174 @@
+/** Reads this machine's slots every few seconds, carries out the core's order, and reports the facts. */
+import { uptime } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { errorText } from '../../core/base/error-text.ts'
+import { isImageOf, type OsFacts, type OsOrder, type OsRelease } from '../../core/plan/os.ts'
+import { faultIn, unreadable } from './engines/find-engine.ts'
+import type { StageTarget } from './slot-engine.ts'
+import { DiskReserve, RESERVE_BYTES } from './turn/disk-reserve.ts'
+import type { HealthChecks } from './turn/health-checks.ts'
+import { TurnSteps, type TurnStepsOptions } from './turn/steps.ts'
+import { TurnRecord } from './turn/turn.ts'
+import { armedIn, armedVersionIn, drainedFor, stagedIn } from './turn/turn-facts.ts'
+
+export interface FetchProgress {
+  readonly bytes: number
+  readonly size: number | null
+  /** What blocks it. The download is retried. */
+  readonly problem: string | null
+}
+
+export interface SlotControllerOptions extends TurnStepsOptions {
+  readonly name: string
+  /** On a disk that every slot sees. */
+  readonly directory: string
+  prepare(
+    target: OsRelease,
+    signal: AbortSignal,
+    onProgress: (progress: FetchProgress) => void,
+  ): Promise<StageTarget>
+  readonly health: HealthChecks
+  isOpen(window: string | null): boolean
+  onFacts(facts: OsFacts): void
+  readonly pollMs?: number
+  readonly upMs?: () => number
+  readonly reserveBytes?: number
+}
+
+const POLL_MS = 5_000
+/** In polls: each try may read a whole image. */
+const LOOKS_MAX = 12
+/** Enough for a person, and a thousand machines stay quiet. */
+const STEPS = 20
+
+export class SlotController {
+  readonly #options: SlotControllerOptions
+  readonly #loop: Promise<void>
+  #order: OsOrder | null = null
+  #problem: string | null = null
+  #isBegun = false
+  #told: OsFacts | null = null
+  #failures = 0
+  readonly #reserve: DiskReserve
+  #wake = new AbortController()
+  readonly #stopped = new AbortController()
+
+  constructor(options: SlotControllerOptions) {
+    this.#options = options
+    const { directory, reserveBytes = RESERVE_BYTES } = options
+    this.#reserve = new DiskReserve(join(directory, 'reserve'), reserveBytes)
+    this.#loop = this.#live()
+  }
+
+  apply(order: OsOrder): void {
+    if (isDeepStrictEqual(order, this.#order)) return
+    this.#order = order
+    this.#failures = 0
+    this.#wake.abort()
+  }
+
+  async stop(): Promise<void> {
+    this.#stopped.abort()
+    this.#wake.abort()
+    await Promise.all([this.#loop, this.#options.health.stop()])
+  }
+
+  async #live(): Promise<void> {
+    const { name, directory, log, pollMs = POLL_MS } = this.#options
+    const record = await TurnRecord.open(directory, log)
+    const steps = new TurnSteps(this.#options, record)
+    while (!this.#stopped.signal.aborted) {
+      this.#wake = new AbortController()
+      const order = this.#order
+      await this.#begin()
+      try {
+        const { signal } = this.#wake
+        if (order !== null)
+          await steps.carryOut(order, { signal, fetch: (target) => this.#fetch(target, signal) })
+        this.#problem = null
+        this.#failures = 0
+      } catch (error) {
+        if (this.#wake.signal.aborted) continue
+        this.#failures += 1
+        this.#problem = errorText(error)
+        log('warn', 'slots.failed', { step: order?.step.kind ?? 'none', message: this.#problem })
+      }
+      try {
+        await this.#tell(record, order)
+      } catch (error) {
+        log('warn', 'slots.status-failed', { message: String(error) })
+        // Without the last facts, others would wait without a reason.
+        const unknown = unreadable(name, faultIn(error))
+        this.#say({ ...(this.#told ?? unknown), problem: unknown.problem })
+      }
+      if (this.#order !== order) continue
+      const looks = Math.min(Math.max(this.#failures, 1), LOOKS_MAX)
+      await sleep(pollMs * looks, null, { signal: this.#wake.signal }).catch(() => undefined)
+    }
+  }
+
+  /** Again during a trial, as other programs may end it. */
+  async #begin(): Promise<void> {
+    if (this.#isBegun && (this.#told?.trial ?? null) === null) return
+    try {
+      await this.#options.engine.begin()
+      this.#isBegun = true
+    } catch (error) {
+      this.#options.log('warn', 'slots.failed', { step: 'begin', message: String(error) })
+    }
+  }
+
+  #fetch(target: OsRelease, signal: AbortSignal): Promise<StageTarget> {
+    return this.#options.prepare(target, signal, ({ bytes, size, problem }) => {
+      if (this.#told === null) return
+      const step = (size ?? 0) / STEPS
+      const fetched =
+        size === null || size === 0 ? null : { bytes: Math.floor(Math.floor(bytes / step) * step), size }
+      this.#say({ ...this.#told, fetched, problem })
+    })
+  }
+
+  async #tell(record: TurnRecord, order: OsOrder | null): Promise<void> {
+    const { engine, health, isOpen, name, upMs = () => uptime() * 1_000 } = this.#options
+    const { declares } = engine
+    const status = await engine.status()
+    await record.look(status)
+    const { turn } = record
+    const { booted } = status
+    const isLeaving = turn.kind === 'leaving'
+    await this.#reserve.follow(status, isLeaving)
+    const isHere = order !== null && order.target !== null && isImageOf(order.target, booted.digest)
+    const isTrial = turn.kind === 'trial' || isLeaving
+    this.#say({
+      engine: name,
+      booted,
+      staged: isHere ? order.number : stagedIn(status, record.image, declares.stageArms),
+      isReversible: status.reversible !== null,
+      fetched: null,
+      isOpen: order !== null && isOpen(order.window),
+      drained: drainedFor(turn, status, declares),
+      armed: armedIn(turn, status, declares),
+      armedVersion: armedVersionIn(status),
+      trial: isTrial ? turn.attempt : null,
+      isOrdered: isTrial && turn.isOrdered,
+      isLeaving,
+      trialForMs: isTrial ? Math.round(upMs()) : 0,
+      ailment: health.failure(),
+      fallback:
+        turn.kind === 'refused' || turn.kind === 'fallen'
+          ? { attempt: turn.attempt, reason: turn.reason }
+          : null,
+      problem: this.#problem,
+    })
+  }
+
+  #say(facts: OsFacts): void {
+    const { trialForMs: _, ...lasting } = facts
+    const { trialForMs: __, ...before } = this.#told ?? facts
+    if (this.#told !== null && isDeepStrictEqual(lasting, before)) return
+    this.#told = facts
+    this.#options.onFacts(facts)
+  }
+}

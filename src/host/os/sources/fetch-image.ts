@@ -1,0 +1,99 @@
+/** Downloads and verifies the plan's image: as a file, or as a reference for the system's tool. */
+import { ARTEFACT_BYTES_MAX, type Artefact } from '../../../core/file-sources.ts'
+import type { OsRelease } from '../../../core/plan/os.ts'
+import type { EnsureOptions, Progress } from '../../downloads/content.ts'
+import { tooLarge } from '../../downloads/errors.ts'
+import { type MinisignKey, parseSignature, verifyReference, verifySignature } from '../images/minisign.ts'
+import { platformArchitecture } from '../images/oci.ts'
+import { prepareImage } from '../images/prepare-image.ts'
+import { type PreparedImage, SlotError, type StageTarget } from '../slot-engine.ts'
+import type { SlotKind } from '../slot-settings.ts'
+import { referenceFor, unsignable } from './image-offer.ts'
+
+interface FetchOptions {
+  /** Its own, with space for some gigabytes. */
+  readonly directory: string
+  readonly env: Readonly<Record<string, string | undefined>>
+  ensure(artefact: Artefact, options: EnsureOptions): Promise<string>
+  readonly keys: readonly MinisignKey[]
+  readonly signal: AbortSignal
+  readonly progress?: (progress: Progress) => void
+  readonly arch?: string
+}
+
+export async function fetchImage(target: OsRelease, options: FetchOptions): Promise<PreparedImage> {
+  const { directory, env, keys, ensure, signal, arch } = options
+  const { digest, signature } = imageFor(target, arch)
+  const path = await fileOf(target, options)
+  return await prepareImage(
+    { source: `file:${path}`, digest, signature, version: target.version },
+    {
+      directory,
+      keys,
+      registries: new Map(),
+      env,
+      signal,
+      ensure: (artefact) => ensure(artefact, { signal }),
+      ...(arch === undefined ? {} : { arch }),
+    },
+  )
+}
+
+/**
+ * For systems with their own tool. Files are passed on as they are (a bundle, a payload). Other sources are
+ * in the tool's notation, and it verifies them.
+ */
+export async function fetchForSystem(
+  target: OsRelease,
+  kind: SlotKind,
+  options: FetchOptions,
+): Promise<StageTarget> {
+  const { keys, arch } = options
+  const { digest, size, source, signature } = imageFor(target, arch)
+  const { version } = target
+  if (source !== null && !isAddress(source)) {
+    if (keys.length > 0) {
+      // Without a digest the tool would pull what the reference names now, not what was signed.
+      if (!source.endsWith(`@sha256:${digest}`)) throw unsignable(source)
+      if (signature === null) throw unsigned(`${source} is not signed, and os.keys requires a signature`)
+      verifyReference(digest, parseSignature(signature), keys)
+    }
+    return { digest, version, path: null, size, ref: referenceFor(kind, source) }
+  }
+  const path = await fileOf(target, options)
+  if (keys.length > 0) {
+    if (signature === null) throw unsigned('the file is not signed, and os.keys requires a signature')
+    await verifySignature(path, parseSignature(signature), keys)
+  }
+  return { digest, version, path, size, ref: null }
+}
+
+const isAddress = (source: string | null): boolean => /^(https?|file):/.test(source ?? '')
+
+const unsigned = (what: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_SIGNATURE',
+    what,
+    'sign it with `minisign -S -m FILE`, as `muster upgrade --help` says',
+  )
+
+async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: FetchOptions): Promise<string> {
+  const { digest, size, source } = imageFor(target, arch)
+  if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
+  return await ensure(
+    // For containers, peers have the file system image that one machine built.
+    { sha256: digest, size, url: isAddress(source) ? source : null, name: target.version ?? 'image' },
+    { signal, ...(progress === undefined ? {} : { progress }) },
+  )
+}
+
+function imageFor(target: OsRelease, arch: string | undefined): OsRelease['images'][number] {
+  const here = platformArchitecture(arch)
+  const image = target.images.find((candidate) => candidate.arch === null || candidate.arch === here)
+  if (image !== undefined) return image
+  throw new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `the upgrade has no image for ${here}, only for ${target.images.map((candidate) => candidate.arch).join(', ')}`,
+    'give an image for every architecture in the cluster',
+  )
+}

@@ -1,0 +1,302 @@
+/**
+ * Prepares a container image, archive or directory for a rollout. The machine that takes the command resolves
+ * a tag to its digest, once for all.
+ * For file-based slots it also builds a file system image, which the others fetch. Tools that pull containers
+ * get the reference with the digest.
+ */
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
+import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
+import type { Content } from '../../downloads/content.ts'
+import { tooLarge } from '../../downloads/errors.ts'
+import type { BundledFile } from '../bundles/manifest.ts'
+import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
+import { platformArchitecture } from '../images/oci.ts'
+import { type PrepareOptions, prepareImage } from '../images/prepare-image.ts'
+import {
+  DOCKER_HUB,
+  type ImageReference,
+  parseReference,
+  type RegistrySettings,
+} from '../images/registry/reference.ts'
+import { resolveContainer } from '../images/registry/resolve.ts'
+import { SlotError } from '../slot-engine.ts'
+import type { SlotKind } from '../slot-settings.ts'
+import { parseSource } from './image-source.ts'
+import { checkNativeReference, nameOfNativeReference, nativeReference } from './native-reference.ts'
+
+export interface OfferRequest {
+  /** Of image-source.ts or native-reference.ts. */
+  readonly source: string
+  /** OCI's names; empty for this machine's. */
+  readonly architectures: readonly string[]
+  readonly signature: string | null
+}
+
+export type ImageOffer = Pick<OsTarget, 'version' | 'images'>
+
+export interface OfferOptions {
+  /** All others are assumed to have the same. */
+  readonly kind: SlotKind
+  readonly directory: string
+  readonly keys: readonly MinisignKey[]
+  readonly registries: ReadonlyMap<string, RegistrySettings>
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly content: Pick<Content, 'adoptLocal'>
+  readonly signal: AbortSignal
+  bundled?(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
+  /** If the tool knows what a moving reference names now. */
+  pin?(words: string): Promise<string>
+  readonly arch?: string
+  readonly backoffMs?: number
+}
+
+const BY_REFERENCE: ReadonlySet<SlotKind> = new Set([
+  'bootc',
+  'rpm-ostree',
+  'atomic',
+  'kairos-agent',
+  'talos',
+  'ros',
+  'transactional-update',
+  'exec',
+])
+/** These also take a container from a file. */
+const BY_ARCHIVE: ReadonlySet<SlotKind> = new Set(['bootc', 'rpm-ostree', 'kairos-agent'])
+const IMAGES_MAX = 8
+
+export async function offerImage(wanted: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
+  const words = nativeReference(wanted.source)
+  if (words !== null) return await offerNative(words, wanted, options)
+  const name = /^bundle:(.+)$/.exec(wanted.source)?.[1]
+  if (name !== undefined) return await offerBundled(name, wanted, options)
+  const source = parseSource(wanted.source)
+  if (source.kind === 'address') {
+    throw new SlotError(
+      'MUSTER_E_SLOT_DIGEST',
+      'an image from the network needs its digest',
+      'write ADDRESS@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
+    )
+  }
+  if (BY_REFERENCE.has(options.kind) && source.kind === 'registry')
+    return await offerReference(source.reference, wanted, options)
+  if (options.kind !== 'kairos' && options.kind !== 'none') {
+    throw unsupportedSource(options.kind, wanted.source)
+  }
+  if (options.keys.length > 0 && source.kind !== 'file') throw await unsigned(wanted, options)
+  return await offerPrepared(wanted, source.kind === 'registry' ? source.reference : null, options)
+}
+
+const unsupportedSource = (kind: SlotKind, source: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_UNSUPPORTED',
+    `the slots of this machine (${kind}) cannot use an image from ${source}`,
+    'docs/upgrades.md says what each system can use',
+  )
+
+async function offerBundled(name: string, wanted: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
+  const found = (await options.bundled?.(name)) ?? null
+  if (found === null) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_SOURCE',
+      `no bundle that was loaded on this machine has the operating system ${name}`,
+      'run the command where you ran `muster bundle load`, or load the bundle here',
+    )
+  }
+  const { path, file } = found
+  const isContainer = file.what === 'container'
+  if (options.kind === 'kairos' || options.kind === 'none') {
+    const source = `${isContainer ? 'ocifile' : 'file'}:${path}`
+    const architectures = file.arch === null ? wanted.architectures : [file.arch]
+    return await offerImage({ ...wanted, source, architectures }, options)
+  }
+  if (isContainer && !BY_ARCHIVE.has(options.kind)) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_UNSUPPORTED',
+      `the tool of this system (${options.kind}) gets containers only from a registry, not from a file`,
+      'set up a registry at the site, and name it in the tool’s own settings',
+    )
+  }
+  const { sha256: digest, arch, size } = file
+  return { version: null, images: [{ digest, arch, size, source: null, signature: wanted.signature }] }
+}
+
+async function offerNative(
+  words: string,
+  { source, architectures }: OfferRequest,
+  { kind, keys, pin }: OfferOptions,
+): Promise<ImageOffer> {
+  checkNativeReference(kind, words)
+  if (keys.length > 0) throw unsignable(source)
+  if (architectures.length > 0) {
+    throw new SlotError(
+      'MUSTER_E_SLOT_ARCHITECTURE',
+      `${source} is for all architectures: each machine’s own tool gets the right image`,
+      'leave the architectures out',
+    )
+  }
+  const pinned = (await pin?.(words)) ?? words
+  const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
+  // rpm-ostree gets the commit through the digest.
+  const said = kind === 'ostree' ? pinned : words
+  return { version, images: [{ digest, arch: null, size: null, source: `ref:${said}`, signature: null }] }
+}
+
+export const unsignable = (source: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_SIGNATURE',
+    `os.keys requires a signature, and ${source} cannot have one, because it has no digest`,
+    'give an image with its digest; or remove the keys from os.keys, and rely on what the system itself checks',
+  )
+
+async function offerReference(
+  reference: ImageReference,
+  { architectures, signature }: OfferRequest,
+  options: OfferOptions,
+): Promise<ImageOffer> {
+  const found = await resolveContainer(reference, options)
+  const chosen = found.images.filter(
+    ({ architecture }) => architectures.length === 0 || architectures.includes(architecture),
+  )
+  const missing = architectures.find((each) => !chosen.some(({ architecture }) => architecture === each))
+  if (missing !== undefined || chosen.length === 0) {
+    const offered = found.images.map(({ architecture }) => architecture).join(', ')
+    throw new SlotError(
+      'MUSTER_E_SLOT_ARCHITECTURE',
+      `${nameOf(reference)} has no image for ${missing ?? 'any machine'}, only for ${offered || 'none'}`,
+      'build it for this architecture too',
+    )
+  }
+  if (options.keys.length > 0) checkSigned(nameOf(reference), chosen, signature, options.keys)
+  const images = chosen.slice(0, IMAGES_MAX).map(({ architecture, digest }) => ({
+    digest,
+    arch: architecture,
+    size: null,
+    source: sourceOf(reference, digest),
+    signature,
+  }))
+  return { version: found.version, images }
+}
+
+/** Other machines would refuse the image too. */
+function checkSigned(
+  name: string,
+  chosen: readonly { readonly architecture: string; readonly digest: string }[],
+  signature: string | null,
+  keys: readonly MinisignKey[],
+): void {
+  const [image, ...more] = chosen
+  if (image === undefined) return
+  if (signature !== null && more.length === 0) {
+    verifyReference(image.digest, parseSignature(signature), keys)
+    return
+  }
+  const { architecture, digest } = image
+  throw new SlotError(
+    'MUSTER_E_SLOT_SIGNATURE',
+    signature === null
+      ? `${name} is not signed, and os.keys requires a signature`
+      : `a signature is only for one image, and ${name} has ${chosen.length}`,
+    `for ${architecture}: \`echo sha256:${digest} >os.digest && minisign -S -m os.digest\`, then give --arch ${architecture} --signature os.digest.minisig`,
+  )
+}
+
+/**
+ * Nobody can sign an image before it exists, and no two builds are identical: it is built once, here, and
+ * kept for the person with the key.
+ */
+async function unsigned({ source, architectures }: OfferRequest, options: OfferOptions): Promise<SlotError> {
+  const { registries, env, signal, arch, backoffMs } = options
+  const [architecture = platformArchitecture(arch)] = architectures
+  const { path } = await prepareImage(
+    { source, digest: null, signature: null, version: null },
+    {
+      ...{ directory: join(options.directory, 'to-sign'), keys: [], registries, env, signal },
+      arch: nodeArchitecture(architecture),
+      ensure: () => Promise.reject(new RangeError('an offer is not fetched from peers')),
+      ...(backoffMs === undefined ? {} : { backoffMs }),
+    },
+  )
+  return new SlotError(
+    'MUSTER_E_SLOT_SIGNATURE',
+    `os.keys requires a signature: muster made an image from ${source} for you to sign, ${path} on this machine`,
+    `run \`minisign -S -m FILE\` where the key is, then here \`muster upgrade file:${path} --signature FILE.minisig\``,
+  )
+}
+
+async function offerPrepared(
+  { source, architectures, signature }: OfferRequest,
+  reference: ImageReference | null,
+  options: OfferOptions,
+): Promise<ImageOffer> {
+  const { content, keys, registries, env, signal, arch, backoffMs } = options
+  const directory = join(options.directory, 'offered')
+  // All architectures must get the same release.
+  const root = reference === null ? null : (await resolveContainer(reference, options)).digest
+  const pinned = reference === null || root === null ? null : sourceOf(reference, root)
+  const prepare: Omit<PrepareOptions, 'arch'> = {
+    directory,
+    keys,
+    registries,
+    env,
+    signal,
+    ensure: () => Promise.reject(new RangeError('an offer is not fetched from peers')),
+    ...(backoffMs === undefined ? {} : { backoffMs }),
+  }
+  const images: ImageOffer['images'] = []
+  let version: string | null = null
+  const kinds = architectures.length > 0 ? architectures : [platformArchitecture(arch)]
+  for (const architecture of kinds.slice(0, IMAGES_MAX)) {
+    const made = await prepareImage(
+      { source: pinned ?? source, digest: root, signature, version: null },
+      { ...prepare, arch: nodeArchitecture(architecture) },
+    )
+    if (made.size > ARTEFACT_BYTES_MAX) throw tooLarge(source, made.size)
+    const { sha256, size } = await content.adoptLocal(made.path)
+    if (reference !== null || made.path.startsWith(`${directory}/`)) await rm(made.path, { force: true })
+    version ??= made.version
+    // Then no other architecture may boot the image.
+    const arch = architectures.length === 0 ? null : architecture
+    images.push({ digest: sha256, arch, size, source: pinned, signature })
+  }
+  return { version, images }
+}
+
+/** The tag is for people, the digest for machines. */
+function sourceOf({ registry, repository, target, digest }: ImageReference, pinned: string): string {
+  const host = registry === DOCKER_HUB ? 'docker.io' : registry
+  const tag = digest === null ? `:${target}` : ''
+  return `docker://${host}/${repository}${tag}@sha256:${pinned}`
+}
+
+const nameOf = ({ registry, repository, target }: ImageReference): string =>
+  `${registry}/${repository}:${target}`
+
+function nodeArchitecture(architecture: string): string {
+  const names: Readonly<Record<string, string>> = { amd64: 'x64', '386': 'ia32' }
+  return names[architecture] ?? architecture
+}
+
+/** In the notation of the system's own tool. */
+export function referenceFor(kind: SlotKind, source: string): string {
+  const words = nativeReference(source)
+  if (words !== null) return checkNativeReference(kind, words)
+  const bare = source.replace(/^docker:\/\//, '')
+  if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null)
+    throw unsupportedSource(kind, source)
+  // The digest is enough. A tag beside it confuses all tools except those that read a version from it.
+  const pinned = bare.replace(/:[\w.-]+@/, '@')
+  switch (kind) {
+    case 'rpm-ostree':
+    case 'atomic':
+      return `ostree-unverified-registry:${pinned}`
+    case 'kairos-agent':
+      return `oci:${pinned}`
+    case 'talos':
+    case 'ros':
+      return bare
+    default:
+      return pinned
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * The images that this machine keeps for others: those offered here, which no origin has, and the current
+ * rollout's.
+ */
+import { readFileSync } from 'node:fs'
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import { writeDurably } from '../../base/files/durable-file.ts'
+
+/** A rollout may go back to one of them. */
+const OFFERED_MAX = 16
+
+const keptSchema = z.strictObject({
+  offered: z.array(z.string().max(256)).max(OFFERED_MAX),
+  ordered: z.array(z.string().max(256)).max(64),
+})
+
+export class KeptImages {
+  readonly #path: string
+  readonly #keep: (sha256s: readonly string[]) => void
+  #kept: z.infer<typeof keptSchema>
+
+  constructor(path: string, keep: (sha256s: readonly string[]) => void) {
+    this.#path = path
+    this.#keep = keep
+    this.#kept = read(path)
+    this.#tell()
+  }
+
+  async offer(digests: readonly string[]): Promise<void> {
+    const offered = [...this.#kept.offered.filter((each) => !digests.includes(each)), ...digests]
+    await this.#change({ ...this.#kept, offered: offered.slice(-OFFERED_MAX) })
+  }
+
+  async order(digests: readonly string[]): Promise<void> {
+    await this.#change({ ...this.#kept, ordered: [...digests] })
+  }
+
+  async #change(kept: z.infer<typeof keptSchema>): Promise<void> {
+    if (isDeepStrictEqual(kept, this.#kept)) return
+    this.#kept = kept
+    await writeDurably(this.#path, `${JSON.stringify(kept)}\n`)
+    this.#tell()
+  }
+
+  #tell(): void {
+    this.#keep([...this.#kept.offered, ...this.#kept.ordered])
+  }
+}
+
+/** The next order names the images again. */
+function read(path: string): z.infer<typeof keptSchema> {
+  try {
+    return keptSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
+  } catch {
+    return { offered: [], ordered: [] }
+  }
+}

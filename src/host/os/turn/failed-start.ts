@@ -1,0 +1,94 @@
+/**
+ * For a daemon that refuses its configuration or state on a system on trial: nobody else would judge it.
+ * While the trial has time the service is restarted: a file may still appear, or a person fix it. Then the
+ * machine rolls back and reboots. That needs no permit: a server whose muster has not started in this boot
+ * signs nothing, and its datastore waits for muster, so nobody counts on it.
+ */
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { uptime } from 'node:os'
+import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../../core/base/error-text.ts'
+import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import { detectSlots, engineOf } from '../engines/detect.ts'
+import { systemShell } from '../shell.ts'
+import type { SlotEngine } from '../slot-engine.ts'
+import { rebootMachine } from './reboot.ts'
+import { OnTrialError } from './trial-errors.ts'
+
+const BEGUN = 'run/muster.begun'
+const AGAIN_MS = 10_000
+const AUTO = { slots: 'auto', exec: null, talosNode: null } as const
+
+/** Only root can write there, and only root reboots. */
+export function noteStarted(root: string): void {
+  try {
+    mkdirSync(dirname(join(root, BEGUN)), { recursive: true })
+    writeFileSync(join(root, BEGUN), '')
+  } catch {}
+}
+
+type Environment = Readonly<Record<string, string | undefined>>
+
+export async function afterFailedStart(
+  error: unknown,
+  env: Environment,
+  stateDirectory: string,
+  root = '/',
+): Promise<unknown> {
+  const here = unstartedHere(env, stateDirectory, root)
+  return (here === null ? null : await judgeFailedStart(error, here)) ?? error
+}
+
+export interface FailedStart {
+  engine(): Promise<SlotEngine | null>
+  reboot(engine: SlotEngine): Promise<void>
+  readonly upMs: number
+  readonly againMs?: number
+}
+
+/** Null if a person started muster, or it already started in this boot. */
+function unstartedHere(env: Environment, stateDirectory: string, root: string): FailedStart | null {
+  const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
+  if (!isService || existsSync(join(root, BEGUN))) return null
+  const shell = systemShell({ env, notes: join(root, 'run/muster.notes'), root })
+  const machine = { shell, stateDirectory: join(stateDirectory, 'os'), root }
+  return {
+    engine: async () => {
+      const kind = await detectSlots(machine, AUTO)
+      return kind === 'none' ? null : await engineOf(kind, machine, AUTO)
+    },
+    reboot: (engine) => rebootMachine(engine, shell, root),
+    upMs: uptime() * 1_000,
+  }
+}
+
+export async function judgeFailedStart(
+  error: unknown,
+  { engine: find, reboot, upMs, againMs = AGAIN_MS }: FailedStart,
+): Promise<OnTrialError | null> {
+  try {
+    const engine = await find()
+    if (engine === null) return null
+    // The system may count this boot as good already.
+    await engine.begin()
+    const { trial, fallback, booted } = await engine.status()
+    const isLeaving = trial === null && fallback !== null && fallback.from === booted.digest
+    if (!isLeaving && trial?.isBooted !== true) return null
+    if (!isLeaving && upMs < DEFAULT_POLICY.healthDeadlineMs) {
+      await sleep(againMs)
+      const minutes = DEFAULT_POLICY.healthDeadlineMs / 60_000
+      const message = `this system is on trial, and has ${minutes} minutes from its boot to become healthy`
+      return new OnTrialError(message, { cause: error })
+    }
+    if (trial !== null) await engine.rollback(trial.attempt, `its muster does not start: ${errorText(error)}`)
+    if (trial === null || !engine.declares.rollbackReboots) await reboot(engine)
+    return new OnTrialError('this system failed its trial: the machine reboots into the previous one', {
+      cause: error,
+    })
+  } catch (fault) {
+    await sleep(againMs)
+    const message = `cannot tell yet whether this system is on trial: ${errorText(fault)}`
+    return new OnTrialError(message, { cause: error })
+  }
+}

@@ -1,0 +1,118 @@
+/**
+ * Runs a person's health checks (os.health): shell commands that must exit with 0, one after another in the
+ * background. One over its time is killed with all that it started.
+ */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { anonymousFile, readTail } from '../../base/files/anonymous-file.ts'
+import type { HealthSettings } from '../slot-settings.ts'
+
+export interface HealthChecks {
+  /** Null after a good round. Starts one if due. */
+  failure(): string | null
+  stop(): Promise<void>
+}
+
+export interface HealthChecksOptions extends HealthSettings {
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly pauseMs?: number
+}
+
+const PAUSE_MS = 10_000
+/** Characters. */
+const SHOWN = 160
+const OUTPUT_MAX = 16 * 1024
+
+export function startHealthChecks({
+  commands,
+  timeoutMs,
+  env,
+  pauseMs = PAUSE_MS,
+}: HealthChecksOptions): HealthChecks {
+  let last: string | null = commands.length === 0 ? null : 'its checks have not run yet'
+  let round: Promise<void> | null = null
+  let dueAt = Number.NEGATIVE_INFINITY
+  const stopped = new AbortController()
+
+  const look = async (): Promise<void> => {
+    let found: string | null = null
+    for (const command of commands) {
+      // Such as for lack of memory.
+      found = await faultOf(command, timeoutMs, env, stopped.signal).catch(
+        (error: unknown) => `${shortened(command)} does not run: ${String(error)}`,
+      )
+      if (found !== null || stopped.signal.aborted) break
+    }
+    if (!stopped.signal.aborted) last = found
+    dueAt = performance.now() + pauseMs
+    round = null
+  }
+
+  return {
+    failure: () => {
+      const isDue = commands.length > 0 && round === null && performance.now() >= dueAt
+      if (isDue && !stopped.signal.aborted) round = look()
+      return last
+    },
+    stop: async () => {
+      stopped.abort()
+      await round
+    },
+  }
+}
+
+async function faultOf(
+  command: string,
+  timeoutMs: number,
+  env: HealthChecksOptions['env'],
+  signal: AbortSignal,
+): Promise<string | null> {
+  await using said = await anonymousFile()
+  // In its own process group, to be killed with all that it starts.
+  const child = spawn('/bin/sh', ['-c', command], {
+    detached: true,
+    stdio: ['ignore', said.fd, said.fd],
+    env: { ...env, PATH: process.env.PATH },
+  })
+  const ended = await endOf(child, timeoutMs, signal)
+  if (ended === 'good') return null
+  const words = (await readTail(said, OUTPUT_MAX)).trim().replace(/\s+/g, ' ').slice(-SHOWN)
+  return `${shortened(command)} ${ended}${words === '' ? '' : `: ${words}`}`
+}
+
+const shortened = (command: string): string =>
+  command.length <= SHOWN ? command : `${command.slice(0, SHOWN - 1)}…`
+
+function endOf(child: ChildProcess, timeoutMs: number, signal: AbortSignal): Promise<string> {
+  return new Promise((resolve) => {
+    let why: string | null = null
+    const end = (words: string): void => {
+      why ??= words
+      killGroup(child)
+    }
+    const timer = setTimeout(() => end(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
+    const leave = (): void => end('was stopped')
+    const settle = (words: string): void => {
+      clearTimeout(timer)
+      signal.removeEventListener('abort', leave)
+      resolve(why ?? words)
+    }
+    signal.addEventListener('abort', leave)
+    if (signal.aborted) leave()
+    child.once('error', (error) => settle(`does not run: ${error.message}`))
+    child.once('exit', (code, by) => {
+      const words = code === 0 ? 'good' : code === null ? `was killed by ${by}` : `exited with code ${code}`
+      // Kills what the check left in the background.
+      killGroup(child)
+      settle(words)
+    })
+  })
+}
+
+function killGroup({ pid }: ChildProcess): void {
+  if (pid === undefined) return
+  try {
+    process.kill(-pid, 'SIGKILL')
+  } catch {
+    // The group has ended already.
+  }
+}

@@ -1,0 +1,475 @@
+/**
+ * The loop between the core and this machine: events in, effects out. It decides nothing.
+ * Persist, then send: each batch of events writes the newest state once, and only after fsync do messages and
+ * orders go out.
+ */
+import { performance } from 'node:perf_hooks'
+import type { Crypto } from '../../core/base/crypto.ts'
+import { assertNever, type Digest, type Millis, millis, type NodeId } from '../../core/base/ids.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import { PROBLEMS_MS } from '../../core/base/timing.ts'
+import {
+  decodeLeaderRecord,
+  encodeLeaderRecord,
+  type LeaderRecord,
+  leaderRecordKey,
+} from '../../core/consensus/leader-record.ts'
+import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
+import { mayHaveManifests } from '../../core/datastore/manifest-access.ts'
+import type { Era } from '../../core/eras/era.ts'
+import type { RecoverySurvey } from '../../core/eras/survey.ts'
+import type { Effect, Event, LogFields, NodeStart } from '../../core/events.ts'
+import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { mayLeave } from '../../core/membership/departure.ts'
+import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
+import type { KeptSilence } from '../../core/membership/silence.ts'
+import { nextDeadline, start, step } from '../../core/node.ts'
+import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
+import {
+  type Command,
+  type CommandAnswer,
+  type IdempotencyKey,
+  no,
+  type SignedCommand,
+} from '../../core/plan/commands.ts'
+import type { ErrandOrder } from '../../core/plan/errand-rollout.ts'
+import type {
+  AddressOrder,
+  DistributionOrder,
+  HostProblem,
+  ManifestsOrder,
+  MeshOrder,
+} from '../../core/plan/orders.ts'
+import type { OsOrder } from '../../core/plan/os.ts'
+import { type EraRoot, memberOf } from '../../core/plan/plan.ts'
+import { settingsUnderWay } from '../../core/plan/revisions.ts'
+import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
+import type { Durable, NodeState } from '../../core/state.ts'
+import { guarded } from '../../core/status/guard.ts'
+import { type HostReport, historyOf, otherMembers, statusOf } from '../../core/status/report.ts'
+import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
+import type { Bugs } from '../base/bugs.ts'
+import { runDuePolls } from '../base/shared-timer.ts'
+import { dropSuperseded, refusalWhileDiskFull, saveUntilDone } from './disk-full.ts'
+
+type NetworkSecret = Extract<Effect, { kind: 'network-secret' }>
+
+export interface CoreHost {
+  /** Resolves after fsync. */
+  save(durable: Durable): Promise<void>
+  send(to: NodeId, bytes: Uint8Array): void
+  dial(peer: NodeId, addresses: readonly string[]): void
+  publish(key: string, value: Uint8Array): void
+  lookup(key: string): Promise<Uint8Array[]>
+  orderMesh(order: MeshOrder): void
+  orderDistribution(order: DistributionOrder): void
+  orderManifests(order: ManifestsOrder): void
+  orderAddress(order: AddressOrder): void
+  orderOs(order: OsOrder): void
+  /** This machine's turn in `muster act run --all`; null when over. */
+  orderErrand(order: ErrandOrder | null): void
+  /** Reports when this process is gone. */
+  watchErrand(process: string): void
+  /** To notice at the next start that the disk was moved. */
+  keepSigns(signs: HardwareIds): void
+  keepSilence(silence: KeptSilence): void
+  /** Each call replaces the list. */
+  shun(peers: readonly NodeId[]): void
+  /** The token was rotated. */
+  renewNetwork(made: Omit<NetworkSecret, 'kind'>): void
+  /** Only those that the core does not see. */
+  problems(): readonly HostProblem[]
+  log(level: 'debug' | 'info' | 'warn' | 'error', event: string, fields: LogFields): void
+  count(name: string, labels?: Readonly<Record<string, string>>): void
+  readonly bugs: Bugs
+  /** A bug: the core's state cannot be trusted, so the process must exit. */
+  failed(error: unknown): void
+}
+
+export interface CoreDriver {
+  handle(event: Event): void
+  receive(from: NodeId, bytes: Uint8Array): void
+  status(): StatusDocument
+  history(): HistoryEntry[]
+  /** As people wrote them. `before`: the k3s or k0s settings that a rollout is replacing. */
+  settings(): {
+    readonly index: number
+    readonly settings: ClusterSettings
+    readonly before: KubernetesSettings | null
+  } | null
+  members(): ReturnType<typeof otherMembers>
+  /** Must be cheap: called for every chunk of a download. */
+  isMember(id: NodeId): boolean
+  mayHaveManifests(id: NodeId): boolean
+  /** In bounded time. */
+  command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
+  beginErrand(errand: ErrandBegin): Promise<CommandAnswer>
+  /** Who survives, and which era could begin? */
+  survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey>
+  /** Agrees to a survey's era. */
+  recover(era: Digest, operator: Era['operator']): Promise<CommandAnswer>
+  /** Resolves once out of the plan, or after a timeout. */
+  leaveCluster(): Promise<void>
+  era(): EraRoot | null
+  stop(): Promise<void>
+}
+
+export interface CommandIssuer {
+  readonly who: string
+  readonly why: string | null
+  readonly operator: SignedCommand | null
+  /** For a command that may be submitted twice. */
+  readonly once?: IdempotencyKey
+}
+
+/** A command waits to start under an act. */
+export interface ErrandBegin {
+  readonly attempt: number
+  /** PID and start time (errands/process-identity.ts). */
+  readonly process: string
+  readonly reboots: boolean
+}
+
+/** setTimeout overflows at 2^31 ms. */
+const SLEEP_MAX_MS = 60_000
+/** Callers within this time share a status document. */
+const MOMENT_MS = 50
+/** A timer this late means that the process was suspended or busy. */
+const LATE_MS = 100
+/** One round trip and two writes, even on slow SD cards. */
+const LEAVE_MS = 5_000
+const LEAVE_LOOK_MS = 50
+/** Bounds how long an answer waits. */
+const BATCH_MAX = 256
+
+const STOPPED = no(
+  'the daemon stopped before it answered',
+  'the command may still have been carried out: see `muster history`',
+)
+
+const UNSURVEYED: RecoverySurvey = {
+  era: null,
+  nodes: [],
+  proposal: null,
+  refused: { message: 'the daemon stopped before it had asked the others', hint: 'start it, and try again' },
+}
+
+const clock = (): Millis => millis(Math.round(performance.now()))
+
+/** Smaller differences would make the shown times flicker. */
+const CLOCK_SET_MS = 1_000
+
+/**
+ * Without a clock battery, a machine learns the time from the network: all that began before would seem to
+ * have lasted for years.
+ */
+function noteWallClock(state: NodeState): void {
+  const wallOffsetMs = Date.now() - clock()
+  if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
+}
+
+function statusWithBugs(state: NodeState, bugs: Bugs, host: Omit<HostReport, 'onBug'>): StatusDocument {
+  const status = statusOf(state, clock(), { ...host, onBug: bugs.note })
+  return { ...status, problems: [...status.problems, ...bugs.problems()] }
+}
+
+export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
+  const first = start(crypto, clock(), given)
+  const { state } = first
+  // First: the host then opens its network, and must not use a rotated token.
+  for (const effect of first.effects) if (effect.kind === 'network-secret') machine.renewNetwork(effect)
+  const queue: Event[] = []
+  const asked = new Map<string, (answer: CommandAnswer) => void>()
+  const surveys = new Map<string, (survey: RecoverySurvey) => void>()
+  let requests = 0
+  let timer: NodeJS.Timeout | undefined
+  let running = true
+  let storeProblem: HostProblem | null = null
+  let wake: (() => void) | null = null
+
+  const { bugs } = machine
+  const hostProblems = (): readonly HostProblem[] => [
+    ...(storeProblem === null ? [] : [storeProblem]),
+    ...guarded(bugs.note, 'status.problems.machine', () => machine.problems(), []),
+  ]
+  /** The loop updates this even if nobody asks. */
+  const hostSince = new Map<string, Millis>()
+  let shown: { readonly at: Millis; readonly status: StatusDocument } | null = null
+  let lookedAt = clock()
+  const lookAtHost = (now: Millis): void => {
+    if (now - lookedAt < PROBLEMS_MS) return
+    lookedAt = now
+    const codes = new Set(hostProblems().map(({ code }) => code))
+    for (const code of codes) if (!hostSince.has(code)) hostSince.set(code, now)
+    for (const code of hostSince.keys()) if (!codes.has(code)) hostSince.delete(code)
+  }
+
+  const handle = (event: Event): void => {
+    // The queue stands still. Senders repeat dropped messages.
+    if (storeProblem !== null && event.kind === 'message') return
+    if (storeProblem !== null) dropSuperseded(queue, event)
+    queue.push(event)
+    wake?.()
+  }
+
+  const ask = (eventOf: (request: string) => Event): Promise<CommandAnswer> =>
+    new Promise((resolve) => {
+      if (!running) return resolve(STOPPED)
+      if (storeProblem !== null)
+        return resolve({ ok: false, ...refusalWhileDiskFull(storeProblem), later: true })
+      requests += 1
+      const request = String(requests)
+      asked.set(request, resolve)
+      handle(eventOf(request))
+    })
+
+  const loop = async (): Promise<void> => {
+    await carryOut(first.effects)
+    while (running) {
+      if (queue.length === 0) await nextEvent()
+      const effects: Effect[] = []
+      const now = clock()
+      lookAtHost(now)
+      noteWallClock(state)
+      const batch = queue.splice(0, BATCH_MAX)
+      shown = null
+      for (const [i, event] of batch.entries())
+        effects.push(...step(crypto, state, now, event, i < batch.length - 1))
+      await carryOut(effects)
+      runDuePolls()
+    }
+  }
+
+  const nextEvent = (): Promise<void> =>
+    new Promise((resolve) => {
+      const now = clock()
+      const { at } = nextDeadline(state, now)
+      const done = (): void => {
+        wake = null
+        clearTimeout(timer)
+        // After a suspension the sockets still hold others' answers: let Node read those before timers fire.
+        if (clock() - at < LATE_MS) resolve()
+        else setImmediate(resolve)
+      }
+      wake = done
+      timer = setTimeout(
+        () => {
+          queue.push({ kind: 'timer' })
+          done()
+        },
+        Math.max(0, Math.min(at - now, SLEEP_MAX_MS)),
+      )
+    })
+
+  const carryOut = async (effects: readonly Effect[]): Promise<void> => {
+    const newest = effects.findLast((effect) => effect.kind === 'persist')
+    if (newest?.kind === 'persist') await save(newest.durable)
+    for (const effect of effects) if (running) perform(effect)
+  }
+
+  const save = async (durable: Durable): Promise<void> => {
+    const since = clock()
+    const isRunning = (): boolean => running
+    await saveUntilDone(
+      () => machine.save(durable),
+      isRunning,
+      (problem) => {
+        if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
+        machine.count('store.failed')
+        storeProblem = problem
+        const step = { now: clock(), crypto, state, effects: [], dirty: false }
+        const order = rollbackWhileDiskFull(step, since, queue)
+        if (order !== null) machine.orderOs(order)
+      },
+    )
+    if (storeProblem === null || !running) return
+    machine.log('info', 'store.recovered', {})
+    storeProblem = null
+  }
+
+  const perform = (effect: Effect): void => {
+    switch (effect.kind) {
+      case 'persist':
+        return
+      case 'send':
+        machine.count('message.sent', { kind: effect.message.kind })
+        machine.send(effect.to, encodeMessage(effect.message))
+        return
+      case 'dial':
+        machine.dial(effect.peer, effect.addresses)
+        return
+      case 'mesh':
+        machine.orderMesh(effect.order)
+        return
+      case 'distribution':
+        machine.orderDistribution(effect.order)
+        return
+      case 'manifests':
+        machine.orderManifests(effect.order)
+        return
+      case 'address':
+        machine.orderAddress(effect.order)
+        return
+      case 'os':
+        machine.orderOs(effect.order)
+        return
+      case 'answer': {
+        const { request, ok, message, hint, later } = effect
+        asked.get(request)?.({ ok, message, hint, later })
+        asked.delete(request)
+        return
+      }
+      case 'signs':
+        machine.keepSigns(effect.signs)
+        return
+      case 'silence':
+        machine.keepSilence(effect.silence)
+        return
+      case 'errand':
+        machine.watchErrand(effect.process)
+        return
+      case 'errand-order':
+        machine.orderErrand(effect.order)
+        return
+      case 'surveyed':
+        surveys.get(effect.request)?.(effect.survey)
+        surveys.delete(effect.request)
+        return
+      case 'shun':
+        machine.shun(effect.peers)
+        return
+      case 'network-secret':
+        machine.renewNetwork(effect)
+        return
+      case 'publish':
+        machine.publish(leaderRecordKey(effect.record.era), encodeLeaderRecord(effect.record))
+        return
+      case 'lookup':
+        void lookUp(effect.era)
+        return
+      case 'bug':
+        bugs.note(effect.part, effect.error)
+        return
+      case 'log':
+        machine.count(effect.event)
+        machine.log(effect.level, effect.event, effect.fields)
+        return
+      default:
+        assertNever(effect)
+    }
+  }
+
+  const lookUp = async (era: Digest): Promise<void> => {
+    try {
+      const values = await machine.lookup(leaderRecordKey(era))
+      const records = values
+        .map(decodeLeaderRecord)
+        .filter((record): record is LeaderRecord => record !== null)
+      if (records.length > 0) handle({ kind: 'leader-records', records })
+    } catch (error) {
+      machine.log('debug', 'leader-record.lookup-failed', { message: String(error) })
+    }
+  }
+
+  const finished = loop().catch((error: unknown) => {
+    running = false
+    machine.failed(error)
+  })
+
+  return {
+    handle,
+    receive: (from, bytes) => {
+      let message: Message
+      try {
+        message = decodeMessage(bytes)
+      } catch (error) {
+        if (!(error instanceof ProtocolError)) throw error
+        machine.count('message.refused', { what: 'frame' })
+        machine.log('warn', 'message.refused', { from, what: 'frame', why: error.message })
+        return
+      }
+      machine.count('message.received', { kind: message.kind })
+      handle({ kind: 'message', from, message })
+    },
+    status: () => {
+      const now = clock()
+      if (shown !== null && now - shown.at < MOMENT_MS) return shown.status
+      noteWallClock(state)
+      shown = { at: now, status: statusWithBugs(state, bugs, { problems: hostProblems(), since: hostSince }) }
+      return shown.status
+    },
+    history: () => historyOf(state, bugs.note),
+    settings: () => {
+      const certified = certifiedOf(state)
+      if (certified === null) return null
+      const { index, plan } = certified
+      const k3s = settingsUnderWay(plan)?.before.settings
+      const before = k3s === undefined ? null : withoutHeartbeat({ ...plan.settings, k3s }).k3s
+      return { index, settings: withoutHeartbeat(plan.settings), before }
+    },
+    members: () => otherMembers(state, clock()),
+    isMember: (id) => {
+      const plan = planOf(state)
+      return plan !== null && memberOf(plan, id) !== undefined
+    },
+    mayHaveManifests: (id) => {
+      const plan = planOf(state)
+      return plan !== null && mayHaveManifests(state, plan, id)
+    },
+    command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
+    beginErrand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
+    recover: (era, operator) => ask((request) => ({ kind: 'recover', request, era, operator })),
+    survey: (from, { who, why }) =>
+      new Promise((resolve) => {
+        if (!running) return resolve(UNSURVEYED)
+        if (storeProblem !== null)
+          return resolve({ ...UNSURVEYED, refused: refusalWhileDiskFull(storeProblem) })
+        requests += 1
+        const request = String(requests)
+        surveys.set(request, resolve)
+        handle({ kind: 'survey', request, from, who, why })
+      }),
+    leaveCluster: async () => {
+      if (!mayLeave(state, clock())) return
+      handle({ kind: 'leave' })
+      const until = clock() + LEAVE_MS
+      while (running && departureOf(state) === undefined && clock() < until)
+        await new Promise((resolve) => setTimeout(resolve, LEAVE_LOOK_MS))
+    },
+    era: () => state.root,
+    stop: async () => {
+      running = false
+      wake?.()
+      await finished
+      for (const resolve of asked.values()) resolve(STOPPED)
+      asked.clear()
+      for (const resolve of surveys.values()) resolve(UNSURVEYED)
+      surveys.clear()
+    },
+  }
+}
+
+/** For a node that lost its state (rule 2): answers people, and writes nothing. */
+export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart): CoreDriver {
+  const { state } = start(crypto, clock(), given)
+  const refused = given.damaged ?? { message: STOPPED.message, hint: '' }
+  const answer = no(refused.message, refused.hint)
+  return {
+    handle: () => undefined,
+    receive: () => undefined,
+    status: () => statusWithBugs(state, bugs, { problems: [], since: new Map() }),
+    history: () => [],
+    settings: () => null,
+    members: () => [],
+    isMember: () => false,
+    mayHaveManifests: () => false,
+    beginErrand: async () => STOPPED,
+    command: async () => answer,
+    survey: async () => ({ ...UNSURVEYED, refused }),
+    recover: async () => answer,
+    leaveCluster: async () => undefined,
+    era: () => null,
+    stop: async () => undefined,
+  }
+}

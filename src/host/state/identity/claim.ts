@@ -1,0 +1,28 @@
+/** What this machine claims in its record. Others only check its form. */
+import { availableParallelism, hostname, totalmem } from 'node:os'
+import type { Claim } from '../../../core/base/record.ts'
+import type { Settings } from '../../../core/base/settings.ts'
+import type { Identity } from './identity.ts'
+
+export function machineClaim(identity: Identity, settings: Settings): Claim {
+  return {
+    name: nodeName(hostname()),
+    sealKey: identity.sealKey.publicKey,
+    wireguardKey: identity.wireguard.publicKey,
+    lanAddress: null,
+    serverPreference: settings.serverPreference,
+    cpus: Math.max(1, availableParallelism()),
+    memoryMiB: Math.max(1, Math.round(totalmem() / 2 ** 20)),
+  }
+}
+
+/** As a DNS label. The core makes it unique. */
+export function nodeName(host: string): string {
+  const label = host
+    .split('.')[0]
+    ?.toLowerCase()
+    .replaceAll(/[^a-z0-9-]+/g, '-')
+    .slice(0, 63)
+    .replaceAll(/^-+|-+$/g, '')
+  return label === undefined || label === '' || label === 'localhost' ? 'node' : label
+}

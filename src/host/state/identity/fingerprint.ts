@@ -1,0 +1,99 @@
+/**
+ * Tells this machine from one with a copy of its disk: by the DMI product UUID, else by the machine ID, which
+ * is copied too. Further signs are its parts (src/core/membership/hardware-ids.ts).
+ *
+ * UUIDs that vendors write into every board do not count: no check is better than a wrong one.
+ */
+
+import { hash } from 'node:crypto'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Digest, digest } from '../../../core/base/ids.ts'
+import { HARDWARE_IDS_MAX, type HardwareIds } from '../../../core/membership/hardware-ids.ts'
+
+const BOOT_FILE = 'proc/sys/kernel/random/boot_id'
+const DMI_FILE = 'sys/class/dmi/id/product_uuid'
+const MACHINE_ID_FILES = ['etc/machine-id', 'var/lib/dbus/machine-id']
+
+/** For boards without DMI, such as a Raspberry Pi. */
+const BOARD_FILES = ['sys/firmware/devicetree/base/serial-number', 'proc/device-tree/serial-number']
+
+/** AMI's and Intel's samples, and what people fill in. */
+const VENDOR_DEFAULTS: ReadonlySet<string> = new Set([
+  '03000200-0400-0500-0006-000700080009',
+  '00020003-0004-0005-0006-000700080009',
+  '12345678-1234-5678-90ab-cddeefaabbcc',
+  'fefefefe-fefe-fefe-fefe-fefefefefefe',
+])
+
+export function machineFingerprint(root = '/'): Digest | null {
+  const dmi = dmiUuid(root)
+  if (dmi !== null) return isDefault(dmi) ? null : fingerprintOf('dmi', dmi)
+  for (const file of MACHINE_ID_FILES) {
+    const id = readLine(join(root, file))
+    if (id !== null && /^[0-9a-f]{32}$/.test(id) && !isDefault(id)) return fingerprintOf('machine-id', id)
+  }
+  return null
+}
+
+function dmiUuid(root: string): string | null {
+  const uuid = readLine(join(root, DMI_FILE))?.toLowerCase() ?? ''
+  return /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid) ? uuid : null
+}
+
+export function machineSigns(root = '/'): HardwareIds {
+  const boards = [dmiUuid(root), ...BOARD_FILES.map((file) => readLine(join(root, file)))]
+  const board = boards.find((id) => id != null && isSerial(id))
+  return {
+    board: board == null ? null : fingerprintOf('board', board),
+    networks: signsIn(root, 'sys/class/net', ['address'], (name) =>
+      existsSync(join(root, 'sys/class/net', name, 'device')),
+    ),
+    disks: signsIn(root, 'sys/block', ['device/serial', 'device/cid', 'device/wwid', 'serial'], () => true),
+  }
+}
+
+function signsIn(
+  root: string,
+  directory: string,
+  files: readonly string[],
+  isReal: (name: string) => boolean,
+): Digest[] {
+  const ids = namesIn(join(root, directory))
+    .filter(isReal)
+    .flatMap((name) => {
+      const found = files.map((file) => readLine(join(root, directory, name, file)))
+      return found.find((id) => id !== null && isSerial(id)) ?? []
+    })
+  return [...new Set(ids.map((id) => fingerprintOf(directory, id)))].sort().slice(0, HARDWARE_IDS_MAX)
+}
+
+function namesIn(directory: string): string[] {
+  try {
+    return readdirSync(directory)
+  } catch {
+    return []
+  }
+}
+
+const isSerial = (id: string): boolean => id.length >= 6 && !isDefault(id.toLowerCase())
+
+export const bootId = (root = '/'): string | null => {
+  const id = readLine(join(root, BOOT_FILE))
+  return id !== null && /^[0-9a-f-]{8,64}$/.test(id) ? id : null
+}
+
+const fingerprintOf = (source: string, id: string): Digest =>
+  digest(hash('sha256', `muster fingerprint ${source} ${id}`, 'hex'))
+
+/** One digit over and over is no ID either. */
+const isDefault = (id: string): boolean =>
+  VENDOR_DEFAULTS.has(id) || new Set(id.replaceAll(/[-:]/g, '')).size === 1
+
+function readLine(path: string): string | null {
+  try {
+    return readFileSync(path, 'utf8').replaceAll('\0', '').trim()
+  } catch {
+    return null
+  }
+}

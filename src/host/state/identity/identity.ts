@@ -1,0 +1,121 @@
+/**
+ * A node's identity: three keys, generated on the first start. Never silently replaced: the node would be a
+ * stranger with the old node's disk.
+ */
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { generateKeyPair, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import * as z from 'zod'
+import { decode, encode } from '../../../core/base/codec.ts'
+import { type NodeId, nodeId } from '../../../core/base/ids.ts'
+import { keySchema } from '../../../core/base/record.ts'
+import { Secret } from '../../../core/base/secret.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
+import { envelop, openEnvelope } from '../envelope.ts'
+import { IDENTITY_FILE, readIfThere, type StateStore } from '../store.ts'
+import { StoreError, storeErrorOf } from '../store-errors.ts'
+import { x25519PublicKey } from './crypto.ts'
+import { wireguardKeys, wireguardPublicKey } from './wireguard-keys.ts'
+
+export interface KeyPair {
+  readonly publicKey: Uint8Array
+  readonly privateKey: Secret<Uint8Array>
+}
+
+export interface Identity {
+  readonly id: NodeId
+  readonly privateKeyProtobuf: Secret<Uint8Array>
+  /** X25519: others seal secrets to it. */
+  readonly sealKey: KeyPair
+  /** X25519, the private key clamped as by `wg genkey`. */
+  readonly wireguard: KeyPair
+}
+
+const MAGIC = 'MUSTERID'
+const VERSION = 1
+
+const documentSchema = z.strictObject({
+  ed25519: z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= 128, 'bytes'),
+  seal: keySchema,
+  wireguard: keySchema,
+})
+type IdentityDocument = z.infer<typeof documentSchema>
+
+/** Creates one only if nothing was ever saved there. A damaged file is left as it is. */
+export async function loadOrCreateIdentity(
+  store: Pick<StateStore<unknown>, 'directory' | 'load'>,
+): Promise<Identity> {
+  const path = join(store.directory, IDENTITY_FILE)
+  let bytes: Uint8Array | 'too-large' | null
+  try {
+    bytes = await readIfThere(path)
+  } catch (error) {
+    throw storeErrorOf(error, `cannot read the identity ${path}`)
+  }
+  if (bytes === 'too-large') throw damagedIdentity(path, 'it is too large')
+  if (bytes !== null) return identityOf(parseDocument(path, bytes))
+  if (store.load().kind !== 'fresh')
+    throw damagedIdentity(path, 'it is missing, although the node has a state')
+
+  const document = await createDocument()
+  try {
+    await writeDurably(path, envelop(MAGIC, VERSION, encode(document)))
+  } catch (error) {
+    throw storeErrorOf(error, `cannot save the identity to ${path}`)
+  }
+  return identityOf(document)
+}
+
+async function createDocument(): Promise<IdentityDocument> {
+  return {
+    ed25519: privateKeyToProtobuf(await generateKeyPair('Ed25519')),
+    seal: new Uint8Array(randomBytes(32)),
+    wireguard: wireguardKeys(randomBytes(32)).privateKey,
+  }
+}
+
+function parseDocument(path: string, bytes: Uint8Array): IdentityDocument {
+  const opened = openEnvelope(MAGIC, VERSION, bytes)
+  if (opened.kind === 'newer') {
+    throw new StoreError(
+      'MUSTER_E_STATE_NEWER',
+      `${path} has version ${opened.version}; this muster only knows versions up to ${VERSION}, and leaves the file as it is`,
+      'start the newer muster that wrote it',
+    )
+  }
+  if (opened.kind === 'damaged') throw damagedIdentity(path, opened.what)
+  try {
+    const document = documentSchema.parse(decode(opened.body))
+    if (privateKeyFromProtobuf(document.ed25519).type !== 'Ed25519') throw new Error('another type of key')
+    return document
+  } catch (error) {
+    // Parser errors may quote the bytes, which are secret.
+    throw damagedIdentity(path, 'its checksum is right, but muster does not write such content', {
+      cause: nameOf(error),
+    })
+  }
+}
+
+const nameOf = (error: unknown): string => (error instanceof Error ? error.name : typeof error)
+
+function identityOf(document: IdentityDocument): Identity {
+  return {
+    id: nodeId(peerIdFromPrivateKey(privateKeyFromProtobuf(document.ed25519)).toString()),
+    privateKeyProtobuf: new Secret(document.ed25519),
+    sealKey: { publicKey: x25519PublicKey(document.seal), privateKey: new Secret(document.seal) },
+    wireguard: {
+      publicKey: wireguardPublicKey(document.wireguard),
+      privateKey: new Secret(document.wireguard),
+    },
+  }
+}
+
+const damagedIdentity = (path: string, what: string, options?: ErrorOptions): StoreError =>
+  new StoreError(
+    'MUSTER_E_IDENTITY_DAMAGED',
+    `the identity ${path} cannot be used: ${what}`,
+    'put the file back as it was, or make this a new node with `muster reset`',
+    {},
+    options,
+  )

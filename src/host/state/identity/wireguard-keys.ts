@@ -1,0 +1,23 @@
+/** WireGuard's keys: X25519 (RFC 7748). */
+import { x25519PublicKey } from './crypto.ts'
+
+export interface WireguardKeys {
+  /** 32 bytes, clamped as by `wg genkey`. Secret. */
+  readonly privateKey: Uint8Array
+  readonly publicKey: Uint8Array
+}
+
+export function wireguardKeys(random: Uint8Array): WireguardKeys {
+  if (random.length !== 32) throw new RangeError(`32 random bytes are needed, not ${random.length}`)
+  const privateKey = Uint8Array.from(random, (byte, index) =>
+    index === 0 ? byte & 0xf8 : index === 31 ? (byte & 0x7f) | 0x40 : byte,
+  )
+  return { privateKey, publicKey: wireguardPublicKey(privateKey) }
+}
+
+export const wireguardPublicKey = (privateKey: Uint8Array): Uint8Array => x25519PublicKey(privateKey)
+
+/** As `wg` reads and prints it. */
+export function keyText(key: Uint8Array): string {
+  return Buffer.from(key).toString('base64')
+}

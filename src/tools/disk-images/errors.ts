@@ -1,0 +1,12 @@
+/** Errors of `muster image make`. */
+import { HintedError } from '../../core/base/hinted-error.ts'
+
+export type DiskErrorCode =
+  | 'MUSTER_E_DISK_SYSTEM'
+  | 'MUSTER_E_DISK_TOOLS'
+  | 'MUSTER_E_DISK_FILE'
+  | 'MUSTER_E_DISK_SPACE'
+
+export class DiskError extends HintedError<DiskErrorCode> {
+  override readonly name = 'DiskError'
+}

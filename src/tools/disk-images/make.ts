@@ -1,0 +1,185 @@
+/** `muster image make`: a disk image that all machines boot, from a container image and a cloud-config. */
+import { constants, existsSync } from 'node:fs'
+import { copyFile, mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import { moveDurably } from '../../host/base/files/durable-file.ts'
+import { LABELS, layoutOf } from '../../host/os/engines/kairos/layout.ts'
+import { EMPTY_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
+import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
+import { readSuperblock, uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
+import { findInode } from '../../host/os/images/debugfs.ts'
+import { checkRoom } from '../../host/os/images/file-system.ts'
+import { headOf } from '../../host/os/images/inspect-image.ts'
+import { prepareImage } from '../../host/os/images/prepare-image.ts'
+import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
+import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
+import { DiskError } from './errors.ts'
+import { PLATFORMS } from './grub.ts'
+import { ANOTHER_PLACE, refuseExisting, unwritten, workBeside } from './output.ts'
+import {
+  diskBytes,
+  makePartitionTrees,
+  type PartitionSizes,
+  type PartitionTrees,
+  writeDiskImage,
+} from './partitions.ts'
+import { refuseUnfitSystem, type SystemRequirements } from './system-requirements.ts'
+import { needTools } from './tools.ts'
+
+const MIB = 1024 * 1024
+/** Later systems tend to be larger. */
+const GROWTH = 1.5
+/** For ext4, and GRUB's and muster's files. */
+const OVERHEAD = { factor: 1.03, mebibytes: 48 }
+const OEM_MIB = 64
+/** Grows to the end of the machine's disk. */
+const PERSISTENT_MIB = 256
+
+export interface MakeDiskOptions {
+  readonly output: string
+  readonly cloudConfig: string
+  /** Further files beside the cloud-config, by their paths below /oem. */
+  readonly oemFiles: ReadonlyMap<string, string>
+  readonly wanted: SystemRequirements
+  /** Throws if a file of `wanted` has a content that machines would refuse. */
+  checkSystem(read: (path: string, bytesMax: number) => Promise<Uint8Array>): Promise<void>
+  /** For each operating system; null: 1.5 times this one. */
+  readonly slotBytes: number | null
+  readonly registries: ReadonlyMap<string, RegistrySettings>
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly signal: AbortSignal
+  onStep(text: string): void
+  onRemark(text: string): void
+}
+
+export interface MadeDisk {
+  readonly version: string | null
+  readonly digest: string
+  /** Minimum size of a machine's disk. */
+  readonly bytes: number
+}
+
+/** @param system docker://REGISTRY/NAME:TAG, or a path: archive, OCI layout, root or file system image */
+export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
+  const { output, signal, onStep } = options
+  const { arch } = process
+  const platforms = PLATFORMS[arch] ?? []
+  if (platforms.length === 0)
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      `muster makes no disks for ${arch}`,
+      'use a computer with x86-64 or arm64',
+    )
+  refuseExisting(output)
+  refuseWithoutRoot()
+  needTools(platforms.map(({ name }) => name))
+  const source = await sourceOf(system)
+  const work = await workBeside(output)
+  try {
+    onStep('unpacking the operating system')
+    const image = await prepared(source, join(work, 'system'), options)
+    for (const remark of await refuseUnfitSystem(image.path, options.wanted)) options.onRemark(remark)
+    await options.checkSystem(async (path, bytesMax) =>
+      headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
+    )
+    const sizes = sizesFor(image.size, options)
+    // For the recovery copy and the disk with both; and for a copy of somebody else's image.
+    const isOurs = !source.startsWith('file:')
+    await checkRoom(work, (isOurs ? 3 : 4) * image.size)
+    onStep('writing the disk')
+    const trees = await makePartitionTrees(work)
+    await fill(trees, image, isOurs, options)
+    const disk = join(work, 'disk.img')
+    await writeDiskImage(disk, { trees, sizes, arch, work, signal })
+    // Another run may have finished first.
+    refuseExisting(output)
+    await moveDurably(disk, output)
+    return { version: image.version, digest: image.digest, bytes: diskBytes(sizes) }
+  } catch (error) {
+    signal.throwIfAborted()
+    if (error instanceof SlotError) throw withoutSlots(error)
+    throw error instanceof Error && 'syscall' in error ? unwritten(output, error) : error
+  } finally {
+    await rm(work, { recursive: true, force: true })
+  }
+}
+
+function refuseWithoutRoot(): void {
+  if (process.getuid?.() === 0) return
+  throw new DiskError(
+    'MUSTER_E_DISK_TOOLS',
+    'only root can unpack an operating system: its files belong to many users',
+    'run the command with `sudo`, or with `fakeroot`, which needs no root',
+  )
+}
+
+async function sourceOf(system: string): Promise<string> {
+  if (/^(docker|oci):/.test(system)) return system
+  const path = resolve(system)
+  const found = await stat(path).catch(() => null)
+  if (found === null)
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      `${path} does not exist`,
+      'name a file that `docker save` made, or an image in a registry: docker://REGISTRY/NAME:TAG',
+    )
+  if (found.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
+  return (await readSuperblock(path)) === null ? `ocifile:${path}` : `file:${path}`
+}
+
+async function prepared(source: string, directory: string, options: MakeDiskOptions): Promise<PreparedImage> {
+  const { registries, env, signal } = options
+  const wanted = { source, digest: null, signature: null, version: null }
+  const ensure = (): never => {
+    throw new Error('a disk is made of containers and of files that are here')
+  }
+  return prepareImage(wanted, { directory, keys: [], registries, env, signal, ensure })
+}
+
+function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
+  if (slotBytes !== null && slotBytes < bytes)
+    throw new DiskError(
+      'MUSTER_E_DISK_SPACE',
+      `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
+      'give it more, because later systems tend to be larger; or leave --slot out',
+    )
+  const slot = (slotBytes ?? bytes * GROWTH) / MIB
+  const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
+  const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
+  const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
+  // State holds the running, the previous and the next system during an upgrade, and recovery briefly two.
+  return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
+}
+
+async function fill(
+  trees: PartitionTrees,
+  { path, digest, version }: PreparedImage,
+  isOurs: boolean,
+  { cloudConfig, oemFiles }: MakeDiskOptions,
+): Promise<void> {
+  const layout = layoutOf(trees)
+  const uuid = uuidOfDigest(digest)
+  await (isOurs ? rename(path, layout.active) : copyFile(path, layout.active, constants.COPYFILE_FICLONE))
+  await seal(layout.active, { label: LABELS.active, uuid })
+  await copyFile(layout.active, layout.recovery.image, constants.COPYFILE_FICLONE)
+  await seal(layout.recovery.image, { label: LABELS.recovery, uuid })
+  await mkdir(dirname(layout.record), { recursive: true })
+  await writeFile(
+    layout.record,
+    formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
+  )
+  await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
+  for (const [name, text] of oemFiles) {
+    await mkdir(dirname(join(trees.oem, name)), { recursive: true })
+    // Manifests may hold Secrets.
+    await writeFile(join(trees.oem, name), text, { mode: 0o600 })
+  }
+}
+
+/** Hints about images end with a remark about slots, which do not exist here yet. */
+function withoutSlots({ code, message, hint, cause }: SlotError): DiskError {
+  if (/Operation not permitted|cannot create symlink/i.test(message))
+    return new DiskError('MUSTER_E_DISK_FILE', message, ANOTHER_PLACE, { cause })
+  const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
+  return new DiskError(kind, message, hint.replace(/; the slots are unchanged$/, ''), { cause })
+}

@@ -1,0 +1,96 @@
+/** Writes a disk image in the Kairos layout, without mounts, loop devices or root. */
+import { mkdir, open, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { formatEnvBlock } from '../../host/os/engines/kairos/grub-env.ts'
+import { installGrub, PLATFORMS } from './grub.ts'
+import { GRUB_CONFIG } from './grub-config.ts'
+import { runTool } from './tools.ts'
+
+const MIB = 1024 * 1024
+const SECTORS = MIB / 512
+
+/** UEFI, section 5.3.3, and systemd's discoverable partitions. */
+const TYPES = {
+  bios: '21686148-6449-6E6F-744E-656564454649',
+  efi: 'C12A7328-F81F-11D2-BA4B-00A0C93EC93B',
+  linux: '0FC63DAF-8483-4772-8E79-3D69D8477DE4',
+} as const
+
+/** The last grows to the end of a larger disk. */
+const FILLED = ['oem', 'recovery', 'state', 'persistent'] as const
+type Filled = (typeof FILLED)[number]
+
+export type PartitionTrees = Readonly<Record<Filled, string>>
+/** In MiB. */
+export type PartitionSizes = Readonly<Record<Filled, number>>
+
+const BIOS_MIB = 1
+/** FAT32 needs almost as much. */
+const EFI_MIB = 64
+/** For the partition table at either end. */
+const EDGE_MIB = 1
+
+/**
+ * By name, because this computer's mke2fs.conf may add some, as Debian 13's does: GRUB before 2.12 cannot
+ * read `metadata_csum_seed`, and e2fsprogs before 1.47 (RHEL 9, Ubuntu 22.04) can neither repair nor grow
+ * partitions with `orphan_file`.
+ */
+const FEATURES =
+  'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum'
+const USUAL = ['-t', 'ext4', '-b', '4096', '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES]
+/** In MiB, by expected writes. */
+const JOURNALS: Readonly<Record<Filled, number>> = { oem: 4, recovery: 16, state: 16, persistent: 64 }
+/** In blocks: it can grow online to 8 TiB. */
+const GROWTH = `,resize=${2 ** 31}`
+
+export async function makePartitionTrees(work: string): Promise<PartitionTrees> {
+  const at = (name: Filled): string => join(work, name)
+  const trees = { oem: at('oem'), recovery: at('recovery'), state: at('state'), persistent: at('persistent') }
+  for (const tree of [trees.oem, join(trees.recovery, 'cOS'), join(trees.state, 'cOS'), trees.persistent])
+    await mkdir(tree, { recursive: true })
+  await writeFile(join(trees.state, 'grub.cfg'), GRUB_CONFIG)
+  await writeFile(join(trees.state, 'boot_assessment'), formatEnvBlock(new Map()))
+  await writeFile(join(trees.oem, 'grubenv'), formatEnvBlock(new Map()))
+  return trees
+}
+
+export const diskBytes = (sizes: PartitionSizes): number =>
+  (2 * EDGE_MIB + BIOS_MIB + EFI_MIB + FILLED.reduce((sum, name) => sum + sizes[name], 0)) * MIB
+
+interface Disk {
+  readonly trees: PartitionTrees
+  readonly sizes: PartitionSizes
+  /** In Node's words. */
+  readonly arch: string
+  readonly work: string
+  readonly signal?: AbortSignal
+}
+
+export async function writeDiskImage(
+  path: string,
+  { trees, sizes, arch, work, signal }: Disk,
+): Promise<void> {
+  const cancel = signal === undefined ? {} : { cancelSignal: signal }
+  const file = await open(path, 'wx', 0o600)
+  await file.truncate(diskBytes(sizes)).finally(() => file.close())
+  const table = ['label: gpt', 'unit: sectors']
+  let next = EDGE_MIB
+  const place = (name: string, size: number, type: string): number => {
+    const at = next
+    table.push(`start=${at * SECTORS}, size=${size * SECTORS}, type=${type}, name=${name}`)
+    next += size
+    return at
+  }
+  const core = place('bios', BIOS_MIB, TYPES.bios) * SECTORS
+  const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB }
+  const places = FILLED.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))
+  await runTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], { input: `${table.join('\n')}\n` })
+  for (const { name, at } of places) {
+    const [size, tree] = [sizes[name] * (MIB / 4096), trees[name]]
+    const label = `COS_${name.toUpperCase()}`
+    const extended = `offset=${at * MIB}${name === 'persistent' ? GROWTH : ''}`
+    const options = [...USUAL, '-J', `size=${JOURNALS[name]}`, '-E', extended, '-L', label, '-d', tree]
+    await runTool('mke2fs', ['-q', '-F', ...options, path, String(size)], cancel)
+  }
+  await installGrub(path, work, { core, efi }, PLATFORMS[arch] ?? [])
+}

@@ -1,0 +1,122 @@
+/** Checks that machines can boot an operating system from a new disk, and run muster. */
+
+import { findInode, hasName, namesIn } from '../../host/os/images/debugfs.ts'
+import { headOf, programArchitecture } from '../../host/os/images/inspect-image.ts'
+import {
+  type CloudConfig,
+  DIRECTORIES,
+  otherProviderProblem,
+  providerFor,
+} from '../../host/os/kairos/other-provider.ts'
+import { DiskError } from './errors.ts'
+
+export interface SystemRequirements {
+  /** With its path if configured; null if machines download it. */
+  readonly program: { readonly name: string; readonly path: string | null } | null
+  readonly blocks: CloudConfig
+  /** Blocks for other programs, such as `users`. */
+  readonly others: readonly string[]
+  readonly files: readonly string[]
+}
+
+const EXAMPLE = 'config/debian/Dockerfile'
+/** Machines mount their persistent partition here. */
+const COVERED = '/usr/local/'
+const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
+/** From an image, all machines would share them. */
+const OWN = {
+  '/var/lib/muster/identity': 'muster’s keys',
+  '/etc/ssh/ssh_host_rsa_key': 'SSH keys',
+  '/etc/ssh/ssh_host_ed25519_key': 'SSH keys',
+} as const
+
+export async function refuseUnfitSystem(
+  image: string,
+  { program, blocks, others, files }: SystemRequirements,
+): Promise<readonly string[]> {
+  const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
+  const isKairos = await has('/etc/kairos-release')
+  // Kairos regenerates them.
+  for (const [path, what] of isKairos ? [] : Object.entries(OWN)) {
+    if (await has(path))
+      throw unfit(
+        `it has ${what} in ${path}, which all machines would share`,
+        `remove them when you build the image`,
+      )
+  }
+  if (!isKairos && !(await has('/etc/initramfs-tools/scripts/slots'))) {
+    const how = `build it as ${EXAMPLE} does, or from a Kairos image`
+    throw unfit('its initrd does not mount slots, so it would not find its root file system', how)
+  }
+  if (!(await has('/usr/bin/muster'))) {
+    const how = `install muster below /usr, as ${isKairos ? 'config/kairos/Dockerfile' : EXAMPLE} does`
+    throw (await has(`${COVERED}bin/muster`))
+      ? unfit(`it has muster in ${COVERED}bin, where the machine’s own partition hides it`, how)
+      : unfit('it does not contain muster', how)
+  }
+  const starts = [
+    '/etc/systemd/system/multi-user.target.wants/muster.service',
+    '/etc/runlevels/default/muster',
+  ]
+  const isStarted = await Promise.all(starts.map((path) => hasName(image, path)))
+  if (!isKairos && !isStarted.includes(true))
+    throw unfit(
+      'nothing in it starts muster',
+      'add `RUN systemctl enable muster` to the Dockerfile that builds it',
+    )
+  if (isKairos) await refuseOther(image, blocks)
+  if (program !== null) await refuseWithout(image, program)
+  for (const path of files) {
+    if ((await has(path)) && !path.startsWith(COVERED)) continue
+    const why = `the configuration names ${path}, and machines would not find that file`
+    throw unfit(
+      why,
+      `put it into the image, but not into ${COVERED}, where the machine’s own partition hides it`,
+    )
+  }
+  if (others.length === 0 || isKairos) return []
+  const how = (await has('/usr/bin/cloud-init'))
+    ? 'its cloud-init does not read /oem; put them into /var/lib/cloud/seed/nocloud of the image'
+    : 'build accounts and settings into the image'
+  return [`nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
+}
+
+/** muster does not start beside a Kairos provider that acts on the same cloud-config. */
+async function refuseOther(image: string, blocks: CloudConfig): Promise<void> {
+  const seen = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(COVERED))
+  const paths = await Promise.all(
+    seen.map(async (at) => (await namesIn(image, `/${at}`)).map((name) => `${at}/${name}`)),
+  )
+  const other = providerFor(blocks, paths.flat())
+  if (other === null) return
+  const { message, hint } = otherProviderProblem(other)
+  throw unfit(message, hint)
+}
+
+async function refuseWithout(
+  image: string,
+  { name, path }: NonNullable<SystemRequirements['program']>,
+): Promise<void> {
+  const places = path === null ? PROGRAM_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
+  const found = (await Promise.all(places.map((place) => findInode(image, place)))).find(
+    (one) => one !== null,
+  )
+  if (found != null && path?.startsWith(COVERED) !== true) {
+    const arch = programArchitecture(await headOf(image, found.path))
+    if (arch === null || arch === process.arch) return
+    throw unfit(
+      `${found.path} is built for ${arch}, but its machines are ${process.arch}`,
+      `put the ${name} for ${process.arch} into the image`,
+    )
+  }
+  const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
+  throw unfit(
+    path?.startsWith(COVERED) === true
+      ? `the configuration expects ${name} at ${path}, where the machine’s own partition hides what the image has`
+      : `it has no ${name} (${where}), and the configuration names no download`,
+    `put ${name} into /usr/bin of the image, and remove distribution.bin from the configuration; or set version and download there`,
+  )
+}
+
+const unfit = (why: string, hint: string): DiskError =>
+  new DiskError('MUSTER_E_DISK_SYSTEM', `machines cannot boot and use this system: ${why}`, hint)

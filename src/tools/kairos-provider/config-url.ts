@@ -1,0 +1,135 @@
+/**
+ * Fetches Kairos' `config_url`. Kairos tries only for seconds, and after a power cut machines are often up
+ * before their router. Then the last version counts, merged with the machine's own files.
+ */
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { parse, stringify } from 'yaml'
+import { CLOUD_DIRECTORIES } from '../../host/os/kairos/cloud-config.ts'
+import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
+
+const HEADER = /^#(cloud|kairos|node)-config\b/m
+
+const ANSWER_MS = 10_000
+const BYTES_MAX = 1_048_576
+const PATIENCE_MS = 10 * 60_000
+
+interface Fetched {
+  readonly config: CloudConfig
+  /** From the URL alone; null if unknown. */
+  readonly fromUrl: CloudConfig | null
+}
+
+/**
+ * @param merged files and URL, by Kairos in this boot
+ * @param last what the URL gave before
+ */
+export async function withConfigUrl(
+  merged: CloudConfig,
+  last: CloudConfig | null,
+  root: string,
+  patienceMs = PATIENCE_MS,
+): Promise<Fetched> {
+  const files = inFiles(root)
+  const url = files.config_url ?? merged.config_url
+  const more = beyond(merged, files)
+  if (hasClusters(more)) return { config: merged, fromUrl: { ...more, config_url: url } }
+  const known = last?.config_url === url ? last : null
+  if (known === null && hasToken(merged)) return { config: merged, fromUrl: null }
+  const end = performance.now() + (known === null ? patienceMs : 0)
+  for (;;) {
+    const there = typeof url === 'string' ? await blocksAt(url) : {}
+    if (there !== null)
+      return {
+        config: over(merged, there) as CloudConfig,
+        fromUrl: { ...beyond(there, files), config_url: url },
+      }
+    if (known !== null) return { config: over(known, merged) as CloudConfig, fromUrl: known }
+    if (performance.now() >= end) return { config: merged, fromUrl: null }
+    await sleep(ANSWER_MS)
+  }
+}
+
+/** Only what the daemon needs, and no passwords. */
+export function clusterConfigText(blocks: CloudConfig): string {
+  const ours = Object.entries(blocks).filter(([key]) => key === 'config_url' || CLUSTER_BLOCKS.includes(key))
+  return `#cloud-config\n${stringify(Object.fromEntries(ours))}`
+}
+
+export function parseCloudConfig(text: string): CloudConfig {
+  const found: unknown = parse(text)
+  return isMap(found) ? found : {}
+}
+
+/** Then a cluster is wanted. */
+export function hasToken({ muster, p2p }: CloudConfig): boolean {
+  // Kairos treats empty strings as unset.
+  const has = (block: unknown, ...keys: string[]): boolean =>
+    isMap(block) && Object.entries(block).some(([key, value]) => keys.includes(key) && value !== '')
+  return has(muster, 'token', 'token_file') || has(p2p, 'network_token')
+}
+
+const hasClusters = (blocks: CloudConfig): boolean => CLUSTER_BLOCKS.some((key) => blocks[key] !== undefined)
+
+/** Like Kairos, skips unreadable ones. */
+function inFiles(root: string): CloudConfig {
+  const texts = CLOUD_DIRECTORIES.flatMap((directory) => {
+    try {
+      const names = readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' }).sort()
+      return names
+        .filter((name) => /\.ya?ml$/.test(name))
+        .map((name) => readFileSync(join(root, directory, name), 'utf8'))
+    } catch {
+      return []
+    }
+  })
+  return texts
+    .filter((text) => HEADER.test(text))
+    .reduce<CloudConfig>((all, text) => {
+      try {
+        return over(all, parseCloudConfig(text)) as CloudConfig
+      } catch {
+        return all
+      }
+    }, {})
+}
+
+/** What `merged` has and `files` has not. */
+function beyond(merged: CloudConfig, files: CloudConfig): CloudConfig {
+  const parts = Object.entries(merged).flatMap(([key, value]): [string, unknown][] => {
+    const other = files[key]
+    if (isDeepStrictEqual(value, other)) return []
+    if (!isMap(value) || !isMap(other)) return [[key, value]]
+    const part = beyond(value, other)
+    return Object.keys(part).length === 0 ? [] : [[key, part]]
+  })
+  return Object.fromEntries(parts)
+}
+
+function over(lower: unknown, upper: unknown): unknown {
+  if (upper === undefined) return lower
+  if (!isMap(lower) || !isMap(upper)) return upper
+  const keys = new Set([...Object.keys(lower), ...Object.keys(upper)])
+  return Object.fromEntries([...keys].map((key) => [key, over(lower[key], upper[key])]))
+}
+
+const isMap = (value: unknown): value is CloudConfig =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+
+/** A captive portal answers, too, but with no cloud-config. */
+async function blocksAt(url: string): Promise<CloudConfig | null> {
+  try {
+    const { ok, body } = await fetch(url, { signal: AbortSignal.timeout(ANSWER_MS) })
+    const chunks: Uint8Array[] = []
+    for await (const chunk of body ?? []) {
+      chunks.push(chunk)
+      if (chunks.reduce((sum, { length }) => sum + length, 0) > BYTES_MAX) return null
+    }
+    const text = Buffer.concat(chunks).toString()
+    return ok && HEADER.test(text) ? parseCloudConfig(text) : null
+  } catch {
+    return null
+  }
+}

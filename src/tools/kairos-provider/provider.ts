@@ -1,0 +1,238 @@
+/**
+ * `agent-provider-muster`: the plugin by which kairos-agent forms clusters (contract: go-pluggable;
+ * kairos-sdk: bus). It runs once per event, with its name in argv and {"name","data","file"} on standard
+ * input, and prints {"state","data","error","log"}.
+ *
+ * Any `error` makes the agent fail, so it is only for what a person must see. Every plugin gets every event,
+ * and answers others' with empty strings.
+ *
+ *     agent.bootstrap           starts muster's service if there is a token, and returns (EdgeVPN's provider
+ *                               never does). Fails for a Kubernetes without a token, which nobody would start,
+ *                               and beside a provider that would form another cluster
+ *     agent.install.challenge   returns the token from the configuration
+ *     agent.install             refused: pairing by QR code is EdgeVPN's
+ *     init.provider.install     nothing to do: the image has muster already
+ *     init.provider.info        not answered: the last answer wins, and should name the image's k3s
+ */
+import { existsSync } from 'node:fs'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
+import { KAIROS_CLOUD_CONFIG, LAST_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
+import {
+  type CloudConfig,
+  distributionIn,
+  otherProvider,
+  otherProviderProblem,
+} from '../../host/os/kairos/other-provider.ts'
+import { clusterConfigText, hasToken, parseCloudConfig, withConfigUrl } from './config-url.ts'
+
+export interface ProviderMachine {
+  readonly root: string
+  readonly muster: string
+  readonly version: string
+  /** For `config_url`, where only that may have a token. */
+  readonly patienceMs?: number
+  run(program: string, args: readonly string[]): Promise<number>
+}
+
+export interface PluginResponse {
+  readonly state: string
+  readonly data: string
+  readonly error: string
+  readonly log: string
+}
+
+const eventSchema = z.object({
+  name: z.string().optional(),
+  data: z.string().nullish(),
+  /** Data too long for a pipe. */
+  file: z.string().nullish(),
+})
+const configSchema = z.object({ config: z.string().nullish() })
+const installSchema = z.object({ provider: z.string().nullish() })
+
+const NOTHING: PluginResponse = { state: '', data: '', error: '', log: '' }
+const failed = (error: string): PluginResponse => ({ ...NOTHING, state: 'error', error })
+
+/** In these modes the machine is no node. In recovery mode it only reports (ephemeral.ts). */
+const OTHER_MODES = ['live_mode', 'uki_install_mode', 'autoreset_mode']
+
+const UNIT = 'muster.service'
+/** In systemd's order. A unit in the persistent /etc may be from an earlier image. */
+const UNITS = [
+  'etc/systemd/system',
+  'usr/local/lib/systemd/system',
+  'usr/lib/systemd/system',
+  'lib/systemd/system',
+]
+/** Written at each boot: never outlives an upgrade. */
+const RUN_UNIT = `run/systemd/system/${UNIT}`
+const RUN_DROP_IN = `run/systemd/system/${UNIT}.d/program.conf`
+/** Where services find a program without a path. */
+const SEARCHED = ['usr/local/bin', 'usr/bin']
+/** Only in muster's own OpenRC service. */
+const OWN_LINE = '\ndescription="one cluster from one network token"\n'
+const SETTINGS = 'etc/conf.d/muster'
+
+export async function answerEvent(
+  name: string,
+  text: string,
+  machine: ProviderMachine,
+): Promise<PluginResponse> {
+  try {
+    switch (name) {
+      case 'agent.bootstrap':
+        return await bootstrap(await dataOf(text), machine)
+      case 'agent.install.challenge':
+        return { ...NOTHING, data: tokenIn(await dataOf(text)) ?? '' }
+      case 'agent.install':
+        return failed('muster does not pair by QR code: install with a cloud-config that has a token')
+      case 'init.provider.install':
+        return install(await dataOf(text), machine)
+      case 'init.provider.info':
+        return { ...NOTHING, state: 'non-applicable' }
+      default:
+        return NOTHING
+    }
+  } catch (error) {
+    return failed(`muster: ${name}: ${errorText(error)}`)
+  }
+}
+
+async function bootstrap(data: unknown, machine: ProviderMachine): Promise<PluginResponse> {
+  const mode = OTHER_MODES.find((each) => existsSync(join(machine.root, 'run/cos', each)))
+  if (mode !== undefined) return { ...NOTHING, log: `muster stays off: ${mode}` }
+  const blocks = await whole(blocksOf(data), machine)
+  const other = otherProvider(machine.root, blocks)
+  if (!hasToken(blocks)) {
+    const alone = distributionIn(blocks)
+    if (alone !== null && other === null) return failed(withoutToken(alone))
+    return { ...NOTHING, log: 'muster stays off: no `muster:` or `p2p:` with a token' }
+  }
+  if (other !== null) {
+    const { message, hint } = otherProviderProblem(other)
+    return failed(`${message}: ${hint}`)
+  }
+  const isOpenRc =
+    !existsSync(join(machine.root, 'run/systemd/system')) && existsSync(join(machine.root, 'run/openrc'))
+  return isOpenRc ? await startOpenRc(machine) : await startSystemd(machine)
+}
+
+/** With `config_url`. Kairos keeps nothing that it fetched, so the daemon gets files. */
+async function whole(told: CloudConfig, machine: ProviderMachine): Promise<CloudConfig> {
+  if (!('config_url' in told)) return told
+  const { root, patienceMs } = machine
+  const last = await textIn(join(root, LAST_CLOUD_CONFIG))
+  const before = last === null ? null : parseCloudConfig(last)
+  const { config, fromUrl } = await withConfigUrl(told, before, root, patienceMs)
+  const text = clusterConfigText(fromUrl ?? {})
+  await place(machine, KAIROS_CLOUD_CONFIG, text, 0o600)
+  if (fromUrl !== null && text !== last) await place(machine, LAST_CLOUD_CONFIG, text, 0o600)
+  return config
+}
+
+async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
+  const { root, muster } = machine
+  const unit = UNITS.map((directory) => join(root, directory, UNIT)).find((path) => existsSync(path))
+  const program = unit === undefined ? null : programIn(await readFile(unit, 'utf8'))
+  if (unit === undefined) await place(machine, RUN_UNIT, unitText(muster), 0o644)
+  // /usr/local is the persistent partition, and hides the image's own.
+  else if (program !== null && !isFound(root, program)) {
+    await place(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
+  }
+  if (unit === undefined || existsSync(join(root, RUN_DROP_IN)))
+    await must(machine, 'systemctl', ['daemon-reload'])
+  await must(machine, 'systemctl', ['start', '--no-block', UNIT])
+  return { ...NOTHING, state: 'success', log: 'muster is started' }
+}
+
+async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
+  const { root, muster } = machine
+  const service = 'etc/init.d/muster'
+  const found = await textIn(join(root, service))
+  const brought = await textIn(join(root, dirname(dirname(muster)), 'share/muster/muster.initd'))
+  if (found === null && brought === null) {
+    throw new Error(
+      `there is no /${service}: the image must contain it (share/muster/muster.initd of the tarball)`,
+    )
+  }
+  // /etc/init.d is persistent, too: the service may be from an earlier image.
+  if (brought !== null && brought !== found && (found === null || found.includes(OWN_LINE)))
+    await place(machine, service, brought, 0o755)
+  const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(
+    await readFile(join(root, service), 'utf8'),
+  )?.[1]
+  const program = command?.startsWith('/') === false ? 'muster' : command
+  if (program !== undefined && !isFound(root, program) && !existsSync(join(root, SETTINGS)))
+    await place(machine, SETTINGS, `MUSTER_COMMAND=${muster}\n`, 0o644)
+  await must(machine, 'rc-service', ['muster', 'start'])
+  return { ...NOTHING, state: 'success', log: 'muster is started' }
+}
+
+const programIn = (unit: string): string | null =>
+  /^ExecStart=[-@:+!]*(?:\/usr\/bin\/env\s+)?(\S+)/m.exec(unit)?.[1] ?? null
+
+const isFound = (root: string, program: string): boolean =>
+  program.startsWith('/')
+    ? existsSync(join(root, program))
+    : SEARCHED.some((directory) => existsSync(join(root, directory, program)))
+
+/** For images without a unit. */
+const unitText = (muster: string): string =>
+  `[Unit]
+Description=muster: one cluster from one network token
+After=local-fs.target network.target cos-setup-boot.service
+${OTHER_MODES.map((mode) => `ConditionPathExists=!/run/cos/${mode}`).join('\n')}
+StartLimitIntervalSec=0
+
+[Service]
+Type=exec
+ExecStart=${muster} up
+EnvironmentFile=-/etc/default/muster
+Restart=on-failure
+RestartPreventExitStatus=2
+RestartSec=2
+KillMode=process
+TimeoutStopSec=30
+LimitNOFILE=65536
+`
+
+function install(data: unknown, { version }: ProviderMachine): PluginResponse {
+  const asked = installSchema.safeParse(data).data?.provider ?? ''
+  if (asked !== 'muster') return { ...NOTHING, state: 'non-applicable' }
+  return { ...NOTHING, state: 'success', data: JSON.stringify({ provider: 'muster', version }) }
+}
+
+const withoutToken = (distribution: string): string =>
+  `muster does not start Kubernetes without a token, and \`${distribution}:\` is enabled: for a single machine, write \`muster: {token: …}\` with the token of \`muster token new --expect 1 --network NAME\``
+
+function tokenIn(data: unknown): string | null {
+  const { muster, p2p } = blocksOf(data)
+  const found = z.object({ token: z.string() }).safeParse(muster).data?.token
+  return found ?? z.object({ network_token: z.string() }).safeParse(p2p).data?.network_token ?? null
+}
+
+const blocksOf = (data: unknown): CloudConfig =>
+  parseCloudConfig(configSchema.safeParse(data).data?.config ?? '')
+
+async function dataOf(text: string): Promise<unknown> {
+  const event = eventSchema.parse(JSON.parse(text))
+  const { data, file } = event
+  const inner = (data ?? '') === '' && (file ?? '') !== '' ? await readFile(file ?? '', 'utf8') : (data ?? '')
+  return inner === '' ? null : JSON.parse(inner)
+}
+
+const textIn = (path: string): Promise<string | null> => readFile(path, 'utf8').catch(() => null)
+
+async function place({ root }: ProviderMachine, path: string, text: string, mode: number): Promise<void> {
+  const at = join(root, path)
+  await mkdir(dirname(at), { recursive: true })
+  await writeFile(at, text, { mode })
+}
+
+async function must({ run }: ProviderMachine, program: string, args: readonly string[]): Promise<void> {
+  const code = await run(program, args)
+  if (code !== 0) throw new Error(`${program} ${args.join(' ')} exited with code ${code}`)
+}

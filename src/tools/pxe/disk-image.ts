@@ -1,0 +1,90 @@
+/** A file of `muster image make`, for those that copy it. */
+import { access, constants } from 'node:fs/promises'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import * as z from 'zod'
+import { errorCode } from '../../core/base/error-text.ts'
+import { readSuperblock } from '../../host/os/engines/kairos/superblock.ts'
+import { DiskError } from '../disk-images/errors.ts'
+import { PLATFORMS } from '../disk-images/grub.ts'
+import { bootEntry } from './boot-entry.ts'
+import { copyOut } from './copy-out.ts'
+
+const SECTOR_BYTES = 512
+export const MIB = 1024 * 1024
+
+export interface DiskImage {
+  readonly path: string
+  /** In MiB. */
+  readonly size: number
+  /** 32 hexadecimal digits, as on the disk; the same in every copy. */
+  readonly id: string
+  /** UUID of the slots' file system; upgrades keep it. */
+  readonly state: string
+  /** Where partitions begin, in bytes. */
+  readonly begins: ReadonlyMap<string, number>
+  readonly bootEntry: Buffer
+}
+
+const Table = z.object({
+  partitiontable: z.object({
+    label: z.literal('gpt'),
+    id: z.string(),
+    lastlba: z.number(),
+    partitions: z.array(
+      z.object({ name: z.string().optional(), start: z.number(), size: z.number(), uuid: z.string() }),
+    ),
+  }),
+})
+
+const notADisk = (message: string): DiskError =>
+  new DiskError('MUSTER_E_DISK_SYSTEM', message, 'name the file that `muster image make` made')
+
+/** @throws DiskError for anything else */
+export async function readDiskImage(path: string): Promise<DiskImage> {
+  await access(path, constants.R_OK).catch((error: unknown) => {
+    const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
+    throw notADisk(`${path} ${why}`)
+  })
+  const { failed, stdout } = await execa('sfdisk', ['--json', path], { reject: false, env: { LC_ALL: 'C' } })
+  const table = failed ? null : (Table.safeParse(JSON.parse(stdout)).data?.partitiontable ?? null)
+  const begins = new Map(table?.partitions.map(({ name, start }) => [name ?? '', start * SECTOR_BYTES]))
+  const at = begins.get('state')
+  const state = at === undefined ? null : await readSuperblock(path, at)
+  if (table === null || state?.label !== 'COS_STATE')
+    throw notADisk(`${path} is not a disk image for machines`)
+  // The table's copy takes the last 33 sectors.
+  const size = Math.ceil(((table.lastlba + 34) * SECTOR_BYTES) / MIB)
+  return {
+    path,
+    size,
+    id: asOnDisk(table.id),
+    state: state.uuid,
+    begins,
+    bootEntry: entryFor(table.partitions),
+  }
+}
+
+type Partitions = z.infer<typeof Table>['partitiontable']['partitions']
+
+function entryFor(partitions: Partitions): Buffer {
+  const index = partitions.findIndex(({ name }) => name === 'efi')
+  const { uuid = '', start = 0, size = 0 } = partitions[index] ?? {}
+  const file = PLATFORMS[process.arch]?.find((platform) => platform.file !== null)?.file
+  const id = Buffer.from(asOnDisk(uuid), 'hex')
+  return bootEntry('muster', { number: index + 1, id, start, size }, `\\EFI\\BOOT\\${file}`)
+}
+
+/** @returns the path of the copy */
+export async function copyCloudConfig({ path, begins }: DiskImage, work: string): Promise<string> {
+  const to = join(work, 'cloud-config.yaml')
+  await copyOut(`${path}?offset=${begins.get('oem')}`, [['/90_custom.yaml', to]])
+  return to
+}
+
+/** The first three groups of a GUID are stored with their last byte first (UEFI, appendix A). */
+function asOnDisk(guid: string): string {
+  const [first = '', second = '', third = '', ...rest] = guid.toLowerCase().split('-')
+  const reversed = [first, second, third].map((group) => Buffer.from(group, 'hex').reverse().toString('hex'))
+  return [...reversed, ...rest].join('')
+}

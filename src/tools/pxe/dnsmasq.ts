@@ -1,0 +1,157 @@
+/**
+ * dnsmasq answers firmware that looks for something to boot: beside the site's DHCP server (proxyDHCP), or as
+ * one.
+ */
+
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { execa } from 'execa'
+import { ipv4FromNumber, ipv4ToNumber } from '../../core/base/ipv4.ts'
+import type { Card } from './card.ts'
+import { ServeError } from './errors.ts'
+
+/** RFC 4578, 2.1, and its errata: 7 is x86-64. */
+export type BootFiles = ReadonlyMap<number, string>
+
+export interface Seen {
+  readonly kind: 'asked' | 'offered' | 'loaded'
+  /** Null if only the IP address is known. */
+  readonly card: string | null
+  readonly address: string | null
+  /** The kind of machine, or the file it loaded. */
+  readonly what: string | null
+}
+
+export interface Dnsmasq {
+  /** Rejects if it ends by itself. */
+  readonly ended: Promise<never>
+  stop(): Promise<void>
+}
+
+interface Options {
+  readonly card: Card
+  readonly isDhcp: boolean
+  readonly files: BootFiles
+  /** An address that no machine is to get. */
+  readonly reserved: string | null
+  /** Has `tftp`, with what machines may load. */
+  readonly directory: string
+  onSeen(seen: Seen): void
+}
+
+export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
+  const last: string[] = []
+  const child = execa('setpriv', ['--pdeathsig', 'KILL', '--', 'dnsmasq', ...dnsmasqArguments(options)], {
+    // Its log is read, and Debian's dnsmasq translates it.
+    env: { LC_ALL: 'C', LANGUAGE: '' },
+    reject: false,
+    stdout: 'pipe',
+    all: true,
+    buffer: false,
+    stdin: 'ignore',
+  })
+  const read = reader()
+  const lines = createInterface({ input: child.all })
+  lines.on('line', (line) => {
+    last.push(line)
+    if (last.length > 3) last.shift()
+    const seen = read(line)
+    if (seen !== null) onSeen(seen)
+  })
+  let isStopping = false
+  const ended = child.then(() => {
+    if (isStopping) return new Promise<never>(() => undefined)
+    const said = last.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
+    throw new ServeError(
+      'MUSTER_E_SERVE_HERE',
+      `dnsmasq exited: ${said || 'it gave no reason'}`,
+      '`ss -lunp` shows which program uses the ports 67, 69 and 4011 here',
+    )
+  })
+  // Whoever waits for it hears of it.
+  ended.catch(() => undefined)
+  return {
+    ended,
+    async stop() {
+      isStopping = true
+      child.kill()
+      await child
+    },
+  }
+}
+
+export function dnsmasqArguments({
+  card: { name, address, netmask },
+  isDhcp,
+  files,
+  reserved,
+  directory,
+}: Omit<Options, 'onSeen'>): string[] {
+  const usual = [
+    ...['--conf-file=/dev/null', '--keep-in-foreground', '--log-facility=-', '--log-dhcp', '--pid-file='],
+    ...['--port=0', `--interface=${name}`, '--except-interface=lo', '--bind-interfaces'],
+    ...['--enable-tftp', `--tftp-root=${join(directory, 'tftp')}`],
+    `--dhcp-leasefile=${join(directory, 'leases')}`,
+  ]
+  if (!isDhcp)
+    return [
+      ...usual,
+      `--dhcp-range=${address},proxy`,
+      ...[...files].map(([kind, file]) => `--pxe-service=${kind},muster,${file}`),
+    ]
+  const [first, last] = rangeBeside(address, netmask)
+  return [
+    ...usual,
+    // The machines keep their addresses for as long as they run, also when this computer has gone. A later
+    // run knows none of these leases: dnsmasq's ping before each offer keeps it from giving one out again.
+    ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
+    ...(reserved === null ? [] : [`--dhcp-host=${NOBODY},${reserved}`]),
+    ...[...files].flatMap(([kind, file]) => [
+      `--dhcp-match=set:kind${kind},option:client-arch,${kind}`,
+      `--dhcp-boot=tag:kind${kind},${file}`,
+    ]),
+  ]
+}
+
+/** No card has this MAC address: it is locally administered. */
+const NOBODY = '02:00:00:00:00:00'
+
+/** The larger part of the network beside this computer's own address. */
+export function rangeBeside(address: string, netmask: string): readonly [string, string] {
+  const own = ipv4ToNumber(address)
+  const hosts = 2 ** 32 - ipv4ToNumber(netmask)
+  const base = own - (own % hosts)
+  const [before, after] = [own - base - 1, base + hosts - 2 - own]
+  const [first, last] = after >= before ? [own + 1, own + after] : [base + 1, own - 1]
+  return [ipv4FromNumber(first), ipv4FromNumber(Math.min(last, first + LEASES_MAX - 1))]
+}
+/** dnsmasq gives out a thousand at most. */
+const LEASES_MAX = 1_000
+
+/** Reads what dnsmasq logs, line by line. */
+export function reader(): (line: string) => Seen | null {
+  /** Kinds of machines by the number of their question. */
+  const kinds = new Map<string, string>()
+  return (line) => {
+    const [, question = '', kind = ''] = /: (\d+) vendor class: PXEClient:Arch:(\d+)/.exec(line) ?? []
+    if (kind !== '') {
+      if (kinds.size > 1_000) kinds.clear()
+      kinds.set(question, String(Number(kind)))
+      return null
+    }
+    const asked = /: (\d+) (?:PXE|DHCPDISCOVER)\(\S+\) (?:(\d+\.\d+\.\d+\.\d+) )?([\da-f:]{17}) ?(\S*)/.exec(
+      line,
+    )
+    if (asked !== null) {
+      const [, number = '', address = null, card = null, file = ''] = asked
+      const what = kinds.get(number) ?? null
+      // Any computer may ask a DHCP server for an address.
+      if (what === null && file === '') return null
+      return { kind: file === '' || file === 'proxy' ? 'asked' : 'offered', card, address, what }
+    }
+    const [, address = null, card = null] = /DHCPACK\(\S+\) (\S+) ([\da-f:]{17})/.exec(line) ?? []
+    if (card !== null) return { kind: 'offered', card, address, what: null }
+    const [, what = null, to = null] = /tftp.*: sent .*\/(\S+) to (\S+)$/.exec(line) ?? []
+    return what === null ? null : { kind: 'loaded', card: null, address: to, what }
+  }
+}

@@ -1,0 +1,95 @@
+/**
+ * Serves the installer pieces of the image, and hears its progress. Whoever reaches the port gets the image,
+ * with the network's token.
+ */
+import { once } from 'node:events'
+import { createReadStream } from 'node:fs'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { pipeline } from 'node:stream/promises'
+import { errorCode } from '../../core/base/error-text.ts'
+import { type DiskImage, MIB } from './disk-image.ts'
+import { ServeError } from './errors.ts'
+
+/** Fixed: waiting machines ask again after a restart. */
+const PORT = 7949
+const REPORT_BYTES_MAX = 4 * 1024
+/** Of one piece, in MiB. */
+const SIZE_MAX = 64
+
+export interface Report {
+  readonly card: string
+  readonly address: string
+  readonly state: string
+  readonly text: string
+}
+
+interface Options {
+  readonly address: string
+  readonly image: DiskImage
+  readonly wipe: readonly string[]
+  onReport(report: Report): void
+}
+
+export interface ImageServer {
+  readonly url: string
+  stop(): Promise<void>
+}
+
+export async function startImageServer(options: Options): Promise<ImageServer> {
+  const { address } = options
+  const server = createServer((request, response) => {
+    answer(request, response, options).catch(() => response.destroy())
+  })
+  server.listen(PORT, address)
+  await once(server, 'listening').catch((error: unknown) => {
+    throw new ServeError(
+      'MUSTER_E_SERVE_HERE',
+      `cannot listen at ${address}:${PORT}: ${errorCode(error)}`,
+      `\`ss -ltnp sport = ${PORT}\` shows which program does; perhaps another \`muster image serve\` is running`,
+    )
+  })
+  return {
+    url: `http://${address}:${PORT}`,
+    async stop() {
+      server.close()
+      server.closeAllConnections()
+      await once(server, 'close')
+    },
+  }
+}
+
+async function answer(request: IncomingMessage, response: ServerResponse, options: Options): Promise<void> {
+  const { image, wipe, onReport } = options
+  const [, what, first = '', second = '', third = ''] = (request.url ?? '').split('/')
+  const [at, size] = [Number(second), Number(third)]
+  if (request.method === 'GET' && what === 'wipe') {
+    response.end(wipe.join(','))
+  } else if (request.method === 'POST' && what === 'machines' && /^[\da-f:]{17}$/.test(first)) {
+    const text = await textOf(request)
+    onReport({ card: first, address: request.socket.remoteAddress ?? '', state: second, text })
+    response.end()
+  } else if (request.method === 'GET' && what === 'image' && first === image.id && isPiece(at, size, image)) {
+    response.writeHead(200, { 'content-length': size * MIB })
+    const [start, end] = [at * MIB, (at + size) * MIB - 1]
+    await pipeline(createReadStream(image.path, { start, end, highWaterMark: MIB }), response)
+  } else {
+    response.writeHead(404).end()
+  }
+}
+
+const isPiece = (at: number, size: number, image: DiskImage): boolean =>
+  Number.isInteger(at) &&
+  Number.isInteger(size) &&
+  at >= 0 &&
+  size > 0 &&
+  size <= SIZE_MAX &&
+  at + size <= image.size
+
+async function textOf(request: IncomingMessage): Promise<string> {
+  let text = ''
+  for await (const bytes of request) {
+    text += String(bytes)
+    if (text.length > REPORT_BYTES_MAX) throw new Error('nobody reports so much')
+  }
+  return text
+}

@@ -1,0 +1,207 @@
+/** `muster image serve`: lets the machines of a LAN install themselves. */
+import { chmod, copyFile, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Token } from '../../core/base/token.ts'
+import { modulesOf } from '../disk-images/grub.ts'
+import { workBeside } from '../disk-images/output.ts'
+import { needTools, runTool } from '../disk-images/tools.ts'
+import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './card.ts'
+import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
+import { startDnsmasq } from './dnsmasq.ts'
+import { ServeError } from './errors.ts'
+import { startImageServer } from './image-server.ts'
+import { makeInstaller } from './installer.ts'
+import { type Machine, Machines } from './machines.ts'
+import { piecesOf } from './pieces.ts'
+import { INSTALLER_GRUB } from './texts.ts'
+
+/** That the machines will form. */
+export interface ClusterOnDisk {
+  readonly token: Token
+  /** That the servers will share. */
+  readonly address: string | null
+}
+
+export interface ServeOptions {
+  /** Null: the only one. */
+  readonly card: string | null
+  /** Gives out addresses, where nobody else does. */
+  readonly isDhcp: boolean
+  readonly wipe: readonly string[]
+  readonly signal: AbortSignal
+  /** @param cloudConfig path of a copy of the image's @returns null if it cannot be read */
+  readCluster(cloudConfig: string): ClusterOnDisk | null
+  onStep(text: string): void
+  /** Machines can be switched on. */
+  onReady(card: Card): void
+  onMachine(machine: Machine): void
+}
+
+interface Program {
+  /** RFC 4578, 2.1, and its errata. */
+  readonly kinds: readonly number[]
+  readonly file: string
+  readonly format: string
+  readonly modules: string
+}
+const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
+  x64: [
+    { kinds: [0], file: 'bios.0', format: 'i386-pc-pxe', modules: 'biosdisk pxe cpuid' },
+    { kinds: [7, 9], file: 'uefi.efi', format: 'x86_64-efi', modules: 'all_video efinet cpuid' },
+  ],
+  arm64: [{ kinds: [11], file: 'uefi.efi', format: 'arm64-efi', modules: 'all_video efinet' }],
+}
+const LOOK_MS = 5_000
+
+/** Resolves when all has ended. @throws ServeError, DiskError */
+export async function serveImage(path: string, options: ServeOptions): Promise<void> {
+  const { isDhcp, wipe, signal } = options
+  refuseWithoutRoot()
+  needTools([], { dnsmasq: 'dnsmasq-base', setpriv: 'util-linux', busybox: 'busybox-static' })
+  const card = chooseCard(options.card)
+  const image = await readDiskImage(path)
+  // dnsmasq's user must read it; other places may be private.
+  const directory = await mkdtemp('/tmp/muster-serve-')
+  await using ending = new AsyncDisposableStack()
+  ending.defer(() => rm(directory, { recursive: true, force: true }))
+  await chmod(directory, 0o755)
+  await checkDhcp(card, directory, options)
+
+  options.onStep('reading the disk')
+  const { token = null, address = null } = (await prepare(image, directory, options)) ?? {}
+  const remark = address === null ? null : sharedAddressRemark(address, card)
+  if (remark !== null) options.onStep(remark)
+  const programs = PROGRAMS[process.arch] ?? []
+  const machines = new Machines(
+    programs.flatMap(({ kinds }) => kinds),
+    (machine) => {
+      // Next time it boots what it has, without waiting.
+      if (['asks', 'unfit', 'installed'].includes(machine.state)) void leave(machine.card)
+      options.onMachine(machine)
+    },
+  )
+  const tftp = join(directory, 'tftp')
+  const left = new Set<string>()
+  const leave = async (address: string): Promise<void> => {
+    left.add(address)
+    const lines = [...left].map((one) => `if [ "$net_default_mac" = "${one}" ]; then set leave=yes; fi\n`)
+    await writeFile(join(tftp, 'machines.cfg'), `# Machines that boot what they have.\n${lines.join('')}`)
+  }
+  const server = await startImageServer({
+    ...{ address: card.address, image, wipe },
+    onReport: (report) => machines.reported(report, performance.now()),
+  })
+  ending.defer(() => server.stop())
+  await writeBootFiles(tftp, programs, { image, card, url: server.url, wipe })
+  const dnsmasq = startDnsmasq({
+    ...{ card, isDhcp, directory, reserved: address },
+    files: new Map(programs.flatMap(({ kinds, file }) => kinds.map((kind) => [kind, file] as const))),
+    onSeen: (seen) => void machines.seen(seen, performance.now()),
+  })
+  ending.defer(() => dnsmasq.stop())
+  const timer = setInterval(() => machines.look(performance.now()), LOOK_MS)
+  ending.defer(() => clearInterval(timer))
+  if (token !== null) {
+    // With it comes libp2p, which other verbs do without.
+    const { followMembers } = await import('./members.ts')
+    let isWhole = false
+    const end = await followMembers(token, {
+      onMuster: (ip, place) => void machines.runsMuster(ip, place, performance.now()),
+      onCluster: (count) => {
+        if (isWhole || count < (token.expect ?? Number.POSITIVE_INFINITY)) return
+        isWhole = true
+        options.onStep(`${token.network} is a cluster of ${count} machines`)
+      },
+    })
+    ending.defer(end)
+  }
+  options.onReady(card)
+  await Promise.race([dnsmasq.ended, aborted(signal)])
+}
+
+const aborted = (signal: AbortSignal): Promise<void> =>
+  new Promise((resolve) => {
+    if (signal.aborted) resolve()
+    else signal.addEventListener('abort', () => resolve(), { once: true })
+  })
+
+function refuseWithoutRoot(): void {
+  if (process.getuid?.() === 0) return
+  throw new ServeError(
+    'MUSTER_E_SERVE_HERE',
+    'only root can serve machines that boot from the network',
+    'run the command with `sudo`',
+  )
+}
+
+/** Two DHCP servers on one network give the same address to two machines. */
+async function checkDhcp(card: Card, work: string, { isDhcp, signal, onStep }: ServeOptions): Promise<void> {
+  const server = await findDhcpServer(card, work, signal)
+  if (isDhcp && server !== null)
+    throw new ServeError(
+      'MUSTER_E_SERVE_DHCP',
+      `${card.name} has a DHCP server already, ${server}: two of them would disturb the whole network`,
+      'leave out --dhcp: muster works alongside that one; or connect the machines to a separate switch',
+    )
+  if (!isDhcp && server === null)
+    onStep(
+      `no DHCP server answers on ${card.name}, and machines need one: check the cable, or use --dhcp on a separate switch`,
+    )
+}
+
+/** Kernel and initrd, as machines load them. */
+async function prepare(
+  image: DiskImage,
+  directory: string,
+  { signal, readCluster }: ServeOptions,
+): Promise<ClusterOnDisk | null> {
+  const work = await workBeside(image.path)
+  try {
+    const pieces = await piecesOf(image.path, image.size, signal)
+    const { kernel, initrd } = await makeInstaller(image, pieces, work, signal)
+    const tftp = join(directory, 'tftp')
+    await mkdir(tftp, { mode: 0o755 })
+    await copyFile(kernel, join(tftp, 'vmlinuz'))
+    await copyFile(initrd, join(tftp, 'initrd'))
+    return readCluster(await copyCloudConfig(image, work))
+  } finally {
+    await rm(work, { recursive: true, force: true })
+  }
+}
+
+interface BootPlace {
+  readonly image: DiskImage
+  readonly card: Card
+  readonly url: string
+  readonly wipe: readonly string[]
+}
+
+async function writeBootFiles(
+  tftp: string,
+  programs: readonly Program[],
+  { image, card, url, wipe }: BootPlace,
+): Promise<void> {
+  const media = `(tftp,${card.address})`
+  await writeFile(join(tftp, 'machines.cfg'), '# Machines that boot what they have.\n')
+  await writeFile(join(tftp, 'processor.cfg'), '# Asked for by machines with another processor.\n')
+  const config = [
+    `set media="${media}"`,
+    `set image=${image.state}`,
+    `set arguments="muster.server=${url} muster.card=$net_default_mac"`,
+    `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
+    'set leave=',
+    'source "$media/machines.cfg"',
+    // dnsmasq says who has loaded it.
+    'function tell { source "$media/$1.cfg"; }',
+    INSTALLER_GRUB,
+  ]
+  await writeFile(join(tftp, 'grub.cfg'), config.join('\n'))
+  const early = join(tftp, 'early.cfg')
+  const lines = ['serial --unit=0 --speed=115200', 'terminal_output console serial']
+  await writeFile(early, [...lines, `set root=${media}`, 'configfile /grub.cfg', ''].join('\n'))
+  for (const { file, format, modules } of programs) {
+    const options = ['-O', format, '-o', join(tftp, file), '-c', early, '-p', '/grub']
+    await runTool('grub-mkimage', [...options, ...modulesOf(modules, 'tftp')])
+  }
+  for (const name of await readdir(tftp)) await chmod(join(tftp, name), 0o644)
+}

@@ -1,0 +1,49 @@
+/**
+ * The rendezvous server's in-memory store of who is where. Anybody may write, so it evicts the oldest: who
+ * still searches returns within the hour.
+ */
+import { peerIdFromString } from '@libp2p/peer-id'
+import type { MemoryDatastore } from 'datastore-core/memory'
+import { base32 } from 'multiformats/bases/base32'
+import { BoundedKeys, type DatastoreKey, PEER_BYTES_MAX } from '../../host/net/p2p/discovery/bounded-keys.ts'
+import { BoundedStore } from '../../host/net/p2p/discovery/bounded-store.ts'
+
+/** About 1 KiB each, with its machine's addresses. */
+export const ENTRIES_MAX = 10_000
+export const ANSWERS_MAX = 100
+
+const RECORDS = '/dht/record/'
+const PROVIDERS = '/dht/provider/'
+const PEERS = '/peers/'
+
+type Query = Parameters<MemoryDatastore['_all']>[0]
+interface Pair {
+  readonly key: DatastoreKey
+  readonly value: Uint8Array
+}
+
+export class RendezvousStore extends BoundedStore {
+  readonly #providers = new BoundedKeys(ENTRIES_MAX)
+  readonly #peers = new BoundedKeys(ENTRIES_MAX)
+
+  protected override takes(text: string, value: Uint8Array): boolean {
+    return !text.startsWith(RECORDS) && !(text.startsWith(PEERS) && value.length > PEER_BYTES_MAX)
+  }
+
+  /** Entries without their machine's addresses would break the DHT's answer. */
+  override async *_all(query: Query): AsyncGenerator<Pair> {
+    const { prefix = '' } = query
+    if (!prefix.startsWith(PROVIDERS)) return yield* super._all(query)
+    const whole = this.#providers.below(`${prefix}/`).filter((key) => this.#peers.has(peerKeyOf(key)))
+    for (const key of whole.slice(-ANSWERS_MAX)) yield { key, value: await super.get(key) }
+  }
+
+  protected override roomOf(text: string): BoundedKeys | null {
+    return text.startsWith(PROVIDERS) ? this.#providers : text.startsWith(PEERS) ? this.#peers : null
+  }
+}
+
+const peerKeyOf = (entry: DatastoreKey): string =>
+  `${PEERS}${peerIdFromString(entry.toString().split('/').at(-1) ?? '')
+    .toCID()
+    .toString(base32)}`

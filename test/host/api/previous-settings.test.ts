@@ -1,0 +1,88 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import type { ClusterSettings } from '../../../src/core/base/settings.ts'
+import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { trackPreviousSettings } from '../../../src/host/api/previous-settings.ts'
+import type { PlanSettings } from '../../../src/host/api/view.ts'
+
+let directory: string
+let plan: PlanSettings | null
+let stops: (() => Promise<void>)[]
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-before-'))
+  plan = null
+  stops = []
+})
+afterEach(async () => {
+  for (const stop of stops) await stop()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+const version = (name: string): KubernetesSettings => ({ ...plainKubernetes(), version: name })
+const [first, second, third] = ['v1.33.1+k3s1', 'v1.34.1+k3s1', 'v1.35.1+k3s1'].map(version)
+
+function planned(k3s: KubernetesSettings | undefined, before: KubernetesSettings | null = null): void {
+  const settings = { distribution: 'k3s', k3s } as ClusterSettings
+  plan = { index: (plan?.index ?? 0) + 1, settings, before }
+}
+
+function remember(): () => KubernetesSettings | null | undefined {
+  const { known, stop } = trackPreviousSettings(
+    directory,
+    () => plan,
+    (error) => {
+      throw error
+    },
+  )
+  stops.push(stop)
+  return () => known()?.before
+}
+
+it('knows what all machines had before, also after a restart', async () => {
+  const before = remember()
+  planned(first)
+  expect(before()).toBeNull()
+  planned(second)
+  expect(before()).toEqual(first)
+  await stops[0]?.()
+  expect(remember()()).toEqual(first)
+})
+
+it('goes back to what all had, and not to what halted halfway', () => {
+  const before = remember()
+  planned(first)
+  before()
+  planned(second, first)
+  expect(before()).toEqual(first)
+  planned(third, first)
+  expect(before()).toEqual(first)
+  planned(third)
+  expect(before()).toEqual(first)
+})
+
+it('counts a change of something else as none', () => {
+  const before = remember()
+  planned(first)
+  before()
+  planned(second)
+  before()
+  planned(second)
+  expect(before()).toEqual(first)
+})
+
+it('counts a change of manifests as none, and goes back with the present ones', () => {
+  const before = remember()
+  const shop = (digit: string) => [{ name: 'shop', url: null, sha256: digit.repeat(64) }]
+  for (const [settings, digit] of [
+    [first, '1'],
+    [second, '2'],
+    [second, '3'],
+  ] as const) {
+    planned(settings && { ...settings, manifests: shop(digit) })
+    before()
+  }
+  expect(before()).toEqual({ ...first, manifests: shop('3') })
+})

@@ -1,0 +1,207 @@
+import { generateKeyPairSync, X509Certificate } from 'node:crypto'
+import { once } from 'node:events'
+import { request } from 'node:http'
+import { type AddressInfo, connect as connectPlainly, createServer, type Socket } from 'node:net'
+import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls'
+import { afterEach, describe, expect, it } from 'vitest'
+import { freePort } from '../../../../lab/machines/free-port.ts'
+import { clientOver } from '../../../../src/host/api/client.ts'
+import { credentialsOf } from '../../../../src/host/api/remote/certificate.ts'
+import { overHttps } from '../../../../src/host/api/remote/https-client.ts'
+import { startRemoteApi } from '../../../../src/host/api/remote/https-server.ts'
+import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
+import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
+import { eventually } from '../../../eventually.ts'
+import { slowLine } from '../../../slow-line.ts'
+import { FakeDaemon } from '../fixtures.ts'
+
+const newKey = async () => {
+  const { privateKey } = generateKeyPairSync('ed25519')
+  const id = peerIdOf(privateKey)
+  if (id === null) throw new Error('it has an ID')
+  return { id, credentials: await credentialsOf(privateKey) }
+}
+
+const sockets: Socket[] = []
+afterEach(() => {
+  for (const socket of sockets.splice(0)) socket.destroy()
+})
+
+const portOf = ({ address }: RemoteMember): number => Number(address.split(':')[1])
+const secured = async (member: RemoteMember, options: ConnectionOptions): Promise<TLSSocket> => {
+  const socket = connect({ host: '127.0.0.1', port: portOf(member), rejectUnauthorized: false, ...options })
+  sockets.push(socket)
+  await once(socket, 'secureConnect')
+  return socket
+}
+
+/** Everything until the other side ends the connection. */
+async function heard(socket: Socket): Promise<string> {
+  let text = ''
+  socket.on('error', () => undefined)
+  socket.on('data', (bytes) => {
+    text += bytes.toString()
+  })
+  if (!socket.closed) await once(socket, 'close')
+  return text
+}
+
+async function post(socket: TLSSocket, path: string, body: object) {
+  const headers = { 'content-type': 'application/json' }
+  const sent = request({ createConnection: () => socket, method: 'POST', path, headers })
+  sent.end(JSON.stringify(body))
+  const [answer] = await once(sent, 'response')
+  let text = ''
+  for await (const chunk of answer) text += chunk
+  return { status: answer.statusCode, body: JSON.parse(text) }
+}
+
+describe('a key as a certificate', () => {
+  it('is read by OpenSSL, signed by itself, and the same each time', async () => {
+    const { privateKey } = generateKeyPairSync('ed25519')
+    const { cert } = await credentialsOf(privateKey)
+    const read = new X509Certificate(cert)
+    expect(read.verify(read.publicKey)).toBe(true)
+    expect(peerIdOf(read.publicKey)).toBe(peerIdOf(privateKey))
+    expect((await credentialsOf(privateKey)).cert).toBe(cert)
+  })
+
+  it('is of Ed25519 alone', () => {
+    expect(peerIdOf(generateKeyPairSync('ed448').publicKey)).toBeNull()
+  })
+})
+
+describe('people outside the cluster', () => {
+  it('are answered by a member whose handshake takes seconds', async ({ onTestFinished }) => {
+    const [member, me] = [await startMember(), await newKey()]
+    member.lets({ operators: [me.id] })
+    const line = await slowLine(portOf(member), 6_000)
+    onTestFinished(line.close)
+    const way = overHttps({
+      name: 'far-away',
+      addresses: () => [{ host: '127.0.0.1', port: line.port }],
+      credentials: Promise.resolve(me.credentials),
+      isMember: (id) => id === member.id,
+      isServer: () => true,
+      reached: () => undefined,
+    })
+    expect((await clientOver(way).status()).self.id).toBe(member.id)
+  })
+
+  it('are rejected with the reason, before any request is read, if the plan does not name their key', async () => {
+    const member = await startMember()
+    const stranger = await newKey()
+    // Answered, although it sends nothing.
+    const text = await heard(await secured(member, stranger.credentials))
+    expect(text).toMatch(/^HTTP\/1\.1 401 /)
+    expect(text).toContain('no operator or reader of the cluster')
+  })
+
+  it('are rejected without a key, and with another kind of key', async () => {
+    const member = await startMember()
+    expect(await heard(await secured(member, {}))).toMatch(/ 401 /)
+  })
+
+  it('need TLS 1.3', async () => {
+    const member = await startMember()
+    const plain = connectPlainly(portOf(member), '127.0.0.1')
+    sockets.push(plain)
+    plain.write('GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n')
+    expect(await heard(plain)).not.toContain('HTTP')
+    await expect(secured(member, { maxVersion: 'TLSv1.2' })).rejects.toThrow()
+  })
+
+  it('command only what an operator signed', async () => {
+    const member = await startMember()
+    const boss = await newKey()
+    member.lets({ operators: [boss.id] })
+    const command = { node: 'rack-3', who: 'x', why: null, operator: null, once: null }
+    const answer = await post(await secured(member, boss.credentials), '/v1/commands/revoke', command)
+    expect(answer).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_UNSIGNED' } } })
+    const reset = await post(await secured(member, boss.credentials), '/v1/commands/reset', {})
+    expect(reset).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_RIGHT' } } })
+    expect([member.daemon.orders, member.daemon.commands]).toEqual([[], []])
+  })
+
+  it('are disconnected if they send nothing, or half a request', async () => {
+    const member = await startMember()
+    const boss = await newKey()
+    member.lets({ operators: [boss.id] })
+    const silent = connectPlainly(portOf(member), '127.0.0.1')
+    const halting = await secured(member, boss.credentials)
+    sockets.push(silent)
+    halting.write('POST /v1/backups HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\n{')
+    await Promise.all([heard(silent), heard(halting)])
+    expect(member.daemon.backupsAsked).toEqual([])
+  })
+
+  it('have a limit of connections for each address', async () => {
+    const member = await startMember()
+    const opened = Array.from({ length: 100 }, () => connectPlainly(portOf(member), '127.0.0.1'))
+    sockets.push(...opened)
+    for (const socket of opened) socket.on('error', () => undefined)
+    await eventually(() => expect(opened.filter(({ closed }) => closed).length).toBeGreaterThanOrEqual(36))
+    expect(opened.some(({ closed }) => !closed)).toBe(true)
+  })
+
+  it('have a higher limit once their key is proved', async () => {
+    const member = await startMember()
+    const boss = await newKey()
+    member.lets({ operators: [boss.id] })
+    const opened: TLSSocket[] = []
+    for (let count = 0; count < 80; count += 1) opened.push(await secured(member, boss.credentials))
+    const answer = await post(await secured(member, boss.credentials), '/v1/commands/reset', {})
+    expect(answer.status).toBe(403)
+    expect(opened.filter(({ closed }) => closed)).toEqual([])
+  })
+
+  it('are served at the shared address, while it is on the network card of a configured one', async () => {
+    const { daemon: view } = await startMember()
+    const planned = view.planSettings
+    if (planned === null) throw new Error('it has settings')
+    const [{ credentials }, port] = [await newKey(), await freePort()]
+    const remote = startRemoteApi({ view, port, listen: ['::1'], credentials, log: () => undefined })
+    const isServed = async (): Promise<boolean> => {
+      const socket = connectPlainly(port, '127.0.0.1')
+      sockets.push(socket)
+      return await once(socket, 'connect').then(
+        () => true,
+        () => false,
+      )
+    }
+    expect(await isServed()).toBe(false)
+    view.planSettings = { index: 15, settings: { ...planned.settings, address: '127.0.0.1' } }
+    await eventually(async () => expect(await isServed()).toBe(true))
+    view.planSettings = planned
+    await eventually(async () => expect(await isServed()).toBe(false))
+    expect(remote.problems()).toEqual([])
+    await remote.close()
+  })
+
+  it('need no warning where the shared address is configured, and another server holds it', async () => {
+    const { daemon: view } = await startMember()
+    const planned = view.planSettings
+    if (planned === null) throw new Error('it has settings')
+    const [{ credentials }, port] = [await newKey(), await freePort()]
+    // TEST-NET-2: no machine has it. It is only bound, and nothing is sent there.
+    const listen = ['198.51.100.77']
+    const remote = startRemoteApi({ view, port, listen, credentials, log: () => undefined })
+    await eventually(() => expect(remote.problems()).toMatchObject([{ code: 'remote.address' }]))
+    view.planSettings = { index: 15, settings: { ...planned.settings, address: '198.51.100.77' } }
+    await eventually(() => expect(remote.problems()).toEqual([]))
+    await remote.close()
+  })
+
+  it('are not served while another program has the port, which status reports', async () => {
+    const other = createServer().listen(0, '127.0.0.1')
+    await once(other, 'listening')
+    const { port } = other.address() as AddressInfo
+    const view = new FakeDaemon()
+    const { credentials } = await newKey()
+    const remote = startRemoteApi({ view, port, listen: ['127.0.0.1'], credentials, log: () => undefined })
+    await eventually(() => expect(remote.problems()).toMatchObject([{ code: 'remote.address' }]))
+    other.close()
+    await eventually(() => expect(remote.problems()).toEqual([]))
+    await remote.close()
+  })
+})

@@ -1,0 +1,45 @@
+import { expect, test } from 'vitest'
+import { spreadManifest } from '../../../src/host/api/spread-manifests.ts'
+import { isSilent } from '../../../src/host/observe/inquiry/ask-member.ts'
+import { InquiryError } from '../../../src/host/observe/inquiry/protocol.ts'
+import { readyStatus } from './fixtures.ts'
+
+const SHOP = { name: 'shop', sha256: 'a'.repeat(64) }
+type Other = 'stores' | 'hangs' | 'is silent' | 'is older'
+
+function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server') {
+  const { self } = readyStatus()
+  const servers = others.map((_, at) => ({
+    ...self,
+    id: `${at}`,
+    name: `node-${at}`,
+    role: 'server' as const,
+  }))
+  async function* answer(id: string | null): AsyncGenerator<unknown> {
+    const other = others[Number(id)]
+    if (other === 'hangs') await new Promise(() => undefined)
+    if (other === 'is silent') throw isSilent(`node-${id}`)
+    if (other === 'is older') throw new InquiryError('MUSTER_E_OLDER', 'it is older', 'update it')
+    yield SHOP.sha256
+  }
+  const status = { self, nodes: [{ ...self, role }, ...servers] }
+  return spreadManifest(SHOP, { status, ask: async (id) => answer(id) })
+}
+
+test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'is older']]])(
+  'a majority is enough, with the other servers %j',
+  async (others) => {
+    expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })
+  },
+)
+
+test('without a majority the manifest is refused, and the servers are named', async () => {
+  expect(await spreadTo(['stores', 'is silent', 'is silent', 'is silent'])).toMatchObject({
+    ok: false,
+    message: expect.stringContaining('node-1 does not answer'),
+  })
+})
+
+test('an agent asks nobody', async () => {
+  expect(await spreadTo(['hangs'], 'agent')).toMatchObject({ ok: true })
+})

@@ -1,0 +1,20 @@
+import { Readable } from 'node:stream'
+import { packTar } from 'modern-tar'
+import { expect, it } from 'vitest'
+import { tarEntries } from '../../../../src/host/base/files/tar.ts'
+
+it('gives the whole of a file behind a short one that nobody reads', async () => {
+  const last = Buffer.alloc(300_000, 'x')
+  const archive = await packTar([
+    { header: { name: 'short', size: 1 }, body: 'x' },
+    { header: { name: 'last', size: last.length }, body: last },
+  ])
+  // As from a file: the end has not arrived when the short body is skipped.
+  const pieces = [archive.subarray(0, 65_536), archive.subarray(65_536)]
+  let length = 0
+  for await (const { header, body } of tarEntries(Readable.from(pieces, { objectMode: false }))) {
+    if (header.name !== 'last') continue
+    for await (const piece of body) length += piece.length
+  }
+  expect(length).toBe(last.length)
+})

@@ -1,0 +1,30 @@
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+
+/** Starts itself again. The second process prints its arguments. */
+const SCRIPT = `import { execFileSync } from 'node:child_process'
+import { ownCommandLine } from ${JSON.stringify(resolve('src/host/base/own-command-line.ts'))}
+const [program, ...words] = ownCommandLine()
+const given = process.argv.slice(2)
+process.stdout.write(
+  given[0] === 'once more' ? given.join('|') : execFileSync(program, [...words, 'once more', 'a b', ''], { env: {} }),
+)`
+let script: string
+
+beforeEach(() => {
+  script = join(mkdtempSync(join(tmpdir(), 'muster-own-')), 'program.mjs')
+  writeFileSync(script, SCRIPT)
+})
+afterEach(() => rmSync(join(script, '..'), { recursive: true }))
+
+it('a program starts itself once more, also where a loader of its own started it', () => {
+  const linked = execFileSync('ldd', [process.execPath], { encoding: 'utf8' })
+  const loader = /\/\S*\/ld-linux\S*/.exec(linked)?.[0] ?? ''
+  for (const start of [[process.execPath], [loader, process.execPath]]) {
+    const [program = '', ...words] = [...start, '--no-warnings', script, 'up', '--listen', '::']
+    expect(execFileSync(program, words, { encoding: 'utf8' })).toBe('once more|a b|')
+  }
+})

@@ -1,0 +1,47 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { RateLimit, rateLimitKey } from '../../../src/host/base/rate-limit.ts'
+
+describe('a token bucket', () => {
+  it('never lets more pass than its burst and what filled in since', () => {
+    const steps = fc.array(fc.record({ wait: fc.nat(2_000), amount: fc.integer({ min: 1, max: 50 }) }))
+    fc.assert(
+      fc.property(steps, (taken) => {
+        const budget = new RateLimit(100, 200, 0)
+        let now = 0
+        let passed = 0
+        for (const { wait, amount } of taken) {
+          now += wait
+          if (budget.take(amount, now)) passed += amount
+          expect(passed).toBeLessThanOrEqual(200 + now / 10 + 1e-6)
+        }
+      }),
+    )
+  })
+
+  it('a debt is paid after the time that it says', () => {
+    const budget = new RateLimit(100, 200, 0)
+    const debtMs = budget.spend(500, 0)
+    expect(debtMs).toBe(3_000)
+    expect(budget.take(1, debtMs - 1)).toBe(false)
+    expect(budget.spend(0, debtMs)).toBe(0)
+    expect(budget.isFull(debtMs + 2_000)).toBe(true)
+  })
+})
+
+describe('the rate-limit key of a client', () => {
+  it('is the network of a neighbour, whatever the interface is called', () => {
+    for (const zone of ['', '%eth0', '%br-lan', '%eth0.20', '%my_lan'])
+      expect(rateLimitKey(`fe80::1${zone}`)).toBe(rateLimitKey('fe80::2'))
+    expect(rateLimitKey('2001:db8::1')).not.toBe(rateLimitKey('fe80::1'))
+  })
+
+  it('is an address of IPv4 as it is, however the socket writes it', () => {
+    expect(rateLimitKey('192.0.2.7')).toBe('192.0.2.7')
+    expect(rateLimitKey('::ffff:192.0.2.7')).toBe('192.0.2.7')
+  })
+
+  it('is the same for all whose address is unknown', () => {
+    expect(rateLimitKey('')).toBe('')
+  })
+})

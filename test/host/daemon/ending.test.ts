@@ -1,0 +1,51 @@
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { createLog } from '../../../src/host/base/log/log.ts'
+import { type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from '../../../src/host/daemon/ending.ts'
+
+const never = new Promise<never>(() => undefined)
+let lines: string[]
+
+beforeEach(() => {
+  lines = []
+  vi.useFakeTimers()
+})
+afterEach(() => vi.useRealTimers())
+
+const run = (starting: Promise<Daemon>, ended: Promise<DaemonExit>): Promise<number> => {
+  const log = createLog({ format: 'text', level: 'info' }, (line) => lines.push(line))
+  return runUntilEnded(starting, ended, log, () => undefined)
+}
+
+const CODES = [
+  ['terminated', 0],
+  ['reset', 0],
+  ['failed', 1],
+] as const
+
+it.each(CODES)('a daemon that is %s ends with %i within seconds if a part hangs', async (ending, code) => {
+  const ended = run(Promise.resolve({ stop: () => never }), Promise.resolve(ending))
+  await vi.advanceTimersByTimeAsync(STOP_MS)
+  expect(await ended).toBe(code)
+})
+
+it.each(CODES)('a daemon that is %s ends with %i within seconds if its start hangs', async (ending, code) => {
+  const ended = run(never, Promise.resolve(ending))
+  await vi.advanceTimersByTimeAsync(STOP_MS)
+  expect(await ended).toBe(code)
+})
+
+it.each([...CODES, ['interrupted', 1] as const])(
+  'a daemon that is %s ends with %i if parts throw, and logs each of their errors',
+  async (ending, code) => {
+    const parts = new AsyncDisposableStack()
+    for (const name of ['mesh', 'events']) parts.defer(() => Promise.reject(new Error(`${name} planted`)))
+    expect(await run(Promise.resolve({ stop: () => parts.disposeAsync() }), Promise.resolve(ending))).toBe(
+      code,
+    )
+    expect(lines.join('')).toMatch(/events planted.*mesh planted/s)
+  },
+)
+
+it('a start that fails hands its error on', async () => {
+  await expect(run(Promise.reject(new Error('no port')), never)).rejects.toThrow('no port')
+})

@@ -1,0 +1,49 @@
+import { expect, it } from 'vitest'
+import { SLICE_BYTES } from '../../../src/host/downloads/file-protocol.ts'
+import { FlowWindow } from '../../../src/host/downloads/get-file.ts'
+
+interface Line {
+  readonly bytesPerSecond: number
+  readonly roundTripMs: number
+}
+
+/** @returns the longest time for which the sender's line was busy, and how much of it was used */
+function minuteOn({ bytesPerSecond, roundTripMs }: Line): {
+  readonly queueMs: number
+  readonly share: number
+} {
+  const window = new FlowWindow(roundTripMs)
+  const sender = { allowed: [{ upTo: 128 * 1024, at: 0 }], upTo: 128 * 1024, sent: 0, freeAt: 0 }
+  let queueMs = 0
+  while (sender.freeAt < 60_000) {
+    while (sender.allowed[0]?.upTo === sender.sent) sender.allowed.shift()
+    const [grant] = sender.allowed
+    if (grant === undefined) throw new Error('nothing more is allowed')
+    const bytes = Math.min(SLICE_BYTES, grant.upTo - sender.sent)
+    sender.sent += bytes
+    sender.freeAt = Math.max(sender.freeAt, grant.at) + (bytes / bytesPerSecond) * 1_000
+    queueMs = Math.max(queueMs, sender.freeAt - grant.at)
+    const now = sender.freeAt + roundTripMs / 2
+    const more = window.took(bytes, now)
+    sender.upTo += more
+    if (more > 0) sender.allowed.push({ upTo: sender.upTo, at: now + roundTripMs / 2 })
+  }
+  return { queueMs, share: sender.sent / (bytesPerSecond * 60) }
+}
+
+it.each([
+  ['a slow line', { bytesPerSecond: 125_000, roundTripMs: 20 }],
+  ['a line between two offices', { bytesPerSecond: 1_250_000, roundTripMs: 30 }],
+  ['a satellite', { bytesPerSecond: 1_000_000, roundTripMs: 600 }],
+  ['a LAN', { bytesPerSecond: 12_500_000, roundTripMs: 1 }],
+])('%s is used, and has no long queue', (_, line) => {
+  const { queueMs, share } = minuteOn(line)
+  expect(share).toBeGreaterThan(0.75)
+  expect(queueMs).toBeLessThan(1_100)
+})
+
+it('more data than was granted is a protocol violation', () => {
+  const window = new FlowWindow(1)
+  window.took(128 * 1024, 0)
+  expect(() => window.took(2 ** 21, 1)).toThrow(/more than it may/)
+})

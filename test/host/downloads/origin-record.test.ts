@@ -1,0 +1,73 @@
+import { describe, expect, it } from 'vitest'
+import { nodeId } from '../../../src/core/base/ids.ts'
+import { checksumMismatch } from '../../../src/host/downloads/errors.ts'
+import { OriginError, originContentError } from '../../../src/host/downloads/origin.ts'
+import { OriginRecord, type WrongFileReport } from '../../../src/host/downloads/origin-record.ts'
+import { artefactOf, noise, sha256 } from './nodes.ts'
+
+const ARTEFACT = artefactOf(noise(16), 'http://files.example/k3s')
+const WRONG = sha256(noise(16))
+const ADA: WrongFileReport = { id: nodeId('ada'), found: WRONG }
+const BEA: WrongFileReport = { id: nodeId('bea'), found: WRONG }
+const MINUTE_MS = 60_000
+
+const scene = (...reports: WrongFileReport[]): { record: OriginRecord; reports: WrongFileReport[] } => ({
+  record: new OriginRecord(ARTEFACT, () => reports),
+  reports,
+})
+
+describe('a report about the origin', () => {
+  it('is believed for a minute, and names the file that the origin serves', () => {
+    const { record } = scene(ADA)
+    expect(record.isReported).toBe(true)
+    expect(record.hear(0)?.message).toContain(WRONG)
+    expect([record.hasFailed(MINUTE_MS - 1), record.hasFailed(MINUTE_MS)]).toEqual([true, false])
+    // A node that did not ask the origin does not pass it on.
+    expect(record.wrong(0)).toBeNull()
+  })
+
+  it('of one member is believed once, so it can keep nobody from the right file', () => {
+    const { record, reports } = scene(ADA)
+    record.hear(0)
+    reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
+    expect([record.isReported, record.hear(0)]).toEqual([false, null])
+    expect(record.hasFailed(MINUTE_MS)).toBe(false)
+  })
+
+  it('of a second member doubles the pause', () => {
+    const { record, reports } = scene(ADA)
+    record.hear(0)
+    reports.push(BEA)
+    record.hear(0)
+    expect([record.hasFailed(2 * MINUTE_MS - 1), record.hasFailed(2 * MINUTE_MS)]).toEqual([true, false])
+  })
+
+  it('is believed again from a member that this node found to be right', () => {
+    const { record } = scene(ADA)
+    record.hear(0)
+    record.failed(checksumMismatch(ARTEFACT, 'there', WRONG), WRONG, true, 0)
+    expect(record.wrong(0)).toBe(WRONG)
+    expect(record.isReported).toBe(true)
+    // Others have their turn before the node that just asked.
+    expect([record.hasFailed(4 * MINUTE_MS - 1), record.hasFailed(4 * MINUTE_MS)]).toEqual([true, false])
+  })
+
+  it('with the wanted checksum means nothing', () => {
+    expect(scene({ ...ADA, found: ARTEFACT.sha256 }).record.isReported).toBe(false)
+  })
+
+  it('clears those who passed on a wrong file, even if it comes a moment later', async () => {
+    const { record, reports } = scene()
+    const { signal } = new AbortController()
+    const asked = record.gave(WRONG, signal)
+    reports.push(ADA)
+    expect(await asked).toBe(true)
+  })
+})
+
+it('an origin that is rate limiting is left alone for as long as it says', () => {
+  const { record } = scene()
+  const fault = new OriginError('HTTP status 429', false, { restMs: 30 * MINUTE_MS })
+  record.failed(originContentError('k3s', ARTEFACT.url ?? '', fault), null, true, 0)
+  expect([record.hasFailed(29 * MINUTE_MS), record.hasFailed(30 * MINUTE_MS)]).toEqual([true, false])
+})

@@ -1,0 +1,76 @@
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, type Server } from 'node:http'
+import { createServer as createSecureServer } from 'node:https'
+import { connect } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
+import { type OriginOptions, openOrigin } from '../../../src/host/downloads/origin.ts'
+
+/** With a certificate of a private CA, and a proxy that notes the requested hosts. */
+let origin: Server
+let proxy: Server
+let directory: string
+let caFile: string
+const tunnels: string[] = []
+const portOf = (server: Server): number => {
+  const address = server.address()
+  return typeof address === 'object' && address !== null ? address.port : 0
+}
+
+beforeAll(async () => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-origin-'))
+  const authority = await createAuthority('shop')
+  const { crt, key } = await sign(authority, {
+    commonName: 'origin',
+    hosts: ['127.0.0.1', 'files.shop.example'],
+    uses: ['server'],
+  })
+  caFile = join(directory, 'ca.pem')
+  writeFileSync(caFile, authority.crt)
+  origin = createSecureServer({ cert: crt, key }, (_request, response) => response.end('k3s itself'))
+  proxy = createServer()
+  // RFC 9110, section 9.3.6. Every name leads to the origin.
+  proxy.on('connect', (request, client) => {
+    tunnels.push(request.url ?? '')
+    const upstream = connect(portOf(origin), '127.0.0.1', () => {
+      client.write('HTTP/1.1 200 OK\r\n\r\n')
+      upstream.pipe(client).pipe(upstream)
+    })
+    client.on('error', () => upstream.destroy())
+    upstream.on('error', () => client.destroy())
+  })
+  for (const server of [origin, proxy]) {
+    server.listen(0, '127.0.0.1')
+    await once(server, 'listening')
+  }
+})
+afterAll(() => {
+  for (const server of [origin, proxy]) server.close()
+  rmSync(directory, { recursive: true })
+})
+
+async function read(url: string, options: OriginOptions): Promise<string> {
+  const { pieces } = await openOrigin(url, 0, options, new AbortController().signal)
+  let text = ''
+  for await (const piece of pieces) text += Buffer.from(piece).toString()
+  return text
+}
+
+describe('an origin', () => {
+  it('with a certificate of a private CA is trusted only if that CA is configured', async () => {
+    const url = `https://127.0.0.1:${portOf(origin)}/k3s`
+    await expect(read(url, { caFile: null, env: {} })).rejects.toThrow(/certificate/)
+    expect(await read(url, { caFile, env: {} })).toBe('k3s itself')
+  })
+
+  it('is reached through the environment’s proxy, except for NO_PROXY', async () => {
+    const env = { HTTPS_PROXY: `http://127.0.0.1:${portOf(proxy)}`, NO_PROXY: '127.0.0.1' }
+    expect(await read('https://files.shop.example/k3s', { caFile, env })).toBe('k3s itself')
+    expect(tunnels).toEqual(['files.shop.example:443'])
+    expect(await read(`https://127.0.0.1:${portOf(origin)}/k3s`, { caFile, env })).toBe('k3s itself')
+    expect(tunnels).toHaveLength(1)
+  })
+})

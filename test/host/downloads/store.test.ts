@@ -1,0 +1,111 @@
+import {
+  appendFile,
+  copyFile,
+  mkdtemp,
+  readdir,
+  readFile,
+  rm,
+  stat,
+  truncate,
+  writeFile,
+} from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { ContentStore } from '../../../src/host/downloads/store.ts'
+import { MEBIBYTE, noise, sha256 } from './nodes.ts'
+
+let root: string
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'muster-content-'))
+})
+afterEach(() => rm(root, { recursive: true, force: true }))
+
+const BYTES = noise(20 * MEBIBYTE)
+const SUM = sha256(BYTES)
+
+/** All that is missing, up to this byte. */
+async function fill(store: ContentStore, end = BYTES.length): Promise<number> {
+  const part = await store.partial(SUM)
+  const begun = part.bytes
+  for (let at = begun; at < end; at += 64 * 1024)
+    await part.append(BYTES.subarray(at, Math.min(end, at + 64 * 1024)))
+  if (end < BYTES.length) await part.close()
+  else {
+    expect(part.sum()).toBe(SUM)
+    await store.complete(SUM, part)
+  }
+  return begun
+}
+
+describe('a partial file', () => {
+  it('is resumed at its last byte after a restart of the daemon', async () => {
+    await fill(await ContentStore.open(root), 13 * MEBIBYTE + 5)
+    const store = await ContentStore.open(root)
+    expect(await fill(store)).toBe(13 * MEBIBYTE + 5)
+    expect(sha256(await readFile(store.path(SUM)))).toBe(SUM)
+    expect((await stat(store.path(SUM))).mode & 0o777).toBe(0o755)
+  })
+
+  it('is resumed where it was surely synced after a power cut', async () => {
+    await fill(await ContentStore.open(root), 13 * MEBIBYTE + 5)
+    // What was not on the disk yet is zeros.
+    const part = join(root, `${SUM}.part`)
+    await truncate(part, 8 * MEBIBYTE + 1)
+    await truncate(part, 13 * MEBIBYTE + 5)
+    await writeFile(join(root, 'boot'), 'another run of the kernel')
+    const store = await ContentStore.open(root)
+    expect(await fill(store)).toBe(8 * MEBIBYTE)
+    expect(sha256(await readFile(store.path(SUM)))).toBe(SUM)
+  })
+
+  it('with a wrong checksum gets no name', async () => {
+    const store = await ContentStore.open(root)
+    const part = await store.partial(SUM)
+    await part.append(noise(100))
+    expect(part.sum()).not.toBe(SUM)
+    await part.discard()
+    expect(await store.names()).toEqual({ whole: [], partial: [] })
+  })
+})
+
+describe('the store', () => {
+  it('uses whole files that b34da5e0 stored, and restarts its partial ones', async () => {
+    const other = sha256(noise(1))
+    await writeFile(join(root, SUM), BYTES)
+    await writeFile(join(root, `${SUM}.list`), 'its chunks')
+    await writeFile(join(root, `${other}.part`), noise(MEBIBYTE))
+    await writeFile(join(root, `${other}.journal`), 'where they are')
+    const store = await ContentStore.open(root)
+    expect((await readdir(root)).sort()).toEqual([SUM, 'boot'].sort())
+    expect(await store.whole(SUM)).toMatchObject({ bytes: BYTES.length, isWhole: true })
+  })
+
+  it('removes what the disk corrupted', async () => {
+    await writeFile(join(root, SUM), BYTES.subarray(1))
+    const store = await ContentStore.open(root)
+    expect(await store.whole(SUM)).toBeNull()
+    expect(await store.names()).toEqual({ whole: [], partial: [] })
+  })
+
+  it('copies a file in once, and none with another checksum', async () => {
+    const source = join(root, 'source')
+    const directory = join(root, 'store')
+    await writeFile(source, BYTES)
+    const store = await ContentStore.open(directory)
+    for (const wanted of [null, SUM])
+      expect(await store.adopt(source, wanted)).toEqual({ found: SUM, size: BYTES.length })
+    await copyFile(source, `${source}2`)
+    await appendFile(`${source}2`, 'more')
+    expect((await store.adopt(`${source}2`, SUM)).found).not.toBe(SUM)
+    expect(await store.names()).toEqual({ whole: [SUM], partial: [] })
+    expect(await store.collect(new Set())).toEqual([SUM])
+  })
+
+  it('refuses what would use up the reserve', async () => {
+    const store = await ContentStore.open(root)
+    await expect(store.needSpace(2 ** 50, 'an image')).rejects.toMatchObject({
+      code: 'MUSTER_E_CONTENT_SPACE',
+    })
+  })
+})

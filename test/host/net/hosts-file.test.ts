@@ -1,0 +1,143 @@
+import {
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import fc from 'fast-check'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { withNames, writeHostNames } from '../../../src/host/net/hosts-file.ts'
+
+const RACKS = [
+  { name: 'rack-1.shop-12.muster', address: '10.86.0.1' },
+  { name: 'rack-2.shop-12.muster', address: '10.86.0.2' },
+]
+const LINES = '10.86.0.1 rack-1.shop-12.muster # muster0\n10.86.0.2 rack-2.shop-12.muster # muster0\n'
+const USUAL = '127.0.0.1\tlocalhost\n::1 localhost ip6-localhost\n'
+
+describe('the text', () => {
+  it('gets the names behind the lines of others, once', () => {
+    const text = withNames(USUAL, 'muster0', RACKS)
+    expect(text).toBe(USUAL + LINES)
+    expect(withNames(text, 'muster0', RACKS)).toBe(text)
+  })
+
+  it('loses the name of a machine that left, and keeps what a person wrote among them', () => {
+    const mixed = `${LINES}192.0.2.1 printer\n${LINES}`
+    expect(withNames(mixed, 'muster0', RACKS.slice(1))).toBe(
+      '192.0.2.1 printer\n10.86.0.2 rack-2.shop-12.muster # muster0\n',
+    )
+  })
+
+  it.each([
+    ['cloud-init', '\t', '# '],
+    ['Puppet', '\t', '\t# '],
+    ['an editor of Windows', ' ', ' # ', '\r'],
+  ])('has no name twice, nor any for ever, where %s wrote all lines anew', (_, gap, comment, end = '') => {
+    const written = RACKS.map(({ name, address }) => `${address}${gap}${name}${comment}muster0${end}\n`)
+    expect(withNames(USUAL + written.join(''), 'muster0', RACKS)).toBe(USUAL + LINES)
+    expect(withNames(USUAL + written.join(''), 'muster0', [])).toBe(USUAL)
+  })
+
+  it('keeps the names of another muster on this machine', () => {
+    const other = '10.87.0.1 till.shop-13.muster # mesh1\n'
+    expect(withNames(other + LINES, 'muster0', [])).toBe(other)
+  })
+
+  it('is as it was once the names are gone, whatever else is in it', () => {
+    const line = fc.string({ unit: 'binary' }).filter((text) => !text.includes('.muster'))
+    fc.assert(
+      fc.property(fc.array(line), (lines) => {
+        const before = lines.map((text) => `${text}\n`).join('')
+        expect(withNames(withNames(before, 'muster0', RACKS), 'muster0', [])).toBe(before)
+      }),
+      { seed: 1, numRuns: 50 },
+    )
+  })
+})
+
+describe('the file', () => {
+  let directory: string
+  let path: string
+  beforeEach(() => {
+    directory = mkdtempSync(join(tmpdir(), 'muster-names-'))
+    path = join(directory, 'hosts')
+  })
+  afterEach(() => rmSync(directory, { recursive: true }))
+  const text = (): string => readFileSync(path, 'latin1')
+
+  it('keeps its rights and every byte of others, and nothing is left beside it', async () => {
+    writeFileSync(path, Buffer.from([0x23, 0xff, 0xfe, 0x0a]), { mode: 0o640 })
+    expect(await writeHostNames(path, 'muster0', RACKS)).toBe(true)
+    expect(text()).toBe(`#\xff\xfe\n${LINES}`)
+    expect(statSync(path).mode & 0o777).toBe(0o640)
+    expect(readdirSync(directory)).toEqual(['hosts'])
+  })
+
+  it('keeps what another program writes into it meanwhile', async () => {
+    writeFileSync(path, USUAL)
+    const tools = mkdtempSync(join(tmpdir(), 'muster-tools-'))
+    onTestFinished(() => {
+      vi.unstubAllEnvs()
+      rmSync(tools, { recursive: true })
+    })
+    // The copy is made between reading and renaming.
+    const script = `#!/bin/sh\n[ -e "$0.done" ] || echo 192.0.2.1 printer >> "$2"\n: > "$0.done"\n`
+    writeFileSync(join(tools, 'cp'), script, { mode: 0o755 })
+    vi.stubEnv('PATH', `${tools}:${process.env.PATH}`)
+    expect(await writeHostNames(path, 'muster0', RACKS)).toBe(true)
+    expect(text()).toBe(`${USUAL}192.0.2.1 printer\n${LINES}`)
+  })
+
+  it('is not written where it is right already', async () => {
+    writeFileSync(path, USUAL + LINES)
+    const before = statSync(path).ino
+    expect(await writeHostNames(path, 'muster0', RACKS)).toBe(false)
+    expect(statSync(path).ino).toBe(before)
+  })
+
+  it('is made where there is none', async () => {
+    await writeHostNames(path, 'muster0', RACKS)
+    expect(text()).toBe(LINES)
+  })
+
+  it('that is a symbolic link stays one', async () => {
+    writeFileSync(join(directory, 'real'), USUAL)
+    symlinkSync('real', path)
+    await writeHostNames(path, 'muster0', RACKS)
+    expect(readlinkSync(path)).toBe('real')
+    expect(text()).toBe(USUAL + LINES)
+  })
+
+  it('is not made in place of a symbolic link that leads nowhere', async () => {
+    symlinkSync('nowhere', path)
+    await expect(writeHostNames(path, 'muster0', RACKS)).rejects.toThrow('EEXIST')
+    expect(readlinkSync(path)).toBe('nowhere')
+  })
+
+  it.each([
+    ['is a mount of its own, as in a container', 'mount --bind "$2" "$1/hosts"'],
+    [
+      'is a mount of its own in a read-only directory',
+      'mount --bind -o ro "$1" "$1" && mount --bind "$2" "$1/hosts"',
+    ],
+  ])('that %s is written in its place', async (_, mounts) => {
+    const other = `${directory}.other`
+    onTestFinished(() => rmSync(other))
+    writeFileSync(path, '')
+    writeFileSync(other, `${USUAL}${LINES}${LINES}`)
+    const module = join(import.meta.dirname, '../../../src/host/net/hosts-file.ts')
+    const work = `import { writeHostNames } from '${module}'
+      await writeHostNames(process.argv[1], 'muster0', ${JSON.stringify(RACKS)})`
+    const script = `${mounts} && exec "$3" --input-type=module -e "$4" "$1/hosts"`
+    await execa('unshare', ['--mount', 'sh', '-c', script, 'sh', directory, other, process.execPath, work])
+    expect(readFileSync(other, 'utf8')).toBe(USUAL + LINES)
+  })
+})

@@ -1,0 +1,89 @@
+/**
+ * A mesh in a process of its own, for a host of the lab. Commands are JSON lines, and so are facts and
+ * events.
+ */
+import { createInterface } from 'node:readline'
+import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
+import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
+import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
+
+export type MeshCommand =
+  | {
+      readonly kind: 'start'
+      readonly interfaceName: string
+      readonly listenPort: number
+      readonly privateKey: string
+    }
+  /** `peers` are others' addresses. `key` is libp2p's, in base64. */
+  | { readonly kind: 'join'; readonly key: string; readonly peers: readonly string[] }
+  | { readonly kind: 'apply'; readonly order: MeshOrder }
+  | { readonly kind: 'stop'; readonly keep: boolean }
+
+/** Keys are base64. */
+export const encodeMeshCommand = (command: MeshCommand): string =>
+  JSON.stringify(command, (_, value) =>
+    value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : value,
+  )
+
+const decodeCommand = (line: string): MeshCommand =>
+  JSON.parse(line, (_, value) =>
+    typeof value?.base64 === 'string' ? new Uint8Array(Buffer.from(value.base64, 'base64')) : value,
+  )
+
+const say = (message: object): void => {
+  process.stdout.write(`${JSON.stringify(message)}\n`)
+}
+
+const connect = (key: string, peers: readonly string[]) =>
+  startNetwork({
+    privateKey: Buffer.from(key, 'base64'),
+    psk: new Uint8Array(32).fill(7),
+    mdnsTag: '_mesh._udp.local',
+    listen: ['0.0.0.0:7946', '[::]:7946'],
+    peers,
+    remembered: [],
+    mdns: false,
+    dht: false,
+    isInside: (ip) => ip.startsWith('10.86.'),
+    isMember: () => true,
+    rules: { fault: () => null, newest: () => 0 },
+    onMessage: () => undefined,
+    onConnected: () => undefined,
+    onDisconnected: () => undefined,
+    onAddresses: () => undefined,
+    log: () => undefined,
+    count: () => undefined,
+  })
+
+if (process.argv[1] === import.meta.filename) {
+  let mesh: Mesh | null = null
+  let network: Awaited<ReturnType<typeof connect>> | null = null
+  for await (const line of createInterface({ input: process.stdin })) {
+    const command = decodeCommand(line)
+    if (command.kind === 'start') {
+      mesh = startMesh({
+        interfaceName: command.interfaceName,
+        listenPort: command.listenPort,
+        privateKey: Buffer.from(command.privateKey, 'base64'),
+        isInside: () => false,
+        services: () => [],
+        podsBypassMesh: () => false,
+        onFacts: (facts) => say({ facts, at: Date.now() }),
+        log: (level, event, fields) => say({ level, event, fields }),
+        count: () => undefined,
+      })
+    } else if (command.kind === 'join') {
+      network = await connect(command.key, command.peers)
+      await mesh?.join(network, () => null)
+    } else if (command.kind === 'apply') {
+      mesh?.apply(command.order)
+    } else {
+      await mesh?.stop(command.keep)
+      await network?.stop()
+      say({ stopped: true })
+      // Nothing of the mesh may keep the process alive.
+      process.stdin.destroy()
+      break
+    }
+  }
+}

@@ -1,0 +1,257 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import {
+  chooseEndpoint,
+  type EndpointChoice,
+  type EndpointSearch,
+} from '../../../../src/host/net/mesh/endpoint-choice.ts'
+import {
+  CANDIDATE_MS,
+  CANDIDATE_UNHEARD_MS,
+  HANDSHAKE_FRESH_MS,
+} from '../../../../src/host/net/mesh/mesh-timing.ts'
+import type { WireguardPeer } from '../../../../src/host/net/mesh/wg.ts'
+
+const A = '192.0.2.1:51871'
+const B = '192.0.2.2:51871'
+const C = '192.0.2.3:51871'
+const WALL_S = 1_800_000_000
+const seen = (endpoint: string | null, handshakeS: number | null = null): WireguardPeer => ({
+  endpoint,
+  allowedIps: [],
+  handshakeS,
+  keepaliveS: 25,
+  receivedBytes: 0,
+  sentBytes: 0,
+})
+
+/** One path: each call is a look, `now` milliseconds after the start, with a correct wall clock. */
+function watch(repeats = false) {
+  let state: EndpointSearch | null = null
+  return (
+    now: number,
+    candidates: readonly string[],
+    peer: WireguardPeer | null,
+    wallErrorMs = 0,
+  ): EndpointChoice => {
+    const step = chooseEndpoint(
+      state,
+      candidates,
+      null,
+      peer,
+      now,
+      WALL_S * 1_000 + now + wallErrorMs,
+      repeats,
+    )
+    state = step.state
+    return step
+  }
+}
+
+describe('a path without a handshake', () => {
+  it('tries the first endpoint at once, then the others, quickly in the first round and slowly later', () => {
+    const look = watch()
+    const tries: [number, string][] = []
+    let current: string | null = null
+    for (let now = 0; now < 3 * CANDIDATE_MS; now += 250) {
+      const { endpoint, path } = look(now, [A, B, C], current === null ? null : seen(current))
+      expect(path).toBe('none')
+      if (endpoint !== null) tries.push([now, endpoint])
+      current = endpoint ?? current
+    }
+    expect(tries).toEqual([
+      [0, A],
+      [CANDIDATE_UNHEARD_MS, B],
+      [2 * CANDIDATE_UNHEARD_MS, C],
+      [2 * CANDIDATE_UNHEARD_MS + CANDIDATE_MS, A],
+      [2 * CANDIDATE_UNHEARD_MS + 2 * CANDIDATE_MS, B],
+    ])
+  })
+
+  it('restarts the handshake with each endpoint, unless the peer was heard', () => {
+    const look = watch()
+    expect(look(0, [A, B], null).isAnew).toBe(false)
+    const heard = { ...seen(A), receivedBytes: 148 }
+    expect(look(CANDIDATE_UNHEARD_MS, [A, B], heard)).toMatchObject({ endpoint: null, isAnew: false })
+    expect(look(CANDIDATE_MS, [A, B], heard)).toMatchObject({ endpoint: B, isAnew: false })
+    const other = watch()
+    other(0, [A, B], null)
+    expect(other(CANDIDATE_UNHEARD_MS, [A, B], seen(A))).toMatchObject({ endpoint: B, isAnew: true })
+  })
+
+  it('is restarted by one side if both began at once and dropped the answers', () => {
+    const heard = { ...seen(A), receivedBytes: 148 }
+    const [one, other] = [watch(true), watch(false)]
+    for (const look of [one, other]) {
+      look(0, [A], null)
+      // The answer may be in flight for a while.
+      for (const now of [3_000, 2_750 + CANDIDATE_UNHEARD_MS])
+        expect(look(now, [A], heard).endpoint).toBeNull()
+    }
+    const late = 3_000 + CANDIDATE_UNHEARD_MS
+    expect(one(late, [A], heard)).toMatchObject({ endpoint: A, isAnew: true })
+    expect(other(late, [A], heard).endpoint).toBeNull()
+    for (let now = late + 250; now < 60_000; now += 250) expect(one(now, [A], heard).isAnew).toBe(false)
+  })
+
+  it('soon tries an endpoint that is announced later', () => {
+    const look = watch()
+    look(0, [A], null)
+    expect(look(3 * CANDIDATE_UNHEARD_MS, [A], seen(A)).endpoint).toBeNull()
+    expect(look(3 * CANDIDATE_UNHEARD_MS + 250, [A, B], seen(A)).endpoint).toBe(B)
+  })
+
+  it('leaves its only endpoint alone', () => {
+    const look = watch()
+    expect(look(0, [A], null).endpoint).toBe(A)
+    for (let now = 250; now < 60_000; now += 250) expect(look(now, [A], seen(A)).endpoint).toBeNull()
+  })
+
+  it('begins once an endpoint is announced', () => {
+    const look = watch()
+    expect(look(0, [], null).endpoint).toBeNull()
+    expect(look(250, [], seen(null)).endpoint).toBeNull()
+    expect(look(500, [A], seen(null)).endpoint).toBe(A)
+  })
+
+  it('goes to the new endpoints at once when the one it tries is withdrawn', () => {
+    const look = watch()
+    look(0, [A], null)
+    expect(look(250, [B, C], seen(A)).endpoint).toBe(B)
+  })
+
+  it('keeps trying the endpoint that stays while others come and go', () => {
+    const look = watch()
+    look(0, [A, B], null)
+    expect(look(250, [C, A], seen(A)).endpoint).toBeNull()
+  })
+})
+
+it('after its tunnel broke, a path is direct only once something arrives directly', () => {
+  const link = '127.0.0.1:40000'
+  let state: EndpointSearch | null = null
+  const look = (
+    now: number,
+    usable: string | null,
+    endpoint: string,
+    receivedBytes: number,
+  ): EndpointChoice => {
+    const step = chooseEndpoint(
+      state,
+      [A],
+      usable,
+      { ...seen(endpoint, WALL_S), receivedBytes },
+      now,
+      WALL_S * 1_000 + now,
+      false,
+    )
+    state = step.state
+    return step
+  }
+  expect(look(0, link, link, 100).path).toBe('relayed')
+  expect(look(1_000, null, link, 200)).toMatchObject({ path: 'none', endpoint: A })
+  expect(look(2_000, null, A, 200).path).toBe('none')
+  expect(look(3_000, null, A, 232).path).toBe('direct')
+  expect(look(4_000, null, A, 232).path).toBe('direct')
+})
+
+describe('a direct path', () => {
+  it('keeps the endpoint to which WireGuard roamed', () => {
+    const look = watch()
+    look(0, [A], null)
+    expect(look(250, [A], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
+    expect(look(30_000, [B], seen(C, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
+  })
+
+  it('follows a peer that withdraws the endpoint in use', () => {
+    const look = watch()
+    look(0, [A], null)
+    look(250, [A], seen(A, WALL_S))
+    expect(look(1_000, [B], seen(A, WALL_S))).toMatchObject({ path: 'direct', endpoint: B })
+    expect(look(1_250, [B], seen(B, WALL_S))).toMatchObject({ path: 'direct', endpoint: null })
+  })
+
+  it('keeps a withdrawn endpoint while the peer is heard there', () => {
+    const look = watch()
+    look(0, [A, B], null)
+    look(250, [A, B], seen(B, WALL_S))
+    expect(look(1_000, [A], seen(B, WALL_S)).endpoint).toBeNull()
+    const heard = { ...seen(B, WALL_S), receivedBytes: 32 }
+    expect(look(2_000, [A], heard).endpoint).toBeNull()
+    expect(look(100_000, [A, C], heard)).toMatchObject({ path: 'direct', endpoint: null })
+  })
+
+  it('takes the next endpoint of a peer that withdrew the one in use', () => {
+    const look = watch()
+    look(0, [A, B], null)
+    look(250, [A, B], seen(B, WALL_S))
+    // The peer may have nothing to say.
+    for (const now of [1_000, 100_000]) expect(look(now, [A], seen(B, WALL_S)).endpoint).toBeNull()
+    expect(look(101_000, [A, C], seen(B, WALL_S)).endpoint).toBe(C)
+  })
+
+  it('is lost when its handshake is too old, and goes on to the next endpoint at once', () => {
+    const look = watch()
+    look(0, [A, B], null)
+    for (let now = 250; now < HANDSHAKE_FRESH_MS; now += 10_000) {
+      expect(look(now, [A, B], seen(A, WALL_S)).path).toBe('direct')
+    }
+    expect(look(HANDSHAKE_FRESH_MS + 250, [A, B], seen(A, WALL_S))).toMatchObject({
+      path: 'none',
+      endpoint: B,
+    })
+    expect(look(HANDSHAKE_FRESH_MS + 500, [A, B], seen(B, WALL_S))).toMatchObject({
+      path: 'none',
+      endpoint: null,
+    })
+  })
+
+  it('stays direct while handshakes come, however the wall clock jumps', () => {
+    fc.assert(
+      fc.property(fc.array(fc.integer({ min: -7_200_000, max: 7_200_000 })), (errors) => {
+        const look = watch()
+        look(0, [A], null)
+        errors.forEach((error, index) => {
+          const now = (index + 1) * 30_000
+          // A handshake since the last look, with a wall clock that is wrong by as much.
+          const stamp = WALL_S + Math.round((now + error) / 1_000)
+          expect(look(now, [A], seen(A, stamp), error).path).toBe('direct')
+        })
+      }),
+    )
+  })
+
+  it('of a previous run counts from its own stamp', () => {
+    expect(watch()(0, [A], seen(A, WALL_S - 100)).path).toBe('direct')
+    expect(watch()(0, [A], seen(A, WALL_S - 300)).path).toBe('none')
+  })
+})
+
+it('only announced endpoints are tried, and a direct path never goes through the tunnel', () => {
+  const endpoints = fc.subarray([A, B, C])
+  const look = fc.record({
+    gapMs: fc.integer({ min: 1, max: 60_000 }),
+    candidates: endpoints,
+    roamsTo: fc.option(fc.constantFrom(A, B, C), { nil: null }),
+    handshake: fc.boolean(),
+  })
+  fc.assert(
+    fc.property(fc.array(look), (looks) => {
+      const next = watch()
+      let now = 0
+      let current: string | null = null
+      let stamp: number | null = null
+      for (const { gapMs, candidates, roamsTo, handshake } of looks) {
+        now += gapMs
+        if (handshake) stamp = WALL_S + Math.floor(now / 1_000)
+        if (roamsTo !== null) current = roamsTo
+        const step = next(now, candidates, current === null && stamp === null ? null : seen(current, stamp))
+        if (step.endpoint !== null) expect(candidates).toContain(step.endpoint)
+        if (step.path === 'direct' && current !== null && candidates.includes(current))
+          expect(step.endpoint).toBeNull()
+        if (handshake) expect(step.path).toBe('direct')
+        current = step.endpoint ?? current
+      }
+    }),
+  )
+})

@@ -1,0 +1,64 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it } from 'vitest'
+import { addressesEvent, PUNCHED_ENDPOINTS_MAX } from '../../../../src/host/net/mesh/endpoints.ts'
+
+const event = (...addresses: string[]) => {
+  const made = addressesEvent(
+    addresses.map((text) => multiaddr(text)),
+    51_871,
+  )
+  if (made.kind !== 'addresses') throw new Error(made.kind)
+  return made
+}
+
+describe('the addresses of a machine', () => {
+  it('become one WireGuard endpoint for each IP, in brackets where it is IPv6', () => {
+    const { endpoints } = event(
+      '/ip4/192.0.2.1/tcp/7946',
+      '/ip4/192.0.2.1/tcp/7947',
+      '/ip6/2001:db8::1/tcp/7946',
+    )
+    expect(endpoints).toEqual(['192.0.2.1:51871', '[2001:db8::1]:51871'])
+  })
+
+  it('name the first IPv4 as that of the local network', () => {
+    expect(event('/ip6/2001:db8::1/tcp/1', '/ip4/192.0.2.1/tcp/1').lanAddress).toBe('192.0.2.1')
+    expect(event('/ip6/2001:db8::1/tcp/1').lanAddress).toBe('2001:db8::1')
+    expect(event().lanAddress).toBeNull()
+  })
+
+  it('begin with the LAN’s, even if a user’s own tunnel was there first', () => {
+    const on = (address: string) => [
+      { address, netmask: '', family: 'IPv4' as const, mac: '', internal: false, cidr: null },
+    ]
+    const interfaces = { tailscale0: on('100.64.0.7'), docker0: on('172.17.0.1'), eth0: on('192.0.2.1') }
+    const made = addressesEvent(
+      ['172.17.0.1', '100.64.0.7', '192.0.2.1'].map((ip) => multiaddr(`/ip4/${ip}/tcp/7946`)),
+      51_871,
+      ['203.0.113.9:40000'],
+      interfaces,
+    )
+    expect(made).toMatchObject({
+      lanAddress: '192.0.2.1',
+      // Hole punching tries the first few.
+      endpoints: ['192.0.2.1:51871', '203.0.113.9:40000', '100.64.0.7:51871', '172.17.0.1:51871'],
+    })
+  })
+
+  it('include the public ones among the few that hole punching tries', () => {
+    const addresses = Array.from({ length: 20 }, (_, i) => multiaddr(`/ip6/2001:db8::${i + 1}/tcp/7946`))
+    const made = addressesEvent(addresses, 51_871, ['203.0.113.9:40000'])
+    const endpoints = made.kind === 'addresses' ? made.endpoints : []
+    expect(endpoints).toHaveLength(16)
+    expect(endpoints.slice(0, PUNCHED_ENDPOINTS_MAX)).toContain('203.0.113.9:40000')
+    expect(new Set(endpoints).size).toBe(16)
+  })
+
+  it('stay within what a record holds', () => {
+    const { addresses, endpoints } = event(
+      ...Array.from({ length: 100 }, (_, i) => `/ip4/192.0.2.${i}/tcp/7946`),
+    )
+    expect(addresses).toHaveLength(32)
+    expect(endpoints).toHaveLength(16)
+  })
+})

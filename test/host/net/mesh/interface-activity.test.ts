@@ -1,0 +1,25 @@
+import { expect, it } from 'vitest'
+import { InterfaceActivity } from '../../../../src/host/net/mesh/interface-activity.ts'
+import { POLL_BUSY_MS, POLL_TALKING_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
+
+/** Until WireGuard's state is due. `sent` and `received` are packets per second. */
+function secondsUntilDue(sent: number, received: number, isDoubted = false): number {
+  const pulse = new InterfaceActivity()
+  pulse.looked({ sent: 100, received: 100 }, isDoubted, 0)
+  const at = (second: number) => ({ sent: 100 + sent * second, received: 100 + received * second })
+  for (let second = 1; second <= 60; second++) if (pulse.isDue(at(second), second * 1_000)) return second
+  return Number.POSITIVE_INFINITY
+}
+
+it.for<[string, number, number]>([
+  ['soon where what is sent stays without answer', secondsUntilDue(5, 0), POLL_BUSY_MS / 1_000],
+  ['later where answers come', secondsUntilDue(5, 5), POLL_TALKING_MS / 1_000],
+  [
+    'soon where one peer was silent among others that answer',
+    secondsUntilDue(5, 5, true),
+    POLL_BUSY_MS / 1_000,
+  ],
+  ['never for what is only received', secondsUntilDue(0, 5), Number.POSITIVE_INFINITY],
+])('peers are looked at %s', ([, seconds, expected]) => {
+  expect(seconds).toBe(expected)
+})

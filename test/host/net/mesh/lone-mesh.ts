@@ -1,0 +1,121 @@
+/**
+ * A mesh on a machine without any network. Argument: the interface's name. A beacon makes WireGuard send to a
+ * socket here, while the order changes. Prints the result as JSON.
+ */
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import type { MeshFacts, MeshOrder } from '../../../../src/core/plan/orders.ts'
+import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
+import { keyText, wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
+import {
+  initiationFor,
+  isHandshakeInitiation,
+} from '../../../../src/tools/rendezvous-server/handshake-initiation.ts'
+
+const run = (command: string): string => execFileSync('sh', ['-ec', command], { encoding: 'utf8' })
+const orderOf = (peers: number): MeshOrder => ({
+  mode: 'wireguard',
+  address: '10.86.0.1',
+  cidr: '10.86.0.0/16',
+  network: 'lone',
+  name: 'lone',
+  peers: Array.from({ length: peers }, (_, index) => ({
+    id: nodeId(`node-${index}`),
+    name: `node-${index}`,
+    address: `10.86.0.${index + 2}`,
+    wireguardKey: wireguardKeys(randomBytes(32)).publicKey,
+    endpoints: [],
+    session: null,
+  })),
+})
+
+if (process.argv[1] === import.meta.filename) {
+  const name = process.argv[2] ?? ''
+  run('ip link set lo up')
+  const waiting = new Set<() => void>()
+  const { privateKey } = wireguardKeys(randomBytes(32))
+  const begin = (interfaceName: string): Mesh =>
+    startMesh({
+      interfaceName,
+      listenPort: 51_871,
+      privateKey,
+      isInside: () => false,
+      services: () => ['10.43.0.0/16'],
+      podsBypassMesh: () => false,
+      onFacts: () => {
+        for (const look of waiting) look()
+      },
+      log: () => undefined,
+      count: () => undefined,
+    })
+  let mesh = begin(name)
+  const facts = (test: (facts: MeshFacts) => boolean): Promise<void> =>
+    new Promise((resolve) => {
+      const look = (): void => {
+        if (test(mesh.facts()) && waiting.delete(look)) resolve()
+      }
+      waiting.add(look)
+      look()
+    })
+  const peersOf = (): string[] => run(`wg show ${name} peers`).trim().split('\n')
+
+  mesh.apply(orderOf(1))
+  await facts(({ up }) => up)
+  const socket = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(socket, 'listening')
+  const key = randomBytes(32)
+  const arrived = once(socket, 'message')
+  await mesh.beacon(keyText(key), `127.0.0.1:${socket.address().port}`)
+  const [datagram, from] = await arrived
+  mesh.apply(orderOf(2))
+  await facts(({ peers }) => peers.length === 2)
+  const during = { peers: peersOf(), traffic: await mesh.traffic(), endpoints: [...(await mesh.endpoints())] }
+  await mesh.beacon(keyText(key), null)
+  const after = peersOf()
+  const wayToService = run('ip route get 10.43.0.1')
+  socket.close()
+  await mesh.stop(true)
+
+  // Routes like Tailscale's.
+  run(`ip link add vpn0 type bridge; ip link set vpn0 up; ip address add 100.64.0.9/32 dev vpn0; ip route add 10.0.0.0/8 dev vpn0 table 52
+    ip rule add lookup 52 priority 5270`)
+  mesh = begin(`${name}b`)
+  mesh.apply(orderOf(1))
+  await facts(({ up }) => up)
+  const links = run('ip -brief link')
+  const wayToPeer = run('ip route get 10.86.0.2')
+  const marked = run('ip -details rule').includes('to 10.86.0.0/16 lookup main proto kernel')
+  /** Milliseconds until the route is back; far below the minute between looks. */
+  const restored = async (command: string): Promise<number> => {
+    run(command)
+    const at = performance.now()
+    while (!run('ip route get 10.86.0.2 || true').includes(`dev ${name}b `)) await sleep(100)
+    return performance.now() - at
+  }
+  const restoredMs = [
+    await restored('ip rule delete priority 5100'),
+    await restored(`ip route delete 10.86.0.0/16 dev ${name}b`),
+  ]
+  await mesh.stop(false)
+  process.stdout.write(
+    JSON.stringify({
+      port: from.port,
+      isMeant: isHandshakeInitiation(datagram) && initiationFor(key)(datagram),
+      isThere: during.peers.includes(keyText(key)),
+      counted: during.traffic.length,
+      seen: during.endpoints.length,
+      isLeft: after.includes(keyText(key)),
+      left: after.length,
+      isServiceLed: new RegExp(`dev ${name} .*src 10.86.0.1`).test(wayToService),
+      isMarked: marked,
+      isSoonRestored: restoredMs.every((ms) => ms < 30_000),
+      isAheadOfVpn: wayToPeer.includes(`dev ${name}b `),
+      rulesLeft: run('ip rule').match(/10\.86/g)?.length ?? 0,
+      isRenamed: links.includes(`${name}b`) && !links.includes(`${name} `),
+    }),
+  )
+}

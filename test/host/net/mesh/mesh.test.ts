@@ -1,0 +1,177 @@
+import { readdirSync } from 'node:fs'
+import { describe, expect, vi } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import {
+  direct,
+  fakePeer,
+  it,
+  meshOf,
+  NOBODY,
+  pathsOf,
+  problem,
+  reaches,
+  readOrNothing,
+  setsOf,
+  start,
+  takePort,
+  WAIT,
+} from './meshes.ts'
+
+describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
+  describe('peers', () => {
+    it('reach each other, with nothing but encrypted packets on the wire', async ({ lab }) => {
+      const [a, b] = await meshOf(lab, 2)
+      await b.exec(`nft 'add table inet lan; add chain inet lan in { type filter hook input priority 0; }'
+        nft add rule inet lan in iifname eth0 udp dport != 51871 drop
+        nft add rule inet lan in iifname eth0 meta l4proto != udp meta protocol ip drop`)
+      await reaches(a, b.mesh)
+      expect(await a.pings(b.lan)).toBe(false)
+      expect(await a.exec('ip route')).toContain(`10.86.0.0/16 dev ${a.interfaceName} `)
+    })
+
+    it('that are removed reach nobody any more', async ({ lab }) => {
+      const [a, b, c] = await meshOf(lab, 3)
+      a.apply([b.peer()])
+      await vi.waitFor(() => expect(a.facts().peers.map(({ id }) => id)).toEqual(['node-2']), WAIT)
+      await vi.waitFor(async () => expect(await c.pings(a.mesh)).toBe(false), WAIT)
+      await reaches(b, a.mesh)
+    })
+
+    it('that move to another address are followed there', async ({ lab }) => {
+      const [a, b] = await meshOf(lab, 2)
+      await b.exec('ip address delete 192.168.77.2/24 dev eth0; ip address add 192.168.77.9/24 dev eth0')
+      expect(await a.pings(b.mesh)).toBe(false)
+      a.apply([b.peer(['192.168.77.9:51871'])])
+      await reaches(a, b.mesh)
+    })
+
+    it('are found at their second endpoint when nobody is at the first', async ({ lab }) => {
+      const [a, b] = [lab.host(1), lab.host(2)]
+      start(a, [b.peer([NOBODY, `${b.lan}:51871`])])
+      // b knows no endpoint of a, and waits to be found.
+      start(b, [a.peer([])])
+      await direct(a)
+      await reaches(a, b.mesh)
+    })
+
+    it('that cannot be in this mesh are left out and the others work', async ({ lab }) => {
+      const [a, b] = [lab.host(1), lab.host(2)]
+      const bad = { ...b.peer(), id: nodeId('bad'), wireguardKey: new Uint8Array(31) }
+      const strange = {
+        ...fakePeer(7),
+        endpoints: ['example.test:1', '127.0.0.1:9', '10.86.0.3:51871', '\n'],
+      }
+      start(a, [bad, b.peer(), strange])
+      start(b, [a.peer()])
+      await vi.waitFor(
+        () => expect(pathsOf(a)).toEqual({ bad: 'none', 'node-2': 'direct', fake7: 'none' }),
+        WAIT,
+      )
+      expect(a.events()).toContain('mesh.peer.refused')
+      expect(await a.exec(`wg show ${a.interfaceName} endpoints`)).toMatch(/\(none\)/)
+    })
+  })
+
+  describe('a daemon that is killed', () => {
+    it('leaves a mesh that goes on working, and takes it over again', async ({ lab }) => {
+      const [a, b] = await meshOf(lab, 2)
+      const process = a.userspace()
+      await a.kill()
+      await reaches(b, a.mesh)
+      start(a, [b.peer()])
+      await direct(a)
+      expect(a.events()).toContain('mesh.interface.adopted')
+      expect(a.userspace()).toBe(process)
+      await reaches(a, b.mesh)
+    })
+  })
+
+  describe('an interface', () => {
+    it('that is deleted behind our back is made again', async ({ lab }) => {
+      const [a, b] = await meshOf(lab, 2)
+      await a.exec(`ip link delete ${a.interfaceName}`)
+      await vi.waitFor(() => expect(a.events()).toContain('mesh.interface.lost'), WAIT)
+      await reaches(a, b.mesh)
+    })
+
+    it('is gone after a stop, or kept for the next run', async ({ lab }) => {
+      const [a, b] = await meshOf(lab, 2)
+      await a.stop(true)
+      await reaches(b, a.mesh)
+      await b.stop(false)
+      expect(await b.exec('ip -brief link')).not.toContain(b.interfaceName)
+      expect(b.userspace()).toBeNull()
+    })
+
+    it('does not exist in mode none, and everyone has a path', async ({ lab }) => {
+      const [a, b] = await meshOf(lab, 2)
+      a.apply([b.peer()], { mode: 'none', address: a.lan })
+      await vi.waitFor(
+        async () => expect(await a.exec('ip -brief link')).not.toContain(a.interfaceName),
+        WAIT,
+      )
+      const peers = [{ id: 'node-2', path: 'direct', rttMs: null }]
+      expect(a.facts()).toEqual({ up: true, peers, problems: [] })
+      await vi.waitFor(() => expect(a.userspace()).toBeNull(), WAIT)
+    })
+
+    it('that is something else is a problem and stays', async ({ lab }) => {
+      const a = lab.host(1)
+      await a.exec(`ip link add ${a.interfaceName} type bridge`)
+      start(a, [])
+      await problem(a, 'mesh.name-taken')
+      await a.stop(false)
+      expect(await a.exec('ip -brief link')).toContain(a.interfaceName)
+    })
+  })
+
+  describe('an obstacle is reported, and the mesh comes up once it is gone:', () => {
+    it('another program on the port', async ({ lab }) => {
+      const a = lab.host(1)
+      const release = await takePort(a)
+      start(a, [])
+      expect((await problem(a, 'mesh.port-taken')).message).toContain('51871')
+      release()
+      await vi.waitFor(() => expect(a.facts()).toEqual({ up: true, peers: [], problems: [] }), WAIT)
+      expect((await a.exec(`wg show ${a.interfaceName} listen-port`)).trim()).toBe('51871')
+    })
+  })
+
+  describe('the tools', () => {
+    it('change nothing for an unchanged order', async ({ lab, toolsOf }) => {
+      const [a, b] = [lab.host(1), lab.host(2)]
+      const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
+      start(a, [b.peer()], { path: tools.path })
+      start(b, [a.peer()])
+      await direct(a)
+      const before = setsOf(tools)
+      a.apply([{ ...b.peer(), name: 'renamed' }])
+      a.apply([b.peer()], { network: 'renamed' })
+      await reaches(a, b.mesh)
+      expect(setsOf(tools)).toBe(before)
+    })
+
+    it('never get the private key in arguments or environment, and nobody logs it', async ({
+      lab,
+      toolsOf,
+    }) => {
+      const [a, b] = [lab.host(1), lab.host(2)]
+      const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
+      start(a, [b.peer()], { path: tools.path })
+      start(b, [a.peer()])
+      await direct(a)
+      const secret = a.privateKeyText
+      expect(await a.exec(`wg show ${a.interfaceName} private-key`)).toContain(secret)
+      expect(tools.runs().join('\n')).toContain('private-key')
+      expect(tools.runs().join('\n')).not.toContain(secret)
+      expect(a.said()).not.toContain(secret)
+      for (const pid of readdirSync('/proc').filter((entry) => /^\d+$/.test(entry))) {
+        expect(readOrNothing(`/proc/${pid}/cmdline`) + readOrNothing(`/proc/${pid}/environ`)).not.toContain(
+          secret,
+        )
+      }
+      const left = (): string[] => readdirSync('/run').filter((name) => name.startsWith('.muster'))
+      await vi.waitFor(() => expect(left()).toEqual([]), WAIT)
+    })
+  })
+})

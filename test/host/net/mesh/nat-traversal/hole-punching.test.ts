@@ -1,0 +1,136 @@
+import { expect, it, vi } from 'vitest'
+import {
+  HolePunching,
+  type PunchingResult,
+} from '../../../../../src/host/net/mesh/nat-traversal/hole-punching.ts'
+import type { TunnelMessage } from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
+
+type Router = 'none' | 'port-restricted' | 'symmetric' | 'blocks UDP'
+
+const LINK = 'tunnel'
+
+/** A machine's router, and where its WireGuard sends. */
+class Side {
+  readonly name: string
+  readonly router: Router
+  endpoint = LINK
+  /** By address: the port that sent there, and is let in from there. */
+  readonly #sentTo = new Map<string, string>()
+
+  constructor(name: string, router: Router) {
+    this.name = name
+    this.router = router
+  }
+
+  /** As members that see it directly report it. */
+  get outside(): string {
+    return `${this.name}:1`
+  }
+
+  /** Source address and port outside of its router. */
+  leavesAs(to: string): string {
+    const known = this.#sentTo.get(to)
+    const port = this.router === 'symmetric' ? this.#sentTo.size + 2 : 1
+    const as = known ?? `${this.name}:${port}`
+    this.#sentTo.set(to, as)
+    return as
+  }
+
+  letsIn(from: string, at: string): boolean {
+    if (this.router === 'blocks UDP') return false
+    return this.router === 'none' ? at === this.outside : this.#sentTo.get(from) === at
+  }
+}
+
+async function search(
+  routers: readonly [Router, Router],
+): Promise<{ found: readonly PunchingResult[]; ends: string[] }> {
+  const sides = [new Side('a', routers[0]), new Side('b', routers[1])] as const
+  const found = [Promise.withResolvers<PunchingResult>(), Promise.withResolvers<PunchingResult>()] as const
+  const make = (index: 0 | 1): HolePunching => {
+    const [own, other] = [sides[index], sides[index === 0 ? 1 : 0]]
+    const send = (to: string): void => {
+      if (own.router === 'blocks UDP') return
+      const from = own.leavesAs(to)
+      if (to.startsWith(other.name) && other.letsIn(from, to)) other.endpoint = from
+    }
+    return new HolePunching(
+      {
+        endpoint: LINK,
+        isOpen: true,
+        send: (word: TunnelMessage) => {
+          if (word.kind === 'turn' || word.kind === 'over')
+            queueMicrotask(() => searches[index === 0 ? 1 : 0].take(word))
+        },
+        hold: async () => undefined,
+        release: () => undefined,
+      },
+      {
+        probe: async (endpoints, back) => {
+          for (const endpoint of endpoints) send(endpoint)
+          own.endpoint = back
+        },
+        answer: async () => send(own.endpoint),
+        endpoint: async () => own.endpoint,
+      },
+      () => [other.outside],
+      found[index].resolve,
+    )
+  }
+  const searches = [make(0), make(1)] as const
+  searches[0].begin()
+  const results = await Promise.all(found.map(({ promise }) => promise))
+  for (const each of searches) each.stop()
+  return { found: results, ends: sides.map(({ endpoint }) => endpoint) }
+}
+
+it.for<[Router, Router]>([
+  ['none', 'none'],
+  ['none', 'port-restricted'],
+  ['port-restricted', 'none'],
+  ['port-restricted', 'port-restricted'],
+  ['none', 'symmetric'],
+  ['symmetric', 'none'],
+])('%s and %s: both sides send directly in the end', async (routers) => {
+  const { found, ends } = await search(routers)
+  expect(found.map(({ direct }) => direct)).toEqual([true, true])
+  expect(ends.map((end) => end.split(':')[0])).toEqual(['b', 'a'])
+})
+
+it.for<[Router, Router]>([
+  ['port-restricted', 'symmetric'],
+  ['symmetric', 'symmetric'],
+  ['none', 'blocks UDP'],
+  ['blocks UDP', 'port-restricted'],
+])('%s and %s: both go on over the tunnel', async (routers) => {
+  const { found, ends } = await search(routers)
+  expect(found.map(({ direct, heard }) => [direct, heard])).toEqual([
+    [false, false],
+    [false, false],
+  ])
+  expect(ends).toEqual([LINK, LINK])
+})
+
+it('takes each turn once, however often the other side says it', async () => {
+  const said: TunnelMessage[] = []
+  const probe = vi.fn(async () => undefined)
+  const search = new HolePunching(
+    {
+      endpoint: LINK,
+      isOpen: true,
+      send: (word) => said.push(word),
+      hold: async () => undefined,
+      release: vi.fn(),
+    },
+    { probe, answer: async () => undefined, endpoint: async () => LINK },
+    () => [],
+    () => undefined,
+  )
+  for (const turn of [1, 3]) {
+    for (let i = 0; i < 1_000; i++) search.take({ kind: 'turn', turn, heard: false })
+    await vi.waitFor(() => expect(said.at(-1)).toMatchObject({ turn: turn + 1 }))
+  }
+  search.stop()
+  expect(said).toHaveLength(2)
+  expect(probe).toHaveBeenCalledTimes(2)
+})

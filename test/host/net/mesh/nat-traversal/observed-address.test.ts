@@ -1,0 +1,98 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { afterEach, expect, it, vi } from 'vitest'
+import type { NodeId } from '../../../../../src/core/base/ids.ts'
+import type { Event } from '../../../../../src/core/events.ts'
+import {
+  type ObservedAddressWatch,
+  watchObservedAddress,
+} from '../../../../../src/host/net/mesh/nat-traversal/observed-address.ts'
+import { makePeers, type TestPeer } from '../../p2p/peers.ts'
+
+const peers = makePeers()
+const watches: ObservedAddressWatch[] = []
+afterEach(async () => {
+  for (const watch of watches.splice(0)) watch.stop()
+  await peers.end()
+})
+
+const SOON = { timeout: 120_000, interval: 20 }
+
+/** @param sees where its WireGuard sees others */
+async function watch(peer: TestPeer, sees: ReadonlyMap<NodeId, string>) {
+  const events: Event[] = []
+  const facts = () => ({ up: true, peers: [], problems: [] })
+  const mesh = { endpoints: async () => sees, isUnwanted: () => false, facts }
+  const watched = watchObservedAddress(mesh, 51_871, (event) => events.push(event))
+  watches.push(watched)
+  watched.moved([multiaddr('/ip4/192.168.1.10/tcp/7946')])
+  await watched.join(peer.network)
+  const endpoints = (): readonly string[] => {
+    const event = events.at(-1)
+    return event?.kind === 'addresses' ? event.endpoints : []
+  }
+  return { watched, endpoints }
+}
+
+it('a machine behind a router announces its public endpoint, and each learns the other’s type of NAT', async () => {
+  const first = await peers.start()
+  const second = await peers.start({ peers: [first.address] })
+  const home = await peers.start({ listen: [], peers: [first.address, second.address] })
+  const away = await peers.start({ listen: [], peers: [first.address, second.address] })
+  const a = await watch(
+    first,
+    new Map([
+      [home.id, '203.0.113.7:51871'],
+      [away.id, '203.0.113.8:40001'],
+    ]),
+  )
+  await watch(
+    second,
+    new Map([
+      [home.id, '203.0.113.7:51871'],
+      [away.id, '203.0.113.8:40002'],
+    ]),
+  )
+  const atHome = await watch(home, new Map())
+  const atAway = await watch(away, new Map())
+  await vi.waitFor(
+    () => expect(atHome.endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871']),
+    SOON,
+  )
+  await vi.waitFor(() => expect(atAway.watched.natOf(null)).toBe('symmetric'), SOON)
+  expect(atAway.endpoints()).toEqual(['192.168.1.10:51871'])
+  await vi.waitFor(() => expect(a.watched.natOf(away.id)).toBe('symmetric'), SOON)
+  await vi.waitFor(() => expect(a.watched.natOf(home.id)).toBe('steady'), SOON)
+})
+
+it('an endpoint that leads nowhere is not announced, whoever reports it', async () => {
+  const first = await peers.start()
+  const home = await peers.start({ listen: [], peers: [first.address] })
+  const sees = new Map([[home.id, '127.0.0.1:51871']])
+  await watch(first, sees)
+  const atHome = await watch(home, new Map())
+  sees.set(home.id, '203.0.113.7:51871')
+  await vi.waitFor(() => expect(atHome.endpoints()).toContain('203.0.113.7:51871'), SOON)
+  expect(atHome.endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871'])
+})
+
+it('a machine that no member sees announces what a rendezvous sees', async () => {
+  const home = await peers.start({ listen: [] })
+  const { watched, endpoints } = await watch(home, new Map())
+  watched.seenAt('203.0.113.7')
+  expect(endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:51871'])
+  watched.sighted(new Map([['a rendezvous', '203.0.113.7:40001']]))
+  expect(endpoints()).toEqual(['192.168.1.10:51871', '203.0.113.7:40001'])
+})
+
+it('a machine that moved does not announce its former address, though others still see it there', async () => {
+  const peer = await peers.start()
+  const { watched, endpoints } = await watch(peer, new Map())
+  const former = new Map([
+    ['a', '192.168.1.10:51871'],
+    ['b', '192.168.1.10:51871'],
+  ])
+  watched.sighted(former)
+  watched.moved([multiaddr('/ip4/10.20.0.10/tcp/7946')])
+  watched.sighted(former)
+  expect(endpoints()).toEqual(['10.20.0.10:51871'])
+})

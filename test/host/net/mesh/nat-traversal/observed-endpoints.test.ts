@@ -1,0 +1,113 @@
+import { describe, expect, it } from 'vitest'
+import type { NodeId } from '../../../../../src/core/base/ids.ts'
+import {
+  type ObservedEndpoint,
+  ObservedEndpoints,
+  publicEndpoints,
+} from '../../../../../src/host/net/mesh/nat-traversal/observed-endpoints.ts'
+
+const PORT = 51_871
+const own = new Set(['192.168.1.10:51871'])
+const seenAt = (...endpoints: (string | null)[]): ObservedEndpoint[] =>
+  endpoints.map((endpoint) => ({ endpoint, dialled: null }))
+const outside = (sightings: readonly ObservedEndpoint[]) => publicEndpoints(sightings, own, PORT)
+
+describe('a machine', () => {
+  it('on the LAN of all others has no other endpoint than its own', () => {
+    expect(outside(seenAt('192.168.1.10:51871', '192.168.1.10:51871'))).toEqual({ endpoints: [], nat: null })
+  })
+
+  it('behind a NAT with a steady port announces it', () => {
+    const seen = ['203.0.113.7:51871', '203.0.113.7:51871', '192.168.1.10:51871', null]
+    expect(outside(seenAt(...seen))).toEqual({ endpoints: ['203.0.113.7:51871'], nat: 'steady' })
+  })
+
+  it('announces it even if only one member sees it, but no type of NAT', () => {
+    expect(outside(seenAt('203.0.113.7:40001', null))).toEqual({
+      endpoints: ['203.0.113.7:40001'],
+      nat: null,
+    })
+  })
+
+  it('behind a symmetric NAT announces no port', () => {
+    expect(outside(seenAt('203.0.113.7:40001', '203.0.113.7:40002'))).toEqual({
+      endpoints: [],
+      nat: 'symmetric',
+    })
+  })
+
+  it('believes the majority, and not the member that reports another port', () => {
+    const [honest, lie] = ['203.0.113.7:51871', '203.0.113.7:40002']
+    expect(outside(seenAt(honest, lie, honest))).toEqual({ endpoints: [honest], nat: 'steady' })
+  })
+
+  it('whose TCP port is forwarded assumes the same of the UDP port', () => {
+    const sightings = [
+      { endpoint: null, dialled: '203.0.113.7' },
+      { endpoint: null, dialled: '192.168.1.10' },
+    ]
+    expect(outside(sightings)).toEqual({ endpoints: ['203.0.113.7:51871'], nat: null })
+  })
+})
+
+it('the forwarded port of an IPv6 address is written as the machine writes its own', () => {
+  const seen = [{ endpoint: null, dialled: 'fd00::2' }]
+  expect(publicEndpoints(seen, new Set(), PORT).endpoints).toEqual([`[fd00::2]:${PORT}`])
+  expect(publicEndpoints(seen, new Set([`[fd00::2]:${PORT}`]), PORT).endpoints).toEqual([])
+})
+
+describe('where only a few members are asked at a time', () => {
+  const peers = ['c1', 'a2', 'c2', 'a3', 'a4', 'a5'] as NodeId[]
+  /** Four peers in each round. @returns the conclusion after each */
+  const rounds = (sightings: ObservedEndpoints, sees: (peer: NodeId) => string | null, from: number) =>
+    Array.from({ length: 12 }, (_, round) => {
+      for (let i = 0; i < 4; i++) {
+        const peer = peers[(round * 4 + i) % peers.length] as NodeId
+        sightings.add(peer, { endpoint: sees(peer), dialled: null }, from + round)
+      }
+      return outside(sightings.all(from + round))
+    })
+
+  it('a machine behind a symmetric NAT announces nothing, whoever is asked', () => {
+    const ports = new Map<string, string>([
+      ['c1', '203.0.113.7:40001'],
+      ['c2', '203.0.113.7:40002'],
+    ])
+    const all = rounds(new ObservedEndpoints(), (peer) => ports.get(peer) ?? '192.168.1.10:51871', 0)
+    expect(new Set(all.map((each) => JSON.stringify(each)))).toEqual(
+      new Set([JSON.stringify({ endpoints: [], nat: 'symmetric' })]),
+    )
+  })
+
+  it('one member that changes its report does not change the result', () => {
+    const sightings = new ObservedEndpoints()
+    const honest = '203.0.113.7:51871'
+    rounds(sightings, () => honest, 0)
+    sightings.add('c1' as NodeId, { endpoint: '203.0.113.7:40002', dialled: null }, 100)
+    expect(outside(sightings.all(100))).toEqual({ endpoints: [honest], nat: 'steady' })
+  })
+
+  it('one that is off does not outvote the only other for hours', () => {
+    const sightings = new ObservedEndpoints()
+    const say = (peer: string, endpoint: string, at: number): void =>
+      sightings.add(peer as NodeId, { endpoint, dialled: null }, at)
+    for (const peer of ['c1', 'c2']) say(peer, '203.0.113.7:40001', 0)
+    say('c1', '203.0.113.7:40002', 60_000)
+    expect(outside(sightings.all(60_000)).endpoints).toEqual(['203.0.113.7:40002'])
+  })
+
+  it('a round without answers withdraws nothing, and a new port on the router replaces the former one at once', () => {
+    const sightings = new ObservedEndpoints()
+    const steady = (endpoint: string) => ({ endpoints: [endpoint], nat: 'steady' })
+    expect(rounds(sightings, () => '203.0.113.7:40001', 0).at(-1)).toEqual(steady('203.0.113.7:40001'))
+    expect(rounds(sightings, () => null, 100).at(-1)).toEqual(steady('203.0.113.7:40001'))
+    for (const outcome of rounds(sightings, () => '203.0.113.7:40002', 200))
+      expect(outcome).toEqual(steady('203.0.113.7:40002'))
+  })
+})
+
+it('a machine whose WireGuard nobody sees announces its own port at its router’s address', () => {
+  expect(publicEndpoints([], own, PORT, '198.51.100.7').endpoints).toEqual([`198.51.100.7:${PORT}`])
+  const seen = [{ endpoint: '198.51.100.7:61001', dialled: null }]
+  expect(publicEndpoints(seen, own, PORT, '198.51.100.7').endpoints).toEqual(['198.51.100.7:61001'])
+})

@@ -1,0 +1,63 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { setImmediate as turn } from 'node:timers/promises'
+import type { Stream } from '@libp2p/interface'
+import { streamPair } from '@libp2p/utils'
+import { expect, test, vi } from 'vitest'
+import { TcpTunnel } from '../../../../../src/host/net/mesh/nat-traversal/tcp-tunnel.ts'
+import { FrameReader } from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
+
+const it = test.extend<{ tunnel: TcpTunnel; lost: () => void }>({
+  // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
+  lost: async ({}, use) => use(vi.fn()),
+  tunnel: async ({ lost }, use) => {
+    const wireguard = createSocket('udp4').bind(0, '127.0.0.1')
+    await once(wireguard, 'listening')
+    const tunnel = await TcpTunnel.open({
+      wireguardPort: wireguard.address().port,
+      onWord: () => undefined,
+      onLost: lost,
+      onUdp: () => undefined,
+      count: () => undefined,
+    })
+    await use(tunnel)
+    tunnel.close()
+    wireguard.close()
+  },
+})
+
+function heard(stream: Stream): number[][] {
+  const reader = new FrameReader()
+  const frames: number[][] = []
+  stream.addEventListener('message', ({ data }) => {
+    frames.push(...reader.read(data.subarray()).map((frame) => [...frame]))
+  })
+  return frames
+}
+
+it('sends nothing into a closing stream, and goes on with the next', async ({ tunnel }) => {
+  const [first] = await streamPair()
+  tunnel.use(first)
+  const closed = first.close()
+  expect([first.status, first.writeStatus]).toEqual(['open', 'closing'])
+  tunnel.send({ kind: 'please' })
+  await turn()
+  await closed
+
+  const [next, there] = await streamPair()
+  const frames = heard(there)
+  tunnel.use(next)
+  tunnel.send({ kind: 'ping', token: 7 })
+  await vi.waitFor(() => expect(frames).toContainEqual([0, 4, 7]))
+})
+
+it('is lost once the connection below its stream is dead', async ({ tunnel, lost }) => {
+  const [stream] = await streamPair()
+  tunnel.use(stream)
+  vi.spyOn(stream, 'send').mockImplementation(() => {
+    throw new Error('Cannot write to a stream that is closing')
+  })
+  tunnel.send({ kind: 'please' })
+  await vi.waitFor(() => expect(lost).toHaveBeenCalledOnce())
+  expect(tunnel.isOpen).toBe(false)
+})

@@ -1,0 +1,68 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import {
+  decodeTunnelMessage,
+  encodeTunnelMessage,
+  FrameReader,
+  isTunnelMessage,
+  isWireguardMessage,
+  joinFrames,
+  type TunnelMessage,
+} from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
+
+const byte = fc.integer({ min: 0, max: 255 })
+const frame = fc.uint8Array({ minLength: 1, maxLength: 300 })
+
+describe('a stream of frames', () => {
+  it('arrives as it was sent, however it is split', () => {
+    fc.assert(
+      fc.property(
+        fc.array(frame, { maxLength: 20 }),
+        fc.array(fc.integer({ min: 1, max: 500 })),
+        (frames, cuts) => {
+          let rest = joinFrames(frames)
+          const reader = new FrameReader()
+          const read: Uint8Array[] = []
+          for (const cut of [...cuts, Number.POSITIVE_INFINITY]) {
+            read.push(...reader.read(rest.subarray(0, cut)))
+            rest = rest.subarray(cut)
+          }
+          expect(read.map((each) => [...each])).toEqual(frames.map((each) => [...each]))
+        },
+      ),
+    )
+  })
+
+  it('ends with a frame that no datagram can be', () => {
+    expect(() => new FrameReader().read(Uint8Array.of(0, 0))).toThrow(RangeError)
+    expect(() => new FrameReader().read(Uint8Array.of(255, 255, 1))).toThrow(RangeError)
+  })
+})
+
+it('each message is decoded as it was encoded, and is no datagram', () => {
+  const words: fc.Arbitrary<TunnelMessage> = fc.oneof(
+    fc.constantFrom({ kind: 'please' } as const, { kind: 'udp' } as const),
+    fc.record({ kind: fc.constant('turn' as const), turn: byte, heard: fc.boolean() }),
+    fc.record({ kind: fc.constant('over' as const), direct: fc.boolean() }),
+    fc.record({ kind: fc.constantFrom('ping' as const, 'pong' as const), token: byte }),
+  )
+  fc.assert(
+    fc.property(words, (word) => {
+      const said = encodeTunnelMessage(word)
+      expect(decodeTunnelMessage(said)).toEqual(word)
+      expect([isTunnelMessage(said), isWireguardMessage(said)]).toEqual([true, false])
+    }),
+  )
+})
+
+it('a later release’s message is ignored', () => {
+  expect(decodeTunnelMessage(Uint8Array.of(0, 99, 1, 2, 3))).toBeNull()
+})
+
+it('only what begins like a WireGuard message is a datagram', () => {
+  const message = (first: number, length: number): Uint8Array => new Uint8Array(length).fill(first, 0, 1)
+  expect([1, 2, 3, 4].map((kind) => isWireguardMessage(message(kind, 32)))).toEqual([true, true, true, true])
+  expect([message(0, 32), message(5, 32), message(4, 31), message(71, 100)].some(isWireguardMessage)).toBe(
+    false,
+  )
+})

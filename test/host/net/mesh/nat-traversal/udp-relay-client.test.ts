@@ -1,0 +1,72 @@
+import { afterEach, expect, it, vi } from 'vitest'
+import { UdpRelayClient } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-client.ts'
+import { makePeers, type TestPeer } from '../../p2p/peers.ts'
+
+const SOON = { timeout: 120_000, interval: 20 }
+const peers = makePeers()
+const clients: UdpRelayClient[] = []
+afterEach(async () => {
+  for (const client of clients.splice(0)) client.close()
+  await peers.end()
+})
+
+/** As long as a full one. */
+const datagram = (last: number): Uint8Array => new Uint8Array(1_452).fill(4).fill(last, -1)
+
+async function relayed(): Promise<[relay: TestPeer, a: TestPeer, b: TestPeer]> {
+  const relay = await peers.start()
+  const [a, b] = [
+    await peers.start({ listen: [], peers: [relay.address] }),
+    await peers.start({ listen: [], peers: [relay.address] }),
+  ]
+  await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
+  a.network.dial(b.id, [])
+  await vi.waitFor(
+    () => expect([a, b].map(({ network }) => network.connected().length)).toEqual([2, 2]),
+    SOON,
+  )
+  return [relay, a, b]
+}
+
+function clientOf(from: TestPeer, to: TestPeer): { client: UdpRelayClient; heard: number[] } {
+  const heard: number[] = []
+  const client = new UdpRelayClient({
+    ticket: () => from.network.relayTicket(to.id),
+    onTry: () => undefined,
+    onChange: () => undefined,
+    onDatagram: (each) => heard.push(each.at(-1) ?? 0),
+    count: () => undefined,
+  })
+  clients.push(client)
+  return { client, heard }
+}
+
+it('carry datagrams both ways while the relay is there', { timeout: 300_000 }, async () => {
+  const [relay, a, b] = await relayed()
+  const [atA, atB] = [clientOf(a, b), clientOf(b, a)]
+  await vi.waitFor(() => expect([atA.client.isOpen, atB.client.isOpen]).toEqual([true, true]), SOON)
+  atA.client.send(datagram(1))
+  atB.client.send(datagram(2))
+  await vi.waitFor(() => expect([atA.heard, atB.heard]).toEqual([[2], [1]]), SOON)
+  await relay.network.stop()
+  atA.client.send(datagram(3))
+  await vi.waitFor(() => expect(atA.client.isOpen).toBe(false), SOON)
+})
+
+it('do not open while the other end has none, and open once it has', { timeout: 300_000 }, async () => {
+  const [, a, b] = await relayed()
+  const early = clientOf(a, b)
+  await expect(vi.waitFor(() => expect(early.client.isOpen).toBe(true), { timeout: 1_500 })).rejects.toThrow()
+  const late = clientOf(b, a)
+  await vi.waitFor(() => {
+    early.client.wake()
+    expect([early.client.isOpen, late.client.isOpen]).toEqual([true, true])
+  }, SOON)
+})
+
+it('are for relayed connections only', async () => {
+  const relay = await peers.start()
+  const a = await peers.start({ listen: [], peers: [relay.address] })
+  await vi.waitFor(() => expect(a.network.connected()).toHaveLength(1), SOON)
+  expect(await a.network.relayTicket(relay.id)).toBeNull()
+})

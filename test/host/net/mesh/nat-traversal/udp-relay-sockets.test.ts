@@ -1,0 +1,67 @@
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import { networkInterfaces } from 'node:os'
+import { multiaddr } from '@multiformats/multiaddr'
+import { expect, it } from 'vitest'
+import { UdpRelay } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay.ts'
+import { pingWith } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
+import { openUdpRelaySockets } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-sockets.ts'
+import type { Interfaces } from '../../../../../src/host/net/p2p/addresses/interfaces.ts'
+import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
+import { eventually } from '../../../../eventually.ts'
+import { freePort } from '../../p2p/peers.ts'
+
+const withAddresses = (...addresses: readonly string[]): Interfaces => ({
+  lo: (networkInterfaces().lo ?? [])
+    .slice(0, 1)
+    .flatMap((info) => addresses.map((address) => ({ ...info, address }))),
+})
+
+/** Accepts datagrams from that address only, as a client's router does. */
+async function endAt(address: string, port: number): Promise<{ socket: Socket; heard: number[] }> {
+  const heard: number[] = []
+  const socket = createSocket('udp4').on('message', (datagram) => heard.push(datagram[0] ?? 0))
+  socket.connect(port, address)
+  await once(socket, 'connect')
+  return { socket, heard }
+}
+
+it('answers each end from the address that this one asked, also where the address came later', async ({
+  onTestFinished,
+}) => {
+  const relay = new UdpRelay({
+    allowance: new RelayBudget(),
+    perOwner: 64,
+    isBlocked: () => false,
+    count: () => undefined,
+  })
+  const port = await freePort()
+  let interfaces = withAddresses('127.0.0.2')
+  const sockets = await openUdpRelaySockets([multiaddr(`/ip4/0.0.0.0/tcp/${port}`)], {
+    relay,
+    count: () => undefined,
+    interfaces: () => interfaces,
+  })
+  onTestFinished(sockets.close)
+  interfaces = withAddresses('127.0.0.2', '127.0.0.3')
+  expect(await sockets.renew()).toBe(port)
+
+  const ends = [await endAt('127.0.0.2', port), await endAt('127.0.0.3', port)]
+  onTestFinished(() => {
+    for (const { socket } of ends) socket.close()
+  })
+  const tickets = [relay.issue('a', 'b', performance.now()), relay.issue('b', 'a', performance.now())]
+  await eventually(() => {
+    for (const [i, { socket }] of ends.entries()) {
+      socket.send(pingWith(Buffer.from(tickets[i] ?? '', 'hex')))
+      socket.send(new Uint8Array(1_452).fill(4))
+    }
+    for (const { heard } of ends) expect(heard).toContain(4)
+  })
+
+  interfaces = withAddresses('127.0.0.3')
+  await sockets.renew()
+  const other = createSocket('udp4').bind({ port, address: '127.0.0.2' })
+  await once(other, 'listening')
+  other.close()
+})

@@ -1,0 +1,96 @@
+import { describe, expect, it } from 'vitest'
+import type { PathKind } from '../../../../src/core/plan/orders.ts'
+import { PUNCH_MAX_MS, PUNCH_MIN_MS } from '../../../../src/host/net/mesh/mesh-timing.ts'
+import {
+  afterPunching,
+  fellSilent,
+  isPunchingDue,
+  isSilent,
+  nextPathHealth,
+  type PathHealth,
+} from '../../../../src/host/net/mesh/path-health.ts'
+
+/** By default a look every two seconds. `sent` and `received` are the counters' growth. */
+function watch(path: PathKind) {
+  let outlook: PathHealth | null = null
+  let [now, sentBytes, receivedBytes] = [0, 0, 0]
+  return {
+    look(sent: number, received: number, hasMoved = false, afterMs = 2_000): PathHealth {
+      now += afterMs
+      sentBytes += sent
+      receivedBytes += received
+      const seen = { endpoint: null, allowedIps: [], handshakeS: 1, keepaliveS: 25, receivedBytes, sentBytes }
+      outlook = nextPathHealth(outlook, path, seen, hasMoved, now)
+      return outlook
+    },
+    /** An attempt that changes nothing. */
+    searched(): void {
+      if (outlook !== null) outlook = afterPunching(outlook, now)
+    },
+    isDue: () => outlook !== null && isPunchingDue(outlook, now),
+    last: () => outlook,
+  }
+}
+
+describe('a direct path', () => {
+  it('is suspect at the second look with data sent and nothing received', () => {
+    const peer = watch('direct')
+    peer.look(1_000, 1_000)
+    expect(isSilent(peer.look(1_000, 0))).toBe(false)
+    expect(isSilent(peer.look(1_000, 0))).toBe(true)
+  })
+
+  it('is not suspect for looks within one round trip', () => {
+    const peer = watch('direct')
+    peer.look(1_000, 1_000)
+    expect(isSilent(peer.look(1_000, 0, false, 30_000))).toBe(false)
+    for (let i = 0; i < 10; i++) expect(isSilent(peer.look(1_000, 0, false, 20))).toBe(false)
+  })
+
+  it('is trusted while nothing but keepalives are sent, or the peer answers', () => {
+    const peer = watch('direct')
+    for (let i = 0; i < 50; i++) expect(isSilent(peer.look(32, 0))).toBe(false)
+    for (let i = 0; i < 50; i++) expect(isSilent(peer.look(1_000, i % 2 === 0 ? 0 : 32))).toBe(false)
+  })
+
+  it('is soon trusted with a peer that only listens, whose WireGuard answers every ten seconds', () => {
+    const peer = watch('direct')
+    let searches = 0
+    for (let i = 1; i <= 500; i++) {
+      peer.look(1_000, i % 5 === 0 ? 32 : 0)
+      if (!peer.isDue()) continue
+      searches += 1
+      peer.searched()
+    }
+    expect(searches).toBeLessThan(4)
+  })
+})
+
+describe('a relayed path', () => {
+  it('makes its connection suspect once for each silence', () => {
+    const peer = watch('relayed')
+    const doubted = [1, 0, 0, 0, 0, 1, 1, 0, 0, 0].map((received, i, all) => {
+      const before = i === 0 ? null : peer.last()
+      return fellSilent(before, peer.look(1_000, received)) ? all.length - i : 0
+    })
+    expect(doubted.filter((at) => at > 0)).toEqual([8, 2])
+  })
+
+  it('is tried with growing pauses, and at once when the peer has moved', () => {
+    const peer = watch('relayed')
+    const pauses: number[] = []
+    for (let i = 0, last = 0; i < 1_500; i++) {
+      peer.look(100, 100)
+      if (!peer.isDue()) continue
+      pauses.push((i - last) * 2_000)
+      last = i
+      peer.searched()
+    }
+    expect(pauses).toEqual(pauses.toSorted((a, b) => a - b))
+    expect(pauses.at(-1)).toBe(PUNCH_MAX_MS)
+    expect(pauses.length).toBeGreaterThan(Math.log2(PUNCH_MAX_MS / PUNCH_MIN_MS))
+    expect(peer.isDue()).toBe(false)
+    peer.look(100, 100, true)
+    expect(peer.isDue()).toBe(true)
+  })
+})

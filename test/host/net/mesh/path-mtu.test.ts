@@ -1,0 +1,15 @@
+import { expect, it } from 'vitest'
+import { uplinksIn } from '../../../../src/host/net/mesh/path-mtu.ts'
+
+const HEAD = 'Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT'
+const line = (device: string, destination: string, gateway: string): string =>
+  [device, destination, gateway, '0003', '0', '0', '100', '00000000', '0', '0', '0'].join('\t')
+const LAN = line('eth0', '0001A8C0', '00000000')
+const [CABLE, MOBILE] = [line('eth0', '00000000', '0101A8C0'), line('wwan0', '00000000', '0100000A')]
+const table = (...lines: readonly string[]): string => [HEAD, ...lines, ''].join('\n')
+
+it('the path MTU is probed again if the peer has moved, or this machine has another uplink', () => {
+  const uplinks = uplinksIn(table(CABLE, LAN))
+  expect(uplinksIn(table(MOBILE, LAN))).not.toBe(uplinks)
+  expect(uplinksIn(table(CABLE, LAN, line('cni0', '00002A0A', '00000000')))).toBe(uplinks)
+})

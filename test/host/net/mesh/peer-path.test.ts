@@ -1,0 +1,105 @@
+/** The mesh address is on loopback, so nothing leaves this machine. */
+import { expect, it } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import { type DatagramRoute, PeerPath } from '../../../../src/host/net/mesh/peer-path.ts'
+import type { WireguardPeer } from '../../../../src/host/net/mesh/wg.ts'
+import { RoundTrips } from '../../../../src/host/net/p2p/latency/round-trips.ts'
+
+const [A, B] = ['192.0.2.1:51871', '192.0.2.2:51871'] as const
+const WALL_S = 1_800_000_000
+const TUNNEL = '127.0.0.1:40001'
+const DIRECT: DatagramRoute = {
+  by: 'direct',
+  endpoint: A,
+  via: null,
+  why: 'handshakes succeed',
+  obstacle: null,
+}
+const RELAYED: DatagramRoute = { ...DIRECT, by: 'relay', endpoint: TUNNEL, via: nodeId('node-3') }
+
+const make = (): PeerPath =>
+  new PeerPath(
+    { id: nodeId('node-2'), publicKey: 'key', address: '127.0.0.1', candidates: [A, B] },
+    null,
+    {
+      interfaceName: 'none0',
+      wireguardPort: 51_871,
+      setEndpoint: async () => undefined,
+      endpoint: async () => null,
+      onNews: () => undefined,
+      routes: () => '',
+      uplinks: () => '',
+      log: () => undefined,
+      count: () => undefined,
+    },
+    {
+      network: null,
+      tunnelNetwork: null,
+      natOf: () => null,
+      roundTrips: new RoundTrips(async () => undefined),
+      kindOf: () => null,
+      onUnconnected: () => undefined,
+    },
+  )
+
+/** What WireGuard shows. @returns what it is told */
+function look(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, own: readonly string[] = []) {
+  const none = { allowedIps: [], keepaliveS: 25, receivedBytes: 0, sentBytes: 0 }
+  const shown = seen && { endpoint: null, handshakeS: null, ...none, ...seen }
+  const step = path.next(shown, new Set(own), false, now, WALL_S * 1_000 + now)
+  path.take(step, now)
+  return step.endpoint
+}
+
+it('says where to send now, and why', () => {
+  const path = make()
+  expect(path.facts).toMatchObject({ path: 'none' })
+  expect(look(path, 0, null)).toBe(A)
+  expect(look(path, 1_000, { endpoint: A })).toBe(B)
+  expect(path.facts).toMatchObject({ path: 'none' })
+  // The path works, so WireGuard keeps its endpoint.
+  expect(look(path, 2_000, { endpoint: B, handshakeS: WALL_S + 1 })).toBe(null)
+  expect(path.facts).toMatchObject({ path: 'direct' })
+  // An earlier run's tunnel leads nowhere.
+  expect(look(path, 3_000, { endpoint: TUNNEL, handshakeS: WALL_S + 2 })).toBe(A)
+  expect(path.changes.map(({ by, why }) => [by, why])).toEqual([
+    ['none', 'no handshake yet'],
+    ['direct', 'handshakes succeed'],
+    ['none', 'its tunnel is gone'],
+  ])
+})
+
+it('tries no endpoint that is this machine’s own', () => {
+  expect(look(make(), 0, null, [A])).toBe(B)
+})
+
+it('starts over once the interface was lost', () => {
+  const path = make()
+  look(path, 0, { endpoint: A, handshakeS: WALL_S })
+  expect(path.kind).toBe('direct')
+  path.forget()
+  expect(path.facts).toMatchObject({ path: 'none' })
+  expect(look(path, 1_000, null)).toBe(A)
+})
+
+it('records each change of where datagrams go once', () => {
+  const path = make()
+  for (const route of [DIRECT, DIRECT, RELAYED, { ...RELAYED, obstacle: 'symmetric-nat' } as const])
+    path.recordRoute(route)
+  expect(path.changes.map(({ by, obstacle }) => [by, obstacle])).toEqual([
+    ['direct', null],
+    ['relay', null],
+    ['relay', 'symmetric-nat'],
+  ])
+})
+
+it('forgets the oldest changes of a path that comes and goes, and none for a peer that is off', () => {
+  const path = make()
+  path.recordRoute(DIRECT)
+  for (let i = 0; i < 500; i++)
+    path.recordRoute({ ...DIRECT, by: 'none', endpoint: i % 2 === 0 ? A : B, why: 'off' })
+  expect(path.changes.map(({ by }) => by)).toEqual(['direct', 'none'])
+  for (let i = 0; i < 500; i++) path.recordRoute(i % 2 === 0 ? DIRECT : RELAYED)
+  expect(path.changes.length).toBeLessThan(100)
+  expect(path.changes.at(-1)?.by).toBe('relay')
+})

@@ -1,0 +1,36 @@
+import { expect, it } from 'vitest'
+import { podRoutesIn } from '../../../../src/host/net/mesh/pod-routes.ts'
+
+const TABLE = `Iface	Destination	Gateway 	Flags	RefCnt	Use	Metric	Mask		MTU	Window	IRTT
+eth0	00000000	010200C0	0003	0	0	0	00000000	0	0	0
+muster0	0000560A	00000000	0001	0	0	0	0000FFFF	0	0	0
+muster0	00012A0A	0200560A	0003	0	0	0	00FFFFFF	0	0	0
+muster0	0007A8C0	0200560A	0003	0	0	0	00FFFFFF	0	0	0
+cni0	00022A0A	00000000	0001	0	0	0	00FFFFFF	0	0	0
+muster0	00032A0A	0300560A	0003	0	0	0	00FFFFFF	0	0	0
+`
+const behind = (table: string) => Object.fromEntries(podRoutesIn(table, 'muster0', '10.86.0.0/16'))
+const route = (destination: string, gateway: string, mask: string): string =>
+  `muster0\t${destination}\t${gateway}\t0003\t0\t0\t0\t${mask}\t0\t0\t0\n`
+
+it('pods and networks are behind the peers through which routes lead', () => {
+  expect(behind(TABLE)).toEqual({
+    '10.86.0.2': ['10.42.1.0/24', '192.168.7.0/24'],
+    '10.86.0.3': ['10.42.3.0/24'],
+  })
+})
+
+it('a range with several routes is behind the first', () => {
+  const ways = ['0300560A', '0200560A'].map((gateway) => route('00012A0A', gateway, '00FFFFFF'))
+  expect(behind(ways.join(''))).toEqual({ '10.86.0.3': ['10.42.1.0/24'] })
+})
+
+it.each([
+  ['the address of another peer', route('0500560A', '0200560A', 'FFFFFFFF')],
+  ['a range around the mesh', route('0000000A', '0200560A', '000000FF')],
+  ['everything', route('00000000', '0200560A', '00000000')],
+  ['what goes by an address outside of the mesh', route('00012A0A', '010200C0', '00FFFFFF')],
+  ['a line that is no route', 'muster0\tx\ty\n'],
+])('%s is behind nobody', (_, line) => {
+  expect(behind(line)).toEqual({})
+})

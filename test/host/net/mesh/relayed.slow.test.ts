@@ -1,0 +1,224 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import { describe, expect, test, vi } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import { type MeshHost, type MeshIdentity, type MeshLab, makeMeshLab } from './lab.ts'
+
+/** Says nothing about speed. */
+const WAIT = { timeout: 120_000, interval: 50 }
+
+const it = test.extend<{ lab: MeshLab }>({
+  // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
+  lab: async ({}, use) => {
+    const lab = makeMeshLab()
+    try {
+      await use(lab)
+    } finally {
+      await lab.end()
+    }
+  },
+})
+
+describe('two machines between which UDP does not pass', { timeout: 300_000 }, () => {
+  it('are relayed, and direct once UDP passes', async ({ lab }) => {
+    const [a, b] = await pair(lab)
+    await blockUdp(a)
+    start(a, b)
+    await path(a, b, 'relayed')
+    await path(b, a, 'relayed')
+    expect(await a.pings(b.mesh)).toBe(true)
+    await allowUdp(a)
+    await path(a, b, 'direct')
+    await path(b, a, 'direct')
+    expect(await a.pings(b.mesh)).toBe(true)
+  })
+
+  it('keep their connections through the mesh when the path changes', async ({ lab }) => {
+    const [a, b] = await pair(lab)
+    start(a, b)
+    await path(a, b, 'direct')
+    await path(b, a, 'direct')
+    const talk = await conversation(a, b)
+    const goesOn = async (): Promise<void> => {
+      const before = talk.count()
+      await vi.waitFor(() => expect(talk.count()).toBeGreaterThan(before + 20), WAIT)
+    }
+    try {
+      await goesOn()
+      await blockUdp(b)
+      await path(a, b, 'relayed')
+      await path(b, a, 'relayed')
+      await goesOn()
+      await allowUdp(b)
+      await path(a, b, 'direct')
+      await path(b, a, 'direct')
+      await goesOn()
+    } finally {
+      talk.end()
+    }
+  })
+
+  it('find back to each other after a daemon was killed', async ({ lab }) => {
+    const [a, b] = await pair(lab)
+    await blockUdp(a)
+    start(a, b)
+    await path(a, b, 'relayed')
+    await a.kill()
+    startOne(a, [b])
+    await path(a, b, 'relayed')
+    await vi.waitFor(async () => expect(await a.pings(b.mesh)).toBe(true), WAIT)
+  })
+
+  it('are not relayed once one has left the mesh', async ({ lab }) => {
+    const [a, b] = await pair(lab)
+    await blockUdp(a)
+    start(a, b)
+    await path(b, a, 'relayed')
+    a.apply([])
+    await path(b, a, 'none')
+    expect(await b.pings(a.mesh)).toBe(false)
+  })
+})
+
+describe.for(['lan', 'lan6'] as const)(
+  'two machines with a third between them, by %s',
+  { timeout: 300_000 },
+  (by) => {
+    /** @param prepare changes the first host before its daemon starts */
+    const meet = async (
+      lab: MeshLab,
+      prepare: (host: MeshHost) => Promise<void>,
+    ): Promise<[MeshHost, MeshHost, MeshHost]> => {
+      const [a, b] = await pair(lab)
+      await prepare(a)
+      const relay = lab.host(3, await identity())
+      for (const host of [a, b]) {
+        const other = host === a ? b : a
+        await host.exec(`nft 'table inet wall { chain in { type filter hook input priority 0;
+        ip saddr ${other.lan} drop; ip6 saddr ${other.lan6} drop; }; }'`)
+      }
+      startOne(relay, [])
+      for (const [host, other] of [
+        [a, b],
+        [b, a],
+      ] as const) {
+        host.start()
+        host.join([relay], by)
+        host.apply([other.peer()])
+      }
+      await path(a, b, 'relayed')
+      await path(b, a, 'relayed')
+      return [a, b, relay]
+    }
+    /** A full packet has 1,420 bytes, of which 28 are headers. */
+    const isFullAnswered = (from: MeshHost, to: MeshHost): Promise<boolean> =>
+      from.exec(`ping -c 1 -W 1 -s 1392 ${to.mesh}`).then(
+        () => true,
+        () => false,
+      )
+
+    it('get full packets over an MTU of 1400, and smaller ones where fragments are dropped', async ({
+      lab,
+    }) => {
+      const [a, b, relay] = await meet(lab, async (host) => {
+        await host.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
+          nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
+      })
+      // As a router on the way would tell it.
+      await relay.exec(`ip route replace ${b[by]} dev eth0 mtu 1400`)
+      await b.exec('ip link set eth0 mtu 1400')
+      // Until then everything goes over TCP, where packets may have any size.
+      await vi.waitFor(() => {
+        expect([a, b].map((host) => host.facts().peers[0]?.relay?.udp)).toEqual([true, true])
+      }, WAIT)
+      const routeTo = (from: MeshHost, to: MeshHost): Promise<string> => from.exec(`ip route get ${to.mesh}`)
+      await vi.waitFor(async () => expect(await routeTo(b, a)).toContain('mtu'), WAIT)
+      await vi.waitFor(async () => expect(await isFullAnswered(a, b)).toBe(true), WAIT)
+      await vi.waitFor(async () => expect(await isFullAnswered(b, a)).toBe(true), WAIT)
+      expect(await routeTo(a, b)).not.toContain('mtu')
+    })
+  },
+)
+
+it('a direct path in use gets smaller packets when its line begins to lose long ones', async ({ lab }) => {
+  const [a, b] = await pair(lab)
+  start(a, b)
+  await path(a, b, 'direct')
+  const sendFull = (): Promise<string> => a.exec(`ping -c 1 -W 1 -s 1392 ${b.mesh}`)
+  await vi.waitFor(sendFull, WAIT)
+  // muster's own probe goes to this port, and comes back refused.
+  await vi.waitFor(
+    async () => expect(await b.exec('nstat -az UdpNoPorts')).toMatch(/Ports +([2-9]|\d\d)/),
+    WAIT,
+  )
+  await b.exec(`nft 'add table inet line; add chain inet line in { type filter hook input priority 0; }'
+    nft add rule inet line in iifname eth0 meta l4proto udp meta length gt 1400 drop`)
+  await expect(sendFull()).rejects.toThrow()
+  await vi.waitFor(sendFull, WAIT)
+  expect(await a.exec(`ip route get ${b.mesh}`)).toContain('mtu 1280')
+}, 300_000)
+
+/**
+ * Ten numbers a second through the mesh, over one TCP connection; `to` sends each back. Counts those that
+ * came back in order.
+ */
+async function conversation(from: MeshHost, to: MeshHost): Promise<{ count(): number; end(): void }> {
+  const server = `require('net').createServer((s) => s.pipe(s)).listen(9, '${to.mesh}', () => console.log('on'))`
+  const client = `const s = require('net').connect(9, '${to.mesh}'); let n = 0; let text = ''
+    setInterval(() => s.write(++n + '\\n'), 100)
+    s.on('data', (data) => { text += data; const lines = text.split('\\n'); text = lines.pop(); console.log(lines.join('\\n')) })
+    s.on('close', () => process.exit(1))`
+  const run = (host: MeshHost, script: string) =>
+    spawn('ip', ['netns', 'exec', host.namespace, process.execPath, '-e', script], {
+      stdio: ['ignore', 'pipe', 'inherit'],
+    })
+  const serving = run(to, server)
+  await once(serving.stdout, 'data')
+  const talking = run(from, client)
+  let count = 0
+  createInterface({ input: talking.stdout }).on('line', (line) => {
+    if (Number(line) === count + 1) count += 1
+  })
+  return {
+    count: () => count,
+    end: () => {
+      talking.kill()
+      serving.kill()
+    },
+  }
+}
+
+async function identity(): Promise<MeshIdentity> {
+  const key = await generateKeyPair('Ed25519')
+  return { id: nodeId(peerIdFromPrivateKey(key).toString()), key: privateKeyToProtobuf(key) }
+}
+
+async function pair(lab: MeshLab): Promise<[MeshHost, MeshHost]> {
+  return [lab.host(1, await identity()), lab.host(2, await identity())]
+}
+
+function start(...hosts: readonly MeshHost[]): void {
+  for (const host of hosts)
+    startOne(
+      host,
+      hosts.filter((other) => other !== host),
+    )
+}
+
+function startOne(host: MeshHost, others: readonly MeshHost[]): void {
+  host.start()
+  host.join(others)
+  host.apply(others.map((other) => other.peer()))
+}
+
+const blockUdp = (host: MeshHost): Promise<string> =>
+  host.exec(`nft 'add table inet wall; add chain inet wall in { type filter hook input priority 0; }'
+    nft add rule inet wall in iifname eth0 meta l4proto udp drop`)
+
+const allowUdp = (host: MeshHost): Promise<string> => host.exec('nft delete table inet wall')
+
+const path = (from: MeshHost, to: MeshHost, kind: string): Promise<void> =>
+  vi.waitFor(() => expect(from.facts().peers.find(({ id }) => id === to.peer().id)?.path).toBe(kind), WAIT)

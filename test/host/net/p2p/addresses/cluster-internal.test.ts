@@ -1,0 +1,151 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it } from 'vitest'
+import type { ClusterSettings } from '../../../../../src/core/base/settings.ts'
+import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import { clusterCidrs } from '../../../../../src/host/distribution/cluster-cidrs.ts'
+import {
+  announcedAddresses,
+  clusterInternalBy,
+  clusterInternalNow,
+} from '../../../../../src/host/net/p2p/addresses/cluster-internal.ts'
+import {
+  addressesOn,
+  type Interfaces,
+  isPodInterface,
+  isVirtualInterface,
+} from '../../../../../src/host/net/p2p/addresses/interfaces.ts'
+import { PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
+
+const CLUSTER: ClusterSettings = {
+  servers: 'auto',
+  admission: 'open',
+  promote: 'founders',
+  replaceAfterMs: 0,
+  operators: [],
+  maxNodes: 512,
+  vpnMode: 'wireguard',
+  vpnCidr: '10.86.0.0/16',
+  distribution: 'k3s',
+  k3s: plainKubernetes(),
+}
+const held = (name: string, address: string, bits: number): Interfaces => ({
+  [name]: [
+    {
+      address,
+      cidr: `${address}/${bits}`,
+      netmask: '',
+      mac: '',
+      internal: false,
+      family: 'IPv4',
+    },
+  ],
+})
+const LAN = { ...held('eth0', '192.168.1.5', 24), ...held('cni0', '10.42.1.1', 24) }
+const inside = (changes: Partial<ClusterSettings>, interfaces: Interfaces = LAN) =>
+  clusterInternalBy({ ...CLUSTER, ...changes }, clusterCidrs, () => interfaces)
+
+describe('an address that exists only because the cluster does', () => {
+  it('is one as soon as the plan says so, without a new start of the daemon', () => {
+    const kubevip = {
+      eip: '192.168.1.99',
+      interface: null,
+      mode: 'manifest',
+      version: 'v1',
+      image: 'i',
+    } as const
+    let plan = { index: 1, settings: CLUSTER }
+    const isInside = clusterInternalNow(() => plan, clusterCidrs)
+    expect(isInside(kubevip.eip)).toBe(false)
+    plan = { index: 2, settings: { ...CLUSTER, k3s: { ...plainKubernetes(), kubevip } } }
+    expect(isInside(kubevip.eip)).toBe(true)
+  })
+
+  it.each([
+    ['of the mesh', '10.86.0.4', {}],
+    ['of flannel on another machine', '10.42.2.0', {}],
+    ['of a Service', '10.43.0.1', {}],
+    ['of a Service, without a mesh', '10.43.0.1', { vpnMode: 'none' }],
+    ['of pods of k0s', '10.244.1.1', { distribution: 'k0s' }],
+    ['of a Service of k0s', '10.111.0.1', { distribution: 'k0s' }],
+  ] as const)('is one %s: %s', (_what, ip, changes) => {
+    expect(inside(changes)(ip)).toBe(true)
+  })
+
+  it('is one of the ranges that people chose, also of IPv6, and then none of the usual ones', () => {
+    const args = ['--cluster-cidr=10.20.0.0/16,fd20::/56', '--service-cidr', '10.21.0.0/16']
+    const chosen = inside({ k3s: { ...plainKubernetes(), server: { ...plainKubernetes().server, args } } })
+    expect(['10.20.3.0', 'fd20::7', '10.21.0.1'].map(chosen)).toEqual([true, true, true])
+    expect(chosen('10.42.2.0')).toBe(false)
+  })
+
+  it('is the one that kube-vip moves from server to server', () => {
+    const kubevip = {
+      eip: '192.168.1.99',
+      interface: null,
+      mode: 'manifest',
+      version: 'v1',
+      image: 'i',
+    } as const
+    const moved = inside({ k3s: { ...plainKubernetes(), kubevip } })
+    expect([moved('192.168.1.99'), moved('192.168.1.98')]).toEqual([true, false])
+  })
+
+  it('is none where the local network has the range of pods: for people to be told, machines must find each other', () => {
+    const taken = inside({}, held('eth0', '10.42.0.7', 24))
+    expect([taken('10.42.0.8'), taken('10.42.2.9'), taken('10.43.0.1')]).toEqual([false, false, true])
+  })
+
+  it('is none where no Kubernetes is', () => {
+    for (const distribution of ['none', 'etcd'] as const)
+      expect(inside({ distribution, k3s: null })('10.42.2.0')).toBe(false)
+  })
+
+  it('is announced to nobody, and neither dialled nor remembered, whoever names it', () => {
+    const own = ['/ip4/10.42.1.0/tcp/7946', '/ip4/192.0.2.5/tcp/7946'].map((text) => multiaddr(text))
+    expect(announcedAddresses(own, inside({})).map(String)).toEqual(['/ip4/192.0.2.5/tcp/7946'])
+    const moved = {
+      eth0: [...(held('eth0', '192.0.2.5', 24).eth0 ?? []), ...(held('eth0', '192.0.2.99', 32).eth0 ?? [])],
+    }
+    const both = ['/ip4/192.0.2.99/tcp/7946', '/ip4/192.0.2.5/tcp/7946'].map((text) => multiaddr(text))
+    expect(announcedAddresses(both, inside({}), moved).map(String)).toEqual(['/ip4/192.0.2.5/tcp/7946'])
+    const alone = held('eth0', '192.0.2.99', 32)
+    expect(announcedAddresses(both, inside({}), alone)).toHaveLength(2)
+    const containers = { ...held('eth0', '169.254.7.5', 16), ...held('docker0', '172.17.0.1', 16) }
+    const here = ['/ip4/172.17.0.1/tcp/7946', '/ip4/169.254.7.5/tcp/7946'].map((text) => multiaddr(text))
+    expect(announcedAddresses(here, inside({}), containers)).toHaveLength(2)
+    const targets = new PeerStore('self', () => true, inside({}))
+    expect(targets.learn('peer', ['/ip4/10.42.2.0/tcp/7946'])).toBeNull()
+    targets.learn('peer', ['/ip4/10.42.2.0/tcp/7946', '/ip4/192.0.2.6/tcp/7946'])
+    expect(targets.known()).toEqual([{ id: 'peer', addresses: ['/ip4/192.0.2.6/tcp/7946'] }])
+  })
+})
+
+describe('an interface', () => {
+  it('of a network of pods is known by its name, whatever its range is', () => {
+    const names = [
+      'flannel.1',
+      'cni0',
+      'cilium_host',
+      'cali12ab',
+      'vxlan.calico',
+      'kube-bridge',
+      'kube-ipvs0',
+      'tunl0',
+      'wireguard.cali',
+      'wg-v6.cali',
+      'vxlan-v6.calico',
+      'ovn0',
+      'kilo0',
+    ]
+    expect(names.filter((name) => !isPodInterface(name))).toEqual([])
+    expect(['eth0', 'br0', 'br-lan', 'wlan0', 'docker0', 'muster0', 'tun0'].filter(isPodInterface)).toEqual(
+      [],
+    )
+    expect([...addressesOn(isPodInterface, LAN)]).toEqual(['10.42.1.1'])
+  })
+
+  it('of a container engine leads to nobody; a bridge of a person’s own does', () => {
+    expect(['docker0', 'br-0123456789ab', 'virbr0', 'veth12'].filter(isVirtualInterface)).toHaveLength(4)
+    expect(['br-lan', 'br0', 'bond0'].filter(isVirtualInterface)).toEqual([])
+  })
+})

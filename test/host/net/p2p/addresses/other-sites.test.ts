@@ -1,0 +1,60 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { expect, it } from 'vitest'
+import { nodeId } from '../../../../../src/core/base/ids.ts'
+import { ServersElsewhere } from '../../../../../src/host/net/p2p/addresses/other-sites.ts'
+import type { Network } from '../../../../../src/host/net/p2p/network.ts'
+import { node, readyStatus } from '../../../api/fixtures.ts'
+
+/** The connection to each server. */
+type Ways = readonly ({ readonly via: string } | { readonly dialledAt: string | null } | null)[]
+
+/** By the last of these looks, ten minutes apart. */
+function judged(...looks: readonly Ways[]): boolean {
+  const elsewhere = new ServersElsewhere()
+  const results = looks.map((ways, i) => {
+    const nodes = ways.map((_, server) => node(server + 1))
+    const wayOf = (peer: string) => ways[nodes.findIndex(({ id }) => id === peer)] ?? null
+    const network: Pick<Network, 'routeTo' | 'dialledAt'> = {
+      routeTo: (peer) => {
+        const way = wayOf(peer)
+        return way && { via: 'via' in way ? nodeId(way.via) : null, rttMs: null }
+      },
+      dialledAt: (peer) => {
+        const way = wayOf(peer)
+        return way && 'dialledAt' in way && way.dialledAt !== null
+          ? multiaddr(`/ip4/${way.dialledAt}/tcp/7946`)
+          : null
+      },
+    }
+    const { self } = readyStatus()
+    return elsewhere.allServersRemote(
+      network,
+      { self, nodes: [node(0), ...nodes, node(8, { role: 'agent' })] },
+      i * 600_000,
+    )
+  })
+  return results.at(-1) === true
+}
+
+it.each<[string, Ways, boolean]>([
+  ['at a public address, and behind a relay', [{ dialledAt: '198.51.100.7' }, { via: 'x' }], true],
+  ['in the same network', [{ dialledAt: '192.168.1.11' }], false],
+  [
+    'in another network that routes lead to',
+    [{ dialledAt: '10.2.0.1' }, { dialledAt: '198.51.100.7' }],
+    false,
+  ],
+  ['where they can dial this machine', [{ dialledAt: null }], false],
+  ['nobody knows where', [null, null], false],
+  ['of which one is still off', [{ via: 'x' }, null], false],
+  ['that are no others', [], false],
+])('servers %s', (_, ways, areElsewhere) => {
+  expect(judged(ways)).toBe(areElsewhere)
+})
+
+it('a server that reboots counts as where it was', () => {
+  const far = { via: 'x' }
+  expect(judged([far, far], [far, null])).toBe(true)
+  expect(judged([far, { dialledAt: null }], [far, null])).toBe(false)
+  expect(judged([far, null], [far, null]), 'and one that never comes counts no more').toBe(true)
+})

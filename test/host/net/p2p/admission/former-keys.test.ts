@@ -1,0 +1,37 @@
+import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import {
+  type NetworkKey,
+  readFormerKeys,
+  saveFormerKeys,
+} from '../../../../../src/host/net/p2p/admission/former-keys.ts'
+
+let directory: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-keys-'))
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+const key = (n: number): NetworkKey => ({
+  psk: Buffer.alloc(32, n),
+  mdnsTag: `_m${n.toString(16).padStart(12, '0')}._udp.local`,
+})
+
+it('the keys of former tokens are kept, each once, the newest eight, for root alone', async () => {
+  expect(readFormerKeys(directory)).toEqual([])
+  await saveFormerKeys(directory, [key(1), key(2), key(1)])
+  expect(readFormerKeys(directory)).toEqual([key(1), key(2)])
+  expect(statSync(join(directory, 'former-keys.json')).mode & 0o777).toBe(0o600)
+  await saveFormerKeys(
+    directory,
+    Array.from({ length: 10 }, (_, n) => key(n)),
+  )
+  expect(readFormerKeys(directory)).toEqual(Array.from({ length: 8 }, (_, n) => key(n + 2)))
+})
+
+it('a file that is not muster’s gives no key', () => {
+  writeFileSync(join(directory, 'former-keys.json'), '[{"psk":"short","mdnsTag":"x"}]')
+  expect(readFormerKeys(directory)).toEqual([])
+})

@@ -1,0 +1,15 @@
+import { expect, it } from 'vitest'
+import { Keyring } from '../../../../../src/host/net/p2p/admission/keyring.ts'
+import { pskOf } from '../peers.ts'
+
+it('a connection under a former key is no sign that the newest one is worth nothing', () => {
+  const [former, newest] = [{ timeline: {} }, { timeline: {} }]
+  const keyring = new Keyring(pskOf(1))
+  keyring.renew(pskOf(2))
+  keyring.note(former, pskOf(1))
+  keyring.note(newest, pskOf(2))
+  expect([former, newest].map((each) => keyring.isNewest(each))).toEqual([false, true])
+  expect([former, newest].map((each) => keyring.isFormer(each))).toEqual([true, false])
+  keyring.outdate()
+  expect([former, newest].map((each) => keyring.isFormer(each))).toEqual([true, true])
+})

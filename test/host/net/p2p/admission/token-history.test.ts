@@ -1,0 +1,64 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { digest } from '../../../../../src/core/base/ids.ts'
+import { Secret } from '../../../../../src/core/base/secret.ts'
+import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../../src/core/base/token.ts'
+import { readFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
+import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
+import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
+
+const genesis = digest('a'.repeat(64))
+const networkId = digest('b'.repeat(64))
+const secret = new Uint8Array(32).fill(2)
+const first = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
+const second = rotatedToken(first, secret, genesis, networkId)
+
+let directory: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-token-'))
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+const joined = async () => {
+  const token = new TokenHistory(first, networkId, directory)
+  const network = { renew: vi.fn(async () => undefined), markTokenOutdated: vi.fn() }
+  await token.join(network)
+  return { token, network }
+}
+
+it('that was never rotated is the configuration’s', async () => {
+  const { token, network } = await joined()
+  expect(token.newest()).toBe(first)
+  expect(token.shown()).toEqual({ generation: 0, token: null })
+  expect(token.problems()).toEqual([])
+  expect(network.renew).not.toHaveBeenCalled()
+})
+
+it('is the new one after a rotation, and the former key is kept for members that missed it', async () => {
+  const { token, network } = await joined()
+  token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
+  expect(token.newest()).toEqual(second)
+  expect(token.shown()).toEqual({ generation: 1, token: encodeToken(second) })
+  expect(token.problems()).toEqual([FORMER_TOKEN])
+  const { psk, mdnsTag } = deriveKeys(second)
+  await vi.waitFor(() => expect(network.renew).toHaveBeenCalledWith(psk.reveal(), mdnsTag))
+  const tags = [first, second].map((one) => deriveKeys(one).mdnsTag)
+  await vi.waitFor(() => expect(readFormerKeys(directory).map((key) => key.mdnsTag)).toEqual(tags))
+})
+
+it('that was rotated out, with a new one that is not known here, admits only members', async () => {
+  const { token, network } = await joined()
+  token.rotate({ generation: 1, genesis, secret: null })
+  expect(token.newest()).toBeNull()
+  expect(token.keys().isOutdated).toBe(true)
+  expect(token.shown()).toEqual({ generation: 1, token: null })
+  expect(network.markTokenOutdated).toHaveBeenCalledOnce()
+})
+
+it('of a rotation before the network was there is what the network begins with', () => {
+  const token = new TokenHistory(first, networkId, directory)
+  token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
+  expect(token.keys().mdnsTag).toBe(deriveKeys(second).mdnsTag)
+})

@@ -1,0 +1,47 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { preferredConnection } from '../../../../../src/host/net/p2p/connections/connections.ts'
+
+describe('of several connections between two peers', () => {
+  const connection = fc.record({ byA: fc.boolean(), at: fc.nat(2_000) })
+
+  it('both keep the same one when they dialled each other at the same moment', () => {
+    fc.assert(
+      fc.property(fc.array(connection, { minLength: 1, maxLength: 2 }), fc.nat(200), (dials, skew) => {
+        const [first, second] = dials
+        fc.pre(second === undefined || first?.byA !== second.byA)
+        const seenBy = (isA: boolean) =>
+          dials.map(({ byA, at }, index) => ({
+            index,
+            direct: true,
+            status: 'open' as const,
+            direction: byA === isA ? ('outbound' as const) : ('inbound' as const),
+            timeline: { open: at + (isA ? 0 : skew) },
+          }))
+        const keptByA = preferredConnection('a', 'b', seenBy(true))
+        const keptByB = preferredConnection('b', 'a', seenBy(false))
+        expect(keptByA?.index).toBe(keptByB?.index)
+      }),
+    )
+  })
+
+  it('the newest counts if they were dialled apart, and a closed one never', () => {
+    const old = { direct: true, status: 'open', direction: 'outbound', timeline: { open: 0 } } as const
+    const young = { direct: true, status: 'open', direction: 'inbound', timeline: { open: 60_000 } } as const
+    expect(preferredConnection('a', 'b', [old, young])).toBe(young)
+    expect(preferredConnection('a', 'b', [old, { ...young, status: 'closed' }])).toBe(old)
+    expect(preferredConnection('a', 'b', [])).toBeNull()
+  })
+
+  it('a relayed one counts only without a direct one', () => {
+    const direct = { direct: true, status: 'open', direction: 'inbound', timeline: { open: 0 } } as const
+    const relayed = { direct: false, status: 'open', direction: 'outbound', timeline: { open: 100 } } as const
+    for (const [self, peer] of [
+      ['a', 'b'],
+      ['b', 'a'],
+    ] as const) {
+      expect(preferredConnection(self, peer, [direct, relayed])).toBe(direct)
+      expect(preferredConnection(self, peer, [{ ...direct, status: 'closed' }, relayed])).toBe(relayed)
+    }
+  })
+})

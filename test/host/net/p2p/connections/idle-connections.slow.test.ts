@@ -1,0 +1,29 @@
+/** The wall clock moves by an hour; the connections are real. */
+import { afterEach, expect, it, vi } from 'vitest'
+import { eventually } from '../../../../eventually.ts'
+import { makePeers, type TestPeer } from '../peers.ts'
+
+const peers = makePeers()
+afterEach(async () => {
+  vi.useRealTimers()
+  await peers.end()
+})
+
+/** Twice what each machine makes unasked. */
+const STAY = 16
+
+it('idle relayed connections are closed, except the one with the leader', async () => {
+  const relay = await peers.start()
+  const behind = (leader: string | null = null): Promise<TestPeer> =>
+    peers.start({ listen: [], peers: [relay.address], leader: () => leader })
+  const first = await behind()
+  const home = await behind(first.id)
+  const others = [first]
+  while (others.length < STAY + 4) others.push(await behind())
+  for (const other of others) other.network.dial(home.id, [])
+  const relayed = (): string[] => home.network.connected().filter((id) => id !== relay.id)
+  await eventually(() => expect(relayed()).toHaveLength(others.length))
+  vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
+  await eventually(() => expect(relayed().length).toBeLessThanOrEqual(STAY))
+  expect(home.network.connected()).toEqual(expect.arrayContaining([first.id, relay.id]))
+})

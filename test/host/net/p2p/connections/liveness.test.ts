@@ -1,0 +1,133 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import {
+  ANSWER_MS,
+  DEAD_MS,
+  excusedMs,
+  IDLE_DEAD_MS,
+  IDLE_MS,
+  LATER_ANSWER_MS,
+  LATER_DEAD_MS,
+  Liveness,
+} from '../../../../../src/host/net/p2p/connections/liveness.ts'
+
+describe('liveness', () => {
+  it('never takes a living peer for dead, whoever sends and however often', () => {
+    const speech = fc.array(fc.record({ by: fc.constantFrom('a', 'b'), after: fc.nat(40_000) }), {
+      maxLength: 30,
+    })
+    fc.assert(
+      fc.property(speech, fc.nat(1_000), (said, delayMs) => {
+        const sides = { a: new Liveness(), b: new Liveness() }
+        sides.a.begin('b', 0)
+        sides.b.begin('a', 0)
+        const underWay: { to: 'a' | 'b'; by: 'a' | 'b'; isEmpty: boolean; at: number }[] = []
+        const speak = (by: 'a' | 'b', isEmpty: boolean, now: number): void => {
+          const to = by === 'a' ? 'b' : 'a'
+          sides[by].sent(to, isEmpty, now)
+          underWay.push({ to, by, isEmpty, at: now + delayMs })
+        }
+        let next = 0
+        let at = said[0]?.after ?? 0
+        for (let now = 0; now < 600_000; now += 500) {
+          while (underWay[0] !== undefined && underWay[0].at <= now) {
+            const { to, by, isEmpty } = underWay.shift() as (typeof underWay)[0]
+            sides[to].heard(by, isEmpty, now)
+          }
+          for (; next < said.length && at <= now; next += 1, at += said[next]?.after ?? 0) {
+            speak(said[next]?.by ?? 'a', false, now)
+          }
+          for (const by of ['a', 'b'] as const) if (sides[by].owed(now).length > 0) speak(by, true, now)
+          expect([...sides.a.dead(now), ...sides.b.dead(now)]).toEqual([])
+        }
+      }),
+      { numRuns: 50 },
+    )
+  })
+
+  it('costs two idle peers one empty frame a minute each', () => {
+    const liveness = new Liveness()
+    liveness.begin('b', 0)
+    let empty = 0
+    for (let now = 0; now <= 10 * IDLE_MS; now += 1_000) {
+      if (now % IDLE_MS === 0) liveness.heard('b', true, now)
+      if (liveness.owed(now).length === 0) continue
+      empty += 1
+      liveness.sent('b', true, now)
+    }
+    expect(empty).toBe(10)
+  })
+
+  it('costs nothing for a message that is answered by another', () => {
+    const liveness = new Liveness()
+    liveness.begin('b', 0)
+    for (let now = 0; now < 20_000; now += 1_000) {
+      liveness.heard('b', false, now)
+      liveness.sent('b', false, now + 10)
+      expect(liveness.owed(now + 990)).toEqual([])
+    }
+    liveness.heard('b', false, 20_000)
+    expect(liveness.owed(20_000 + ANSWER_MS)).toEqual(['b'])
+  })
+
+  /** The leader answers at once. */
+  const beaten = (): { agent: Liveness; leader: Liveness } => {
+    const [agent, leader] = [new Liveness(), new Liveness()]
+    agent.begin('leader', 0)
+    leader.begin('agent', 0)
+    agent.sent('leader', false, 0)
+    leader.heard('agent', false, 0)
+    leader.sent('agent', false, 0)
+    agent.heard('leader', false, 0)
+    return { agent, leader }
+  }
+
+  it('needs no answer to an answer before the next message', () => {
+    const { agent, leader } = beaten()
+    expect([agent.owed(LATER_ANSWER_MS - 1), leader.dead(LATER_DEAD_MS - 1)]).toEqual([[], []])
+    expect([agent.owed(LATER_ANSWER_MS), leader.dead(LATER_DEAD_MS)]).toEqual([['leader'], ['agent']])
+  })
+
+  it('needs an answer to the next message, and soon', () => {
+    const { agent, leader } = beaten()
+    agent.sent('leader', false, 4_000)
+    leader.heard('agent', false, 4_000)
+    expect(leader.owed(4_000 + ANSWER_MS)).toEqual(['agent'])
+    expect(agent.dead(4_000 + DEAD_MS)).toEqual(['leader'])
+  })
+
+  it('takes a peer for dead after five seconds without an answer, or two and a half minutes without anything', () => {
+    const liveness = new Liveness()
+    liveness.begin('b', 0)
+    expect(liveness.dead(IDLE_DEAD_MS - 1)).toEqual([])
+    expect(liveness.dead(IDLE_DEAD_MS)).toEqual(['b'])
+    liveness.begin('b', 0)
+    liveness.sent('b', false, 1_000)
+    liveness.sent('b', false, 4_000)
+    expect(liveness.dead(1_000 + DEAD_MS - 1)).toEqual([])
+    expect(liveness.dead(1_000 + DEAD_MS)).toEqual(['b'])
+  })
+
+  it('blames no peer after this process was suspended', () => {
+    const liveness = new Liveness()
+    liveness.begin('b', 0)
+    liveness.sent('b', false, 1_000)
+    liveness.excuse(excusedMs(3_600_000))
+    expect(liveness.dead(3_602_000)).toEqual([])
+    expect(liveness.dead(3_602_000 + DEAD_MS)).toEqual(['b'])
+  })
+
+  it('gives peers more time on a busy machine, and still notices a dead one', () => {
+    /** Looks until a silent peer is dead, if each comes so late. */
+    const looksUntilDead = (lateMs: number): number => {
+      const liveness = new Liveness()
+      liveness.begin('b', 0)
+      liveness.sent('b', false, 0)
+      for (let looks = 1; ; looks++) {
+        liveness.excuse(excusedMs(lateMs))
+        if (liveness.dead(looks * (1_000 + lateMs)).length > 0) return looks
+      }
+    }
+    expect([0, 10, 100, 500, 60_000].map(looksUntilDead)).toEqual([5, 5, 9, 20, 20])
+  })
+})

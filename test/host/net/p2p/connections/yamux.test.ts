@@ -1,0 +1,84 @@
+import type { Stream } from '@libp2p/interface'
+import { multiaddrConnectionPair } from '@libp2p/utils'
+import { describe, expect, it } from 'vitest'
+import { until } from '../../../../../lab/machines/until.ts'
+import { frugalYamux, widenWindow } from '../../../../../src/host/net/p2p/connections/yamux.ts'
+
+interface Pair {
+  readonly stream: Stream
+  /** By the other end. */
+  received(): number
+  /** The other end, once it is there. */
+  far(): Stream | null
+  /** Of any kind, from the other end. */
+  answers(): number
+}
+
+async function connect(): Promise<Pair> {
+  const [here, there] = multiaddrConnectionPair()
+  const [near, far] = [frugalYamux()().createStreamMuxer(here), frugalYamux()().createStreamMuxer(there)]
+  let received = 0
+  let answers = 0
+  let other: Stream | null = null
+  here.addEventListener('message', () => {
+    answers += 1
+  })
+  far.addEventListener('stream', ({ detail }) => {
+    other = detail
+    detail.addEventListener('message', ({ data }) => {
+      received += data.byteLength
+    })
+  })
+  const stream = await near.createStream()
+  return { stream, received: () => received, far: () => other, answers: () => answers }
+}
+
+describe('the multiplexer', () => {
+  it('does not answer small messages', async () => {
+    const { stream, received, answers } = await connect()
+    for (let i = 1; i <= 100; i++) {
+      stream.send(new Uint8Array(100))
+      await until('a message', () => received() === i * 100, { everyMs: 1 })
+    }
+    // One answers the opening of the stream.
+    expect(answers()).toBeLessThanOrEqual(2)
+  })
+
+  it('updates the window before it is used up, as long as data comes', async () => {
+    const { stream, received, answers } = await connect()
+    const piece = new Uint8Array(64 * 1024)
+    for (let i = 1; i <= 160; i++) {
+      if (!stream.send(piece)) await until('room', () => !stream.writableNeedsDrain, { everyMs: 1 })
+    }
+    await until('all of ten megabytes', () => received() === 160 * piece.length, { everyMs: 1 })
+    expect(answers()).toBeGreaterThan(30)
+  })
+
+  it('takes a mebibyte at once on a stream that was widened', async () => {
+    const { stream, far } = await connect()
+    stream.send(new Uint8Array(1))
+    const other = await until('the other end', () => far(), { everyMs: 1 })
+    widenWindow(other)
+    other.pause()
+    stream.send(new Uint8Array(4 * 1024 * 1024))
+    await until('a window', () => other.readBufferLength >= 1024 * 1024, { everyMs: 1 })
+    expect(other.readBufferLength).toBeLessThan(2 * 1024 * 1024)
+  })
+
+  it('keeps the window closed if the reader pauses again while it resumes', async () => {
+    const { stream, received, far } = await connect()
+    stream.send(new Uint8Array(1))
+    const other = await until('the other end', () => far(), { everyMs: 1 })
+    await until('the first byte', () => received() === 1, { everyMs: 1 })
+    other.pause()
+    other.addEventListener('message', () => other.pause())
+    const window = 256 * 1024
+    stream.send(new Uint8Array(8 * window))
+    await until('a window', () => other.readBufferLength === window, { everyMs: 1 })
+    other.resume()
+    expect(received()).toBe(1 + window)
+    expect(other).toMatchObject({ readStatus: 'paused', recvWindowCapacity: 0 })
+    other.resume()
+    await until('the next window', () => other.readBufferLength > 0, { everyMs: 1 })
+  })
+})

@@ -1,0 +1,37 @@
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { startAdaptivePolling } from '../../../../../src/host/net/p2p/dialling/adaptive-polling.ts'
+
+beforeEach(() => {
+  vi.useFakeTimers()
+})
+afterEach(() => {
+  vi.useRealTimers()
+})
+
+it('polls often while there is work, rarely without, and soon again when woken', () => {
+  let hasWork = true
+  let count = 0
+  const during = (ms: number): number => {
+    const before = count
+    vi.advanceTimersByTime(ms)
+    return count - before
+  }
+  const rounds = startAdaptivePolling(
+    () => {
+      count += 1
+      return hasWork
+    },
+    100,
+    10_000,
+  )
+  expect(during(1_000)).toBe(10)
+  hasWork = false
+  expect(during(30_000)).toBeLessThanOrEqual(4)
+  rounds.wake()
+  vi.advanceTimersByTime(60)
+  rounds.wake()
+  expect(during(60)).toBe(1)
+  rounds.stop()
+  rounds.wake()
+  expect(during(60_000)).toBe(0)
+})

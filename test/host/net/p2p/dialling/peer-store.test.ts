@@ -1,0 +1,82 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { dialOrder, PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
+
+beforeEach(() => void vi.useFakeTimers())
+afterEach(() => vi.useRealTimers())
+
+const LAN = '/ip4/192.0.2.5/tcp/7946'
+const ofNight = (night: number): string => `/ip6/2001:db8:${night}::5/tcp/7946`
+
+it('a peer that is renumbered every night is stored with its newest addresses, also after months', () => {
+  const targets = new PeerStore(
+    'self',
+    () => true,
+    () => false,
+  )
+  for (let night = 1; night <= 100; night++) {
+    targets.learn('peer', [LAN, ofNight(night)])
+    vi.advanceTimersByTime(24 * 60 * 60_000)
+  }
+  const [known] = targets.known()
+  expect(known?.addresses).toHaveLength(16)
+  expect(known?.addresses.slice(0, 3)).toEqual([LAN, ofNight(100), ofNight(99)])
+  const [target] = targets.all()
+  expect(target && dialOrder(target).slice(0, 2).map(String)).toEqual([LAN, ofNight(100)])
+  // It was told in vain for a while.
+  for (const place of target?.addresses.values() ?? []) place.failedAt = performance.now()
+  expect(targets.learn('peer', [LAN, ofNight(101)])?.isNew).toBe(true)
+  expect(targets.known()[0]?.addresses.slice(0, 2)).toEqual([LAN, ofNight(101)])
+})
+
+it('the address where a peer was last reached is kept, beside any number that it announces', () => {
+  const targets = new PeerStore(
+    'self',
+    () => true,
+    () => false,
+  )
+  const router = '/ip4/198.51.100.7/tcp/7946'
+  const own = (day: number): string[] =>
+    Array.from({ length: 16 }, (_, n) => `/ip4/172.${n + 100}.${day}.1/tcp/7946`)
+  targets.learn('peer', [router])
+  targets.prove('peer', router)
+  for (let day = 1; day <= 3; day++) {
+    vi.advanceTimersByTime(1_000)
+    targets.learn('peer', own(day))
+  }
+  expect(targets.known()[0]?.addresses).toEqual([router, ...own(3).slice(0, 15)])
+  const [target] = targets.all()
+  expect(target && dialOrder(target).map(String)[0]).toBe(router)
+})
+
+it('one answering port of a configured host is enough, unless it is this machine’s own', () => {
+  const targets = new PeerStore(
+    'self',
+    (peer) => peer === 'other',
+    () => false,
+  )
+  for (const port of [7946, 7947])
+    targets.write(`home.example:${port}`, multiaddr(`/dns/home.example/tcp/${port}`))
+  const [first, second] = targets.all()
+  if (first === undefined || second === undefined) throw new Error('they are not known')
+  first.peer = 'self'
+  expect(targets.isHostConnected(second)).toBe(false)
+  first.peer = 'other'
+  expect(targets.isHostConnected(second)).toBe(true)
+})
+
+it('a connected machine is not missing if another of its addresses is unreachable', () => {
+  const targets = new PeerStore(
+    'self',
+    (peer) => peer === 'rented',
+    () => false,
+  )
+  targets.write('[2001:db8::1]:7946', multiaddr('/ip6/2001:db8::1/tcp/7946'))
+  targets.write('shop.example', multiaddr('/dns/shop.example/tcp/7946'))
+  const [six, name] = targets.all()
+  if (six === undefined || name === undefined) throw new Error('they are not known')
+  expect([six, name].map((target) => targets.isHostConnected(target))).toEqual([false, false])
+  targets.learn('rented', ['/ip4/192.0.2.1/tcp/7946', '/ip6/2001:db8::1/tcp/7946'])
+  name.resolved = ['192.0.2.1']
+  expect([six, name].map((target) => targets.isHostConnected(target))).toEqual([true, true])
+})

@@ -1,0 +1,113 @@
+import { afterAll, describe, expect, it, vi } from 'vitest'
+import { withAllAddresses } from '../../../../../src/host/net/p2p/discovery/mdns.ts'
+import { multicastInterfaces } from '../../../../../src/host/net/p2p/discovery/mdns-interfaces.ts'
+import { multicastProblem } from '../../../../../src/host/net/p2p/discovery/mdns-problems.ts'
+import { type AgentHost, makeAgents } from '../agents.ts'
+
+const agents = makeAgents()
+/** Says nothing about speed. */
+const SOON = { timeout: 120_000, interval: 50 }
+afterAll(() => agents.end())
+
+async function untilMet([one, other]: readonly [AgentHost, AgentHost]): Promise<void> {
+  await Promise.all([one.agent.start(), other.agent.start()])
+  await vi.waitFor(() => expect(one.agent.connected()).toEqual([other.agent.id()]), SOON)
+}
+
+it('machines that have only public addresses find each other', { timeout: 300_000 }, async () => {
+  // libp2p takes documentation ranges for private. Nothing leaves the switch.
+  const host = () => agents.host({ network: '44.0.0', token: 11 })
+  await untilMet([await host(), await host()])
+})
+
+it('machines find each other at the addresses that they gave themselves, for want of DHCP', {
+  timeout: 300_000,
+}, async () => {
+  const host = () => agents.host({ network: '169.254.7', token: 14 })
+  await untilMet([await host(), await host()])
+})
+
+describe('a machine with IPv6 only', { timeout: 300_000 }, () => {
+  const withSix = async (token: number): Promise<AgentHost> => {
+    const host = await agents.host({ token, listen: ['0.0.0.0:7946', '[::]:7946'] })
+    host.exec(`ip address add fd78::${host.ip.split('.').at(-1)}/64 dev eth0 nodad`)
+    return host
+  }
+  const withSixAlone = async (token: number): Promise<AgentHost> => {
+    const host = await withSix(token)
+    host.exec('ip -4 address flush dev eth0')
+    return host
+  }
+
+  it('finds another one', async () => {
+    await untilMet([await withSixAlone(15), await withSixAlone(15)])
+  })
+
+  it('finds a dual-stack machine', async () => {
+    await untilMet([await withSixAlone(16), await withSix(16)])
+  })
+})
+
+it('machines find each other on a LAN without a route for multicast', {
+  timeout: 300_000,
+}, async () => {
+  const host = () => agents.host({ hasRoute: false, token: 12 })
+  const [routeless, elsewhere] = [await host(), await host()]
+  elsewhere.exec('ip link add uplink type veth peer name provider')
+  elsewhere.exec('ip address add 10.99.0.1/24 dev uplink')
+  elsewhere.exec('ip link set provider up')
+  elsewhere.exec('ip link set uplink up')
+  elsewhere.exec('ip route add default dev uplink')
+  await untilMet([routeless, elsewhere])
+})
+
+it('a machine is found that no multicast reaches, as behind switches and access points that lose it', {
+  timeout: 300_000,
+}, async () => {
+  const deaf = await agents.host({ token: 13 })
+  deaf.exec(`nft 'add table ip t; add chain ip t c { type filter hook input priority 0; }'`)
+  deaf.exec(`nft 'add rule ip t c ip daddr 224.0.0.0/4 drop'`)
+  await untilMet([deaf, await agents.host({ token: 13 })])
+})
+
+it('an answer with many addresses stays one datagram, and names none twice', () => {
+  const named = { name: '_lab._udp.local', type: 'PTR', data: 'peer._lab._udp.local' } as const
+  const own = Array.from({ length: 50 }, (_, i) => `/ip4/44.0.0.${i}/tcp/7946/p2p/${'x'.repeat(52)}`)
+  const known = { name: named.data, type: 'TXT', data: `dnsaddr=${own[0]}` } as const
+  const texts = withAllAddresses([named, known], own).map(({ data }) => data)
+  expect(new Set(texts).size).toBe(texts.length)
+  expect(texts).toContain(`dnsaddr=${own[1]}`)
+  expect(texts.join('').length).toBeLessThan(1_400)
+})
+
+const on = (address: string, internal = false) => ({
+  ...{ address, internal, cidr: `${address}/24`, netmask: '255.255.255.0', mac: '02:00:00:00:00:01' },
+  ...(address.includes(':') ? { family: 'IPv6' as const, scopeid: 0 } : { family: 'IPv4' as const }),
+})
+
+it('queries leave by each LAN once, and not to containers, pods or the mesh', () => {
+  const interfaces = {
+    lo: [on('127.0.0.1', true), on('::1', true)],
+    eth0: [on('192.168.78.1'), on('192.168.78.2'), on('fe80::1')],
+    wlan0: [on('192.168.79.1')],
+    eth1: [on('fd78::1'), on('fe80::2')],
+    docker0: [on('172.17.0.1')],
+    vnet0: [on('fe80::3')],
+    cni0: [on('10.42.0.1'), on('fe80::4')],
+    muster0: [on('10.77.0.1'), on('fe80::5')],
+  }
+  expect(multicastInterfaces((ip) => ip === '10.77.0.1', interfaces)).toEqual({
+    four: ['192.168.78.1', '192.168.79.1'],
+    six: ['eth1'],
+    anySix: ['eth0', 'eth1'],
+  })
+})
+
+it.each([
+  ['no cable', { lo: [on('127.0.0.1', true)], vnet0: [on('fe80::1')] }, 'network.no-interface'],
+  ['no DHCP', { eth0: [on('fe80::1')] }, 'network.no-address'],
+  ['an address of its own choice', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
+  ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],
+])('a machine with %s says what is in the way of mDNS, if anything is', (_, interfaces, code) => {
+  expect(multicastProblem(['192.168.78.1'], interfaces)?.code).toBe(code)
+})

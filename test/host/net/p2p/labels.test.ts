@@ -1,0 +1,31 @@
+import { multiaddr } from '@multiformats/multiaddr'
+import { expect, it } from 'vitest'
+import { watchNetworkProblems } from '../../../../src/host/net/p2p/network-problems.ts'
+import { eventually } from '../../../eventually.ts'
+
+it('others are told when the machine has another name, or its address another interface', async () => {
+  let labels = ['localhost', 'eth0']
+  let [told, renewed] = [0, 0]
+  const problems = watchNetworkProblems({
+    addresses: () => [multiaddr('/ip4/192.0.2.1/tcp/7946')],
+    labels: () => labels,
+    multicast: {
+      begin: async () => undefined,
+      renew: async () => void renewed++,
+      retag: async () => undefined,
+      error: () => null,
+      end: async () => undefined,
+    },
+    redial: { failing: () => [] },
+    cluster: { isMember: () => false, isWhole: () => false, isOutside: () => false },
+    onAddresses: () => void told++,
+    onMoved: () => undefined,
+  })
+  const changes = [labels, labels, ['rack-1', 'eth0'], ['rack-1', 'br0']]
+  for (const each of changes) {
+    labels = each
+    problems.look()
+  }
+  await eventually(() => expect([told, renewed]).toEqual([3, 2]))
+  problems.stop()
+})

@@ -1,0 +1,54 @@
+import { describe, expect, it } from 'vitest'
+import { CONNECTIONS_KEPT } from '../../../../src/host/net/p2p/connections/connection-limit.ts'
+import { choosePeers } from '../../../../src/host/net/p2p/dialling/redial.ts'
+import { nextPauseMs, shouldAnswer } from '../../../../src/host/net/p2p/discovery/mdns.ts'
+import { pauseMs } from '../../../../src/host/net/p2p/relay/relay-dialling.ts'
+
+describe('in a large cluster', () => {
+  it('a relayed peer is dialled although there are connections enough, and after those that are away', () => {
+    const absent = Array.from({ length: 5 }, (_, id) => ({
+      id,
+      written: null,
+      wantedUntil: id === 4 ? 2 : 0,
+      failure: null,
+    }))
+    const chosen = (room: number, relayedRoom = 8): number[] =>
+      choosePeers(absent, { room, relayedRoom, isRelayed: ({ id }) => id === 3, now: 1 }).map(({ id }) => id)
+    expect([-1, 0].map((room) => chosen(room))).toEqual([
+      [4, 3],
+      [4, 3],
+    ])
+    expect(chosen(1)).toHaveLength(3)
+    expect(chosen(9).toSorted()).toEqual([0, 1, 2, 3, 4])
+    expect(chosen(0, -1)).toEqual([4])
+  })
+
+  it('a wanted peer that was never tried comes before those that do not answer', () => {
+    const failure = { kind: 'unreachable', text: 'no answer' } as const
+    const wanted = [failure, failure, null].map((each, id) => ({
+      id,
+      written: null,
+      wantedUntil: 2,
+      failure: each,
+    }))
+    const chosen = choosePeers(wanted, { room: 0, relayedRoom: 0, isRelayed: () => false, now: 1 })
+    expect(chosen.map(({ id }) => id)).toEqual([2, 0, 1])
+  })
+
+  it('about six answer a newcomer by mDNS, and a node with sixteen peers queries rarely', () => {
+    const dice = Array.from({ length: 1_000 }, (_, i) => i / 1_000)
+    const answering = (on: number, members = on): number => {
+      const peers = Math.min(on, CONNECTIONS_KEPT)
+      return (dice.filter((each) => shouldAnswer(peers, members, each)).length * on) / dice.length
+    }
+    expect([2, 16, 20, 100, 1_000].map((on) => answering(on))).toEqual([2, 6, 6, 6, 6])
+    expect([2, 16, 20].map((on) => answering(on, 1_000))).toEqual([2, 6, 6])
+    expect([0, 1, 15, 16].map((peers) => nextPauseMs(4_000, peers))).toEqual([5_000, 8_000, 8_000, 300_000])
+  })
+
+  it('the more machines are off, the longer each waits for a relay, and never for more than five minutes', () => {
+    const HOUR_MS = 3_600_000
+    expect([3, 50, 250].map((absent) => pauseMs(HOUR_MS, absent))).toEqual([30_000, 250_000, 300_000])
+    expect(pauseMs(0, 250)).toBe(1_000)
+  })
+})

@@ -1,0 +1,114 @@
+import { connect, createServer, type Socket } from 'node:net'
+import type { Connection } from '@libp2p/interface'
+import { multiaddr } from '@multiformats/multiaddr'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import {
+  type FarPeer,
+  type FarPeers,
+  watchFarPeers,
+} from '../../../../../src/host/net/p2p/latency/far-peers.ts'
+import { roundTripsIn } from '../../../../../src/host/net/p2p/latency/kernel-round-trips.ts'
+
+const ended: (() => void)[] = []
+afterEach(() => {
+  vi.useRealTimers()
+  for (const end of ended.splice(0)) end()
+})
+
+/** To the kernel it is near. */
+async function besides(): Promise<Connection> {
+  const server = createServer()
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const address = server.address()
+  if (address === null || typeof address === 'string') throw new Error('it does not listen')
+  const socket = await new Promise<Socket>((resolve) => {
+    const made = connect(address.port, '127.0.0.1', () => resolve(made))
+  })
+  ended.push(
+    () => socket.destroy(),
+    () => server.close(),
+  )
+  return { direct: true, remoteAddr: multiaddr(`/ip4/127.0.0.1/tcp/${address.port}`) } as Connection
+}
+
+const RELAYED = {
+  direct: false,
+  remoteAddr: multiaddr('/ip4/192.0.2.1/tcp/7946/p2p-circuit'),
+} as Connection
+
+/** What the core is told of a peer whose daemon answers pings this late. */
+function measured(connection: Connection, pingMs: () => number, meshMs: number | null = null) {
+  const told: (readonly FarPeer[])[] = []
+  const distances: FarPeers = watchFarPeers({
+    connections: { to: () => connection, peers: () => ['peer'] },
+    roundTrips: { of: pingMs, look: async () => pingMs() },
+    meshMs: () => meshMs,
+    tell: (far) => told.push(far),
+  })
+  ended.push(distances.stop)
+  distances.opened('peer')
+  return { told, distances }
+}
+const being = [{ id: 'peer', ms: null }]
+
+describe('a peer', () => {
+  it('is reported as being measured when it is new, and not at all when it is near', async () => {
+    const { told } = measured(await besides(), () => 3)
+    expect(told).toEqual([being])
+    await vi.waitFor(() => expect(told).toEqual([being, []]))
+  })
+
+  it('is near even if its busy daemon answers late', async () => {
+    const { told } = measured(await besides(), () => 300)
+    await vi.waitFor(() => expect(told).toEqual([being, []]), 10_000)
+  })
+
+  it('behind a relay is far only after minutes without an early answer', async () => {
+    vi.useFakeTimers()
+    let pingMs = 180
+    const { told, distances } = measured(RELAYED, () => pingMs)
+    await vi.advanceTimersByTimeAsync(5 * 60_000)
+    expect(told).toEqual([being, []])
+    pingMs = 20
+    await vi.advanceTimersByTimeAsync(60_000)
+    pingMs = 180
+    await vi.advanceTimersByTimeAsync(9 * 60_000)
+    expect(told.at(-1)).toEqual([])
+    await vi.advanceTimersByTimeAsync(2 * 60_000)
+    expect(told.at(-1)).toEqual([{ id: 'peer', ms: 180 }])
+    distances.closed('peer')
+    expect(told.at(-1)).toEqual([])
+  })
+})
+
+it('a relayed peer is near if the mesh has a shorter path to it', async () => {
+  vi.useFakeTimers()
+  const { told } = measured(RELAYED, () => 180, 15)
+  await vi.advanceTimersByTimeAsync(20 * 60_000)
+  expect(told).toEqual([being, []])
+})
+
+it('a relayed peer is far once a direct mesh path is slow', async () => {
+  vi.useFakeTimers()
+  const { told } = measured(RELAYED, () => 180, 160)
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(told.at(-1)).toEqual([{ id: 'peer', ms: 160 }])
+})
+
+it('the kernel’s shortest round trip is read for each remote address', () => {
+  const text = [
+    'ESTAB 0      0         10.0.0.1:7946      10.0.0.2:41000',
+    '\t cubic wscale:7,7 rto:204 rtt:81.2/0.5 minrtt:80.1',
+    'ESTAB 0      0         10.0.0.1:7946      10.0.0.2:41000',
+    '\t cubic rtt:300/0.5 minrtt:99',
+    'ESTAB 0      0      [::ffff:10.0.0.1]:7946 [::ffff:10.0.0.3]:7946',
+    '\t cubic minrtt:0.031',
+    'ESTAB 0      0         [fd00::1]:7946     [fd00::2]:7946',
+    '\t cubic minrtt:12',
+  ]
+  expect([...roundTripsIn(text.join('\n'))]).toEqual([
+    ['10.0.0.2:41000', 80.1],
+    ['10.0.0.3:7946', 0.031],
+    ['fd00::2:7946', 12],
+  ])
+})

@@ -1,0 +1,45 @@
+import { expect, it } from 'vitest'
+import type { DialFailure } from '../../../../src/host/net/p2p/dialling/dial-failure.ts'
+import { type ExpectedMachines, peerProblems } from '../../../../src/host/net/p2p/network-problems.ts'
+
+const NOW = Date.parse('2030-01-01T00:01:00Z')
+const NO_ANSWER: DialFailure = { kind: 'unreachable', text: 'no answer' }
+const ALONE: ExpectedMachines = { isMember: () => false, isWhole: () => false, isOutside: () => false }
+
+const told = (
+  cluster: Partial<ExpectedMachines> = {},
+  { failure = NO_ANSWER, peer = null as string | null, forMs = 30_000 } = {},
+) =>
+  peerProblems(
+    [{ written: '192.0.2.1', peer, hosts: new Set(['192.0.2.1']), since: new Date(NOW - forMs), failure }],
+    { ...ALONE, ...cluster },
+    NOW,
+  )
+
+it('an address at which nobody answers for a while is a warning while machines are missing', () => {
+  expect(told({}, { forMs: 29_000 })).toEqual([])
+  expect(told()).toMatchObject([{ code: 'network.peer-unreachable', severity: 'warning' }])
+})
+
+it('it is only an info if no machine is missing', () => {
+  expect(told({ isWhole: () => true })).toMatchObject([
+    { severity: 'info', message: expect.stringContaining('all machines of the cluster are connected') },
+  ])
+})
+
+it('the address of this site’s own router says nothing: many routers let nobody from inside reach it', () => {
+  expect(told({ isOutside: (ip) => ip === '192.0.2.1' })).toEqual([])
+})
+
+it('a member that was reached there and is silent is told of as a machine, not as an address', () => {
+  expect(told({ isMember: (peer) => peer === 'b' }, { peer: 'b' })).toEqual([])
+  expect(told({}, { peer: 'b' })).toHaveLength(1)
+})
+
+it('another token is reported once it cannot be a restart during the handshake', () => {
+  const failure = { kind: 'refused', text: 'it does not know this network’s token' } as const
+  expect(told({}, { failure, forMs: 9_000 })).toEqual([])
+  expect(told({ isWhole: () => true }, { failure })).toMatchObject([
+    { code: 'network.peer-refused', severity: 'warning' },
+  ])
+})

@@ -1,0 +1,72 @@
+import { expect, it } from 'vitest'
+import { RelayComparison, type RelayRoute } from '../../../../../src/host/net/p2p/relay/better-relay.ts'
+
+const LOOK_MS = 30_000
+const HOUR_MS = 60 * 60_000
+
+/** One peer's, at round trips that each look may change. */
+function relaysOver(
+  looks: number,
+  waysAt: (look: number) => readonly RelayRoute[],
+  isOverTcp: (relay: string) => boolean = () => false,
+): string[] {
+  const comparison = new RelayComparison()
+  const relays = ['first']
+  for (let look = 0; look < looks; look++) {
+    const relay = relays.at(-1) ?? ''
+    const ways = waysAt(look)
+    const ms = ways.find((way) => way.relay === relay)?.ms ?? null
+    const next = comparison.next({ relay, ms }, ways, isOverTcp(relay), look * LOOK_MS)
+    if (next !== null) relays.push(next)
+  }
+  return relays
+}
+
+const first = { relay: 'first', ms: 180 }
+const near = { relay: 'near', ms: 20 }
+
+it('a relay is replaced by the nearest one that was there for a while', () => {
+  const middle = { relay: 'middle', ms: 60 }
+  expect(relaysOver(2, () => [first, near])).toEqual(['first'])
+  expect(relaysOver(100, () => [first, middle, near])).toEqual(['first', 'near'])
+  expect(relaysOver(100, (look) => (look % 2 === 0 ? [first, near] : [first]))).toEqual(['first'])
+})
+
+it('relays whose round trips vary, or differ little, do not alternate', () => {
+  const busy = (): number => 30 + Math.random() * 10
+  expect(
+    relaysOver(1_000, () => [
+      { relay: 'first', ms: busy() },
+      { relay: 'near', ms: busy() },
+    ]),
+  ).toEqual(['first'])
+  expect(
+    relaysOver(100, () => [
+      { relay: 'first', ms: 9 },
+      { relay: 'near', ms: 1 },
+    ]),
+  ).toEqual(['first'])
+})
+
+it('a relay without UDP is replaced, also by a farther one', () => {
+  const far = { relay: 'far', ms: 300 }
+  expect(
+    relaysOver(
+      100,
+      () => [first, far],
+      (relay) => relay === 'first',
+    ),
+  ).toEqual(['first', 'far'])
+})
+
+it('if UDP passes through none, few are tried', () => {
+  const all = ['first', 'b', 'c', 'd', 'e'].map((relay) => ({ relay, ms: 50 }))
+  const looks = HOUR_MS / LOOK_MS
+  expect(
+    relaysOver(
+      looks,
+      () => all,
+      () => true,
+    ),
+  ).toHaveLength(3)
+})

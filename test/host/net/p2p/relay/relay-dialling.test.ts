@@ -1,0 +1,71 @@
+import type { Connection } from '@libp2p/interface'
+import { afterEach, expect, it, vi } from 'vitest'
+import { shuffled } from '../../../../../src/host/base/shuffled.ts'
+import { PeerStore } from '../../../../../src/host/net/p2p/dialling/peer-store.ts'
+import { rankRelays } from '../../../../../src/host/net/p2p/relay/relay-candidates.ts'
+import { startRelayDialling } from '../../../../../src/host/net/p2p/relay/relay-dialling.ts'
+
+afterEach(() => vi.useRealTimers())
+
+const IP = '192.0.2.7'
+const relay = { direct: true, direction: 'outbound' } as Connection
+
+/** Seconds until a relay is asked for an unconnected peer. */
+async function askedAfter(
+  isGreeting: (ip: string, seconds: number) => boolean,
+  isDialled = true,
+): Promise<number> {
+  vi.useFakeTimers()
+  const targets = new PeerStore(
+    'a',
+    () => false,
+    () => false,
+  )
+  const learnt = targets.learn('b', [`/ip4/${IP}/tcp/7946`])
+  if (learnt !== null) learnt.target.dialling = isDialled
+  let seconds = 0
+  let asked = Number.POSITIVE_INFINITY
+  const detours = startRelayDialling({
+    self: 'a',
+    connections: {
+      to: () => null,
+      has: () => false,
+      direct: (peer) => (peer === 'r' ? relay : null),
+      peers: () => ['r'],
+    },
+    targets,
+    relay: {
+      hasRendezvous: false,
+      connect: async () => {
+        asked = Math.min(asked, seconds)
+      },
+    },
+    isBlocked: () => false,
+    roundTripOf: () => null,
+    isGreeting: (ip) => isGreeting(ip, seconds),
+  })
+  for (; seconds < 20; seconds++) await vi.advanceTimersByTimeAsync(1_000)
+  detours.stop()
+  return asked
+}
+
+it('no relay is asked before a peer was dialled directly', async () => {
+  expect(await askedAfter(() => false, false)).toBe(Number.POSITIVE_INFINITY)
+})
+
+it('a relay is asked soon where a peer does not answer, and late where its handshake takes long', async () => {
+  expect(await askedAfter(() => false)).toBeLessThanOrEqual(2)
+  expect(await askedAfter((ip, seconds) => ip === IP && seconds < 5)).toBe(5)
+  // An endless handshake delays nobody for good.
+  expect(await askedAfter((ip) => ip === IP)).toBeGreaterThanOrEqual(9)
+  expect(await askedAfter((ip) => ip === IP)).toBeLessThanOrEqual(11)
+})
+
+it('the nearest relay is asked first, and in time each of the others', () => {
+  const relays = [180, 90, null, 12, 200, 70, 60, 95].map((ms) => ({ isDialled: true, ms }))
+  const near = { isDialled: false, ms: 1 }
+  const tries = Array.from({ length: 500 }, () => rankRelays(shuffled([...relays, near])))
+  expect(new Set(tries.map(([first]) => first?.ms))).toEqual(new Set([12]))
+  expect(new Set(tries.flat())).toEqual(new Set(relays))
+  expect(rankRelays([near])).toEqual([near])
+})

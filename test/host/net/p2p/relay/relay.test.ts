@@ -1,0 +1,187 @@
+/** Peers that nobody can dial listen nowhere, as if behind routers. */
+import type { Stream } from '@libp2p/interface'
+import { lpStream } from '@libp2p/utils'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import type { NodeId } from '../../../../../src/core/base/ids.ts'
+import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
+import { drained } from '../../../../../src/host/net/p2p/streams/backpressure.ts'
+import { bytes, makePeers, pskOf, type TestPeer, text } from '../peers.ts'
+
+const peers = makePeers()
+afterEach(() => peers.end())
+
+const SOON = { timeout: 120_000, interval: 20 }
+const heard = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
+const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}): Promise<TestPeer> =>
+  peers.start({ listen: [], peers: [relay.address], ...options })
+const isConnected = (one: TestPeer, other: TestPeer): boolean => one.network.connected().includes(other.id)
+
+/** Two peers behind routers, connected with the relay. The first sends a message. */
+async function meet(
+  relay: TestPeer,
+  more: Parameters<typeof peers.start>[0] = {},
+): Promise<[TestPeer, TestPeer]> {
+  const [a, b] = [await behind(relay, more), await behind(relay)]
+  await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
+  a.network.send(b.id, bytes('hello'))
+  return [a, b]
+}
+
+describe('two peers that nobody can dial', () => {
+  it('talk through a third that both reach', async () => {
+    const relay = await peers.start()
+    const [a, b] = await meet(relay)
+    await vi.waitFor(() => expect(heard(b)).toEqual(['hello']), SOON)
+    b.network.send(a.id, bytes('you too'))
+    await vi.waitFor(() => expect(heard(a)).toEqual(['you too']), SOON)
+    expect(relay.received).toEqual([])
+    expect(relay.count('network.relay.carried')).toBeGreaterThan(0)
+    const measured = expect.any(Number)
+    await vi.waitFor(() => expect(a.network.routeTo(b.id)).toEqual({ via: relay.id, rttMs: measured }), SOON)
+    await vi.waitFor(() => expect(a.network.routeTo(relay.id)).toEqual({ via: null, rttMs: measured }), SOON)
+  })
+
+  it('send each other bulk data, whole and in order', async () => {
+    const relay = await peers.start()
+    const [a, b] = await meet(relay)
+    await vi.waitFor(() => expect(isConnected(a, b)).toBe(true), SOON)
+    let [count, sum] = [0, 0]
+    await b.network.streams.handle('/test/bulk/1', 1, async (_from: NodeId, stream: Stream) => {
+      for await (const piece of stream)
+        for (const byte of piece.subarray()) {
+          sum = (sum * 31 + byte) % 1_000_003
+          count += 1
+        }
+    })
+    const stream = await a.network.streams.open(b.id, '/test/bulk/1', 1, AbortSignal.timeout(60_000))
+    const piece = Uint8Array.from({ length: 100_000 }, (_, i) => (i * 7) % 251)
+    let expected = 0
+    for (let i = 0; i < 30; i++) {
+      for (const byte of piece) expected = (expected * 31 + byte) % 1_000_003
+      if (!stream.send(piece)) await drained(stream, 60_000)
+    }
+    await stream.close()
+    await vi.waitFor(() => expect(count).toBe(3_000_000), SOON)
+    expect(sum).toBe(expected)
+  })
+
+  it('leave the relay as soon as one can dial the other', async () => {
+    const relay = await peers.start()
+    const a = await behind(relay)
+    const b = await peers.start({ peers: [relay.address], isInside: () => false })
+    await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
+    // It does not know the other's address yet.
+    a.network.send(b.id, bytes('through the relay'))
+    await vi.waitFor(() => expect(heard(b)).toEqual(['through the relay']), SOON)
+    a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
+    await vi.waitFor(() => expect(a.network.known().map(({ id }) => id)).toContain(b.id), SOON)
+    await relay.network.stop()
+    await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
+    a.network.send(b.id, bytes('directly'))
+    await vi.waitFor(() => expect(heard(b)).toContain('directly'), SOON)
+  })
+
+  it('find another relay when theirs is gone', async () => {
+    const [first, second] = [await peers.start(), await peers.start()]
+    const both = { peers: [first.address, second.address] }
+    const [a, b] = [await behind(first, both), await behind(first, both)]
+    await vi.waitFor(() => expect(second.network.connected()).toHaveLength(2), SOON)
+    a.network.send(b.id, bytes('one'))
+    await vi.waitFor(() => expect(heard(b)).toEqual(['one']), SOON)
+    await first.network.stop()
+    await vi.waitFor(() => {
+      if (!heard(b).includes('two')) a.network.send(b.id, bytes('two'))
+      expect(heard(b)).toContain('two')
+    }, SOON)
+  })
+})
+
+describe('a blocked peer', () => {
+  it('stays out, also through a relay that does not know of it yet', async () => {
+    const relay = await peers.start()
+    const [a, b] = await meet(relay)
+    await vi.waitFor(() => expect(heard(b)).toEqual(['hello']), SOON)
+    b.network.setRevoked([a.id])
+    await vi.waitFor(() => expect(isConnected(b, a)).toBe(false), SOON)
+    const honest = await behind(relay)
+    a.network.send(b.id, bytes('let me in'))
+    await vi.waitFor(() => expect(isConnected(relay, honest)).toBe(true), SOON)
+    honest.network.send(b.id, bytes('I may'))
+    await vi.waitFor(() => expect(heard(b)).toContain('I may'), SOON)
+    expect(heard(b)).toEqual(['hello', 'I may'])
+    expect(isConnected(b, a)).toBe(false)
+  })
+
+  it('relays for nobody', async () => {
+    const relay = await peers.start()
+    const [a, b] = await meet(relay)
+    await vi.waitFor(() => expect(heard(b)).toEqual(['hello']), SOON)
+    b.network.setRevoked([relay.id])
+    await vi.waitFor(() => expect(b.network.connected()).toEqual([]), SOON)
+    await vi.waitFor(() => expect(isConnected(a, b)).toBe(false), SOON)
+  })
+
+  it('does not get in through a relay that still accepts the former token', async () => {
+    const [OLD, NEW] = [1, 2]
+    const relay = await peers.start({ token: OLD })
+    const members = new Set<string>([relay.id])
+    const a = await behind(relay, { token: OLD, isMember: (peer) => members.has(peer) })
+    const [member, stranger] = [await behind(relay, { token: OLD }), await behind(relay, { token: OLD })]
+    members.add(member.id)
+    await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(3), SOON)
+    await a.network.renew(pskOf(NEW), '_renewed._udp.local')
+    stranger.network.send(a.id, bytes('I am new'))
+    await vi.waitFor(() => expect(relay.count('network.relay.carried')).toBeGreaterThan(0), SOON)
+    member.network.send(a.id, bytes('I slept'))
+    await vi.waitFor(() => expect(heard(a)).toEqual(['I slept']), SOON)
+    expect(isConnected(a, stranger)).toBe(false)
+  })
+})
+
+describe('the relay’s budget', () => {
+  it('takes no more from one end than the other takes, so that it never fills up', async () => {
+    const relay = await peers.start()
+    const [talker, sleeper] = [await peers.stranger(), await peers.stranger()]
+    await sleeper.node.handle('/muster/relayed/1', async (stream) => {
+      const offered = lpStream(stream)
+      await offered.read()
+      await offered.write(bytes('yes'))
+      offered.unwrap().pause()
+    })
+    await sleeper.connect(relay)
+    await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(1), SOON)
+    const asked = lpStream(await (await talker.connect(relay)).newStream('/muster/relay/1'))
+    await asked.write(bytes(sleeper.node.peerId.toString()))
+    expect(text((await asked.read()).subarray())).toBe('yes')
+    const stream = asked.unwrap()
+    const piece = new Uint8Array(64 * 1024)
+    let sent = 0
+    // A relay without backpressure would take everything.
+    const isStuck = async (): Promise<boolean> =>
+      !stream.send(piece) &&
+      (await drained(stream, 2_000).then(
+        () => false,
+        () => true,
+      ))
+    while (sent < 512 && !(await isStuck())) sent += 1
+    expect(sent).toBeLessThan(64)
+  })
+
+  it('passes a heartbeat at once while others download', () => {
+    const allowance = new RelayBudget()
+    const [download, beats] = [allowance.share('a,b'), allowance.share('a,c')]
+    // More than any pause of this test pays for.
+    expect(download.passed(1024 * 1024, 60_000)).toBe(false)
+    expect(beats.passed(400, 0.1)).toBe(true)
+  })
+
+  it('gives a turn to each pair, however many connections one has', async () => {
+    const allowance = new RelayBudget()
+    const pairs = ['a,b', 'a,b', 'a,b', 'c,d']
+    const shares = pairs.map((pair) => allowance.share(pair))
+    for (const share of shares) while (share.passed(1024 * 1024, 10));
+    const turns: string[] = []
+    await Promise.all(shares.map((share, i) => share.turn().then(() => turns.push(pairs[i] ?? ''))))
+    expect(turns).toEqual(['a,b', 'c,d', 'a,b', 'a,b'])
+  })
+})

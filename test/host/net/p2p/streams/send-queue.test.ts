@@ -1,0 +1,37 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import {
+  AGE_MAX_MS,
+  BYTES_MAX,
+  FRAMES_MAX,
+  SendQueue,
+} from '../../../../../src/host/net/p2p/streams/send-queue.ts'
+
+describe('the send queue of a peer', () => {
+  it('is bounded in number and bytes, and keeps the newest in order', () => {
+    const sizes = fc.array(fc.integer({ min: 1, max: Math.floor(BYTES_MAX / 3) }), { maxLength: 400 })
+    fc.assert(
+      fc.property(sizes, (all) => {
+        const outbox = new SendQueue()
+        let dropped = 0
+        for (const size of all) dropped += outbox.add(new Uint8Array(size), 0)
+        const left: number[] = []
+        for (let frame = outbox.take(); frame !== undefined; frame = outbox.take()) left.push(frame.length)
+        expect(left).toEqual(all.slice(dropped))
+        expect(left.length).toBeLessThanOrEqual(FRAMES_MAX)
+        expect(left.reduce((sum, size) => sum + size, 0)).toBeLessThanOrEqual(BYTES_MAX)
+        expect(left.length > 0 || all.length === 0).toBe(true)
+      }),
+      { numRuns: 30 },
+    )
+  })
+
+  it('drops frames that are too old', () => {
+    const outbox = new SendQueue()
+    outbox.add(new Uint8Array(1), 0)
+    outbox.add(new Uint8Array(2), 3_000)
+    expect(outbox.expire(AGE_MAX_MS)).toBe(0)
+    expect(outbox.expire(AGE_MAX_MS + 1)).toBe(1)
+    expect(outbox.take()).toHaveLength(2)
+  })
+})

@@ -1,0 +1,97 @@
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
+import { multiaddr } from '@multiformats/multiaddr'
+import { describe, expect, it } from 'vitest'
+import {
+  advertisedAddresses,
+  DhtConnectionGater,
+  observedIps,
+  usefulAddresses,
+} from '../../../../src/host/net/rendezvous/address-filter.ts'
+
+const ROUTER = '198.51.100.7'
+const LAN = '/ip4/192.168.1.5/tcp/7946'
+const FAR = '/ip4/203.0.113.9/tcp/7946'
+const told = (seen: string | null): string[] =>
+  advertisedAddresses([multiaddr(LAN)], observedIps(seen === null ? [] : [seen])).map(String)
+const useful = (seen: string | null): string[] =>
+  usefulAddresses([LAN, FAR].map(multiaddr), seen, () => false)
+
+describe('a machine behind a router', () => {
+  it('publishes its router’s address with its own port, and nothing of its LAN, in the public DHT', () => {
+    // Public addresses, because no router of the internet has a documentation address.
+    expect(told('8.8.4.4')).toEqual(['/ip4/8.8.4.4/tcp/7946'])
+    expect(
+      usefulAddresses([multiaddr(LAN), multiaddr('/ip4/8.8.8.8/tcp/1')], '8.8.4.4', () => false),
+    ).toEqual(['/ip4/8.8.8.8/tcp/1'])
+  })
+
+  it('publishes it also beside the many IPv6 addresses that some systems have', () => {
+    const own = Array.from({ length: 12 }, (_, day) => `/ip6/2600:1::${day + 1}/tcp/7946`)
+    const all = advertisedAddresses([LAN, ...own].map(multiaddr), observedIps(['8.8.4.4'])).map(String)
+    expect(all).toEqual([...own.slice(0, 7), '/ip4/8.8.4.4/tcp/7946'])
+  })
+
+  it('publishes it also if most of the DHT was reached by IPv6, by which the router may let nobody in', () => {
+    const own = [LAN, '/ip6/2600:1::5/tcp/7946'].map(multiaddr)
+    const all = advertisedAddresses(own, observedIps(['2600:1::5', '8.8.4.4', '2600:1::5'])).map(String)
+    expect(all).toEqual(['/ip4/8.8.4.4/tcp/7946', '/ip6/2600:1::5/tcp/7946'])
+  })
+
+  it('publishes nothing of its LAN if a rendezvous on the LAN stands beside the public DHT', () => {
+    const outside = observedIps(['192.168.1.5', '192.168.1.5', '8.8.4.4'])
+    expect(advertisedAddresses([multiaddr(LAN)], outside).map(String)).toEqual(['/ip4/8.8.4.4/tcp/7946'])
+  })
+
+  it('publishes both in a company’s DHT, and dials what it finds there', () => {
+    expect(told('10.0.0.1')).toEqual([LAN, '/ip4/10.0.0.1/tcp/7946'])
+    expect(useful('10.0.0.1')).toEqual([LAN, FAR])
+    expect(useful(ROUTER)).toEqual([LAN, FAR])
+  })
+})
+
+it('a published address is dialled only if it is an IP with a TCP port, outside the cluster', () => {
+  const isInside = (ip: string): boolean => ip === '10.86.0.9'
+  const written = [
+    '/ip4/10.86.0.9/tcp/7946',
+    '/ip4/10.0.0.9/udp/7946',
+    '/dns4/example.org/tcp/7946',
+    '/ip4/10.0.0.9/tcp/443/wss',
+    `${LAN}/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8`,
+    LAN,
+  ]
+  expect(usefulAddresses(written.map(multiaddr), '10.0.0.1', isInside)).toEqual([LAN])
+  const many = Array.from({ length: 1_000 }, (_, i) => multiaddr(`/ip4/10.0.0.9/tcp/${i + 1}`))
+  expect(usefulAddresses(many, '10.0.0.1', isInside)).toHaveLength(8)
+})
+
+it('a DHT that does not tell where it sees this machine learns nothing of its LAN', () => {
+  expect(told(null)).toEqual([])
+  expect(useful(null)).toEqual([])
+})
+
+describe('a visit', () => {
+  const newId = async () => peerIdFromPrivateKey(await generateKeyPair('Ed25519'))
+  const dials = (gate: DhtConnectionGater, address: string): boolean =>
+    !gate.denyDialMultiaddr(multiaddr(address))
+
+  it('dials nobody whom strangers name before it knows whether the DHT is public', async () => {
+    const [door, stranger] = [await newId(), await newId()]
+    const gate = new DhtConnectionGater([`/dns4/door.example/tcp/4001/p2p/${door}`], () => false)
+    expect([door, stranger].map(gate.denyDialPeer)).toEqual([false, true])
+    expect(dials(gate, `/dns4/door.example/tcp/4001/p2p/${door}`)).toBe(true)
+    gate.open('8.8.4.4')
+    expect(gate.denyDialPeer(stranger)).toBe(false)
+  })
+
+  it('dials no private address in a public DHT, and in none a name or what is inside the cluster', () => {
+    const addresses = ['/ip4/8.8.8.8/tcp/1', LAN, '/dns4/router.lan/tcp/80', '/ip4/10.86.0.9/tcp/7946']
+    const dialled = (seen: string): string[] => {
+      const gate = new DhtConnectionGater([], (ip) => ip === '10.86.0.9')
+      gate.open(seen)
+      return addresses.filter((address) => dials(gate, address))
+    }
+    expect(dialled('8.8.4.4')).toEqual(addresses.slice(0, 1))
+    expect(dialled('10.0.0.1')).toEqual(addresses.slice(0, 2))
+  })
+})

@@ -1,0 +1,149 @@
+import { randomBytes } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import type { Stream } from '@libp2p/interface'
+import { streamPair } from '@libp2p/utils'
+import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import { makeToken } from '../../../../src/core/base/token.ts'
+import { type PathKind, RENDEZVOUS } from '../../../../src/core/plan/orders.ts'
+import type { Mesh } from '../../../../src/host/net/mesh/mesh.ts'
+import { RELAY_CODEC, textSchema } from '../../../../src/host/net/p2p/relay/relay-requests.ts'
+import { TypedStream } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
+import { watchObservedPort } from '../../../../src/host/net/rendezvous/observed-port.ts'
+import { PortObserver } from '../../../../src/tools/rendezvous-server/port-observer.ts'
+import { eventually } from '../../../eventually.ts'
+import { INITIATION, initiationTo, RECEIVER } from '../mesh/initiation.ts'
+import { makePoints } from './rendezvous-lab.ts'
+
+const points = makePoints()
+afterEach(points.end)
+
+const HOME = '203.0.113.7'
+const signal = AbortSignal.timeout(300_000)
+
+/** Handles a beacon like WireGuard. */
+async function wireguard(peers: readonly string[]) {
+  const socket: Socket = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(socket, 'listening')
+  onTestFinished(() => void socket.close())
+  const heard: Buffer[] = []
+  socket.on('message', (datagram) => heard.push(datagram))
+  const beacons = new Map<string, string>()
+  const mesh: Pick<Mesh, 'beacon' | 'facts'> = {
+    beacon: async (key, endpoint) => {
+      if (endpoint === null) return void beacons.delete(key)
+      beacons.set(key, endpoint)
+      const [host, port] = endpoint.split(':')
+      socket.send(initiationTo(Buffer.from(key, 'base64')), Number(port), host)
+    },
+    facts: () => ({
+      up: true,
+      peers: peers.map((id) => ({ id: nodeId(id), path: 'relayed' as const })),
+      problems: [],
+    }),
+  }
+  return { mesh, beacons, heard, port: socket.address().port }
+}
+
+it('a machine learns its public port if a path leads through the rendezvous, and nothing of it stays', async () => {
+  const point = await points.open()
+  const rendezvous = [String(point.addresses()[0])]
+  const token = makeToken(randomBytes(32), 3, 'shop-12', null)
+  const other = await points.machine(token, rendezvous, { listen: [] })
+  const own = await wireguard([other.id])
+  const seen = new Map<string, string>()
+  const outside = {
+    seenAt: () => undefined,
+    sighted: (all: ReadonlyMap<string, string>) => {
+      for (const [by, endpoint] of all) seen.set(by, endpoint)
+    },
+  }
+  await points.machine(token, rendezvous, { listen: [] }, { mesh: own.mesh, outside })
+  const name = rendezvous[0]?.split('/').at(-1) ?? ''
+  await eventually(() => expect(seen).toEqual(new Map([[name, `127.0.0.1:${own.port}`]])))
+  expect(own.beacons.size).toBe(0)
+  expect(own.heard).toEqual([])
+})
+
+it('a machine asks while a path leads through a rendezvous, and at once when its connections are new', async () => {
+  const [other, ending] = [nodeId('other'), new AbortController()]
+  const now = { path: 'direct' as PathKind, connections: ['first'], looks: 0 }
+  const ports = vi.fn(async () => new Map([['a rendezvous', `${HOME}:40001`]]))
+  const life = watchObservedPort(
+    {
+      mesh: {
+        beacon: async () => undefined,
+        facts: () => {
+          now.looks += 1
+          return { up: true, peers: [{ id: other, path: now.path }], problems: [] }
+        },
+      },
+      network: { addresses: () => [], routeTo: () => ({ via: RENDEZVOUS, rttMs: null }) },
+      rooms: {
+        ports,
+        get connections() {
+          return now.connections
+        },
+      },
+      outside: { sighted: () => undefined },
+    },
+    ending.signal,
+  )
+  await eventually(() => expect(now.looks).toBeGreaterThan(1))
+  expect(ports).not.toHaveBeenCalled()
+  now.path = 'relayed'
+  await eventually(() => expect(ports).toHaveBeenCalledTimes(1))
+  now.connections = ['second']
+  await eventually(() => expect(ports).toHaveBeenCalledTimes(2))
+  ending.abort()
+  await life
+})
+
+async function ask(witness: PortObserver, key: Uint8Array, house = HOME) {
+  const [near, far] = await streamPair()
+  const served = witness.serve(far, house).catch((error: Error) => far.abort(error))
+  const frames = new TypedStream(near, RELAY_CODEC)
+  await frames.send(Buffer.from(key).toString('base64'))
+  return { near: near as Stream, frames, served, word: await frames.receive(textSchema, signal) }
+}
+
+it('a real WireGuard initiation answers only the request with its key', async () => {
+  const witness = new PortObserver()
+  const [one, other] = [await ask(witness, RECEIVER), await ask(witness, randomBytes(32))]
+  expect([one.word, other.word]).toEqual(['yes', 'yes'])
+  witness.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
+  witness.saw(INITIATION.subarray(1), { address: HOME, port: 2 }, performance.now())
+  witness.saw(INITIATION, { address: HOME, port: 40_001 }, performance.now())
+  expect(await one.frames.receive(textSchema, signal)).toBe(`${HOME}:40001`)
+  other.near.abort(new Error('it waits no longer'))
+  await other.served
+})
+
+it('a provider may send UDP from another address than TCP', async () => {
+  const witness = new PortObserver()
+  const { frames } = await ask(witness, RECEIVER)
+  witness.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
+  expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
+})
+
+it('garbage gets no answer, and one home leaves room for others', async () => {
+  const witness = new PortObserver()
+  expect((await ask(witness, randomBytes(31))).word).toBe('no')
+  const words: string[] = []
+  const open: Stream[] = []
+  while (words.at(-1) !== 'no') {
+    const { near, word } = await ask(witness, randomBytes(32))
+    words.push(word)
+    open.push(near)
+  }
+  expect(words.length).toBeGreaterThan(1)
+  const { frames, word: said } = await ask(witness, RECEIVER, '198.51.100.9')
+  expect(said).toBe('yes')
+  // One home's flood takes no time from another.
+  for (let i = 0; i < 1_000; i++)
+    witness.saw(initiationTo(randomBytes(32)), { address: HOME, port: 1 }, performance.now())
+  witness.saw(INITIATION, { address: '198.51.100.9', port: 40_001 }, performance.now())
+  expect(await frames.receive(textSchema, signal)).toBe('198.51.100.9:40001')
+  for (const stream of open) stream.abort(new Error('over'))
+})

@@ -1,0 +1,93 @@
+/** Rendezvous servers in the test's process, and machines that know them. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import type { Stream } from '@libp2p/interface'
+import { onTestFinished } from 'vitest'
+import type { Token } from '../../../../src/core/base/token.ts'
+import { ROOM_PROTOCOL } from '../../../../src/host/net/rendezvous/protocol.ts'
+import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
+import { type RendezvousOptions, startRendezvous } from '../../../../src/host/net/rendezvous/rendezvous.ts'
+import type { Rendezvous } from '../../../../src/host/net/rendezvous/start-if-configured.ts'
+import {
+  type RendezvousServer,
+  startRendezvousServer,
+} from '../../../../src/tools/rendezvous-server/rendezvous-server.ts'
+import { makePeers, newKey, type TestPeer, type TestPeers } from '../p2p/peers.ts'
+
+export const PROTOCOL = '/lab/kad/1.0.0'
+
+export interface RendezvousMachine extends TestPeer {
+  readonly rendezvous: Rendezvous
+}
+
+export interface RendezvousLab {
+  /** Deleted after the test. */
+  directory(): string
+  /** @param listen `ip:port` */
+  open(listen?: string, state?: string): Promise<RendezvousServer>
+  /** @param tokens one, or a function for those known now, the newest first */
+  machine(
+    tokens: Token | RendezvousOptions['tokens'],
+    addresses: readonly string[],
+    options?: Parameters<TestPeers['start']>[0],
+    parts?: Partial<Pick<RendezvousOptions, 'mesh' | 'outside'>>,
+  ): Promise<RendezvousMachine>
+  end(): Promise<void>
+}
+
+export const addressOf = (point: RendezvousServer): string => String(point.addresses()[0])
+
+export function makePoints(): RendezvousLab {
+  const peers = makePeers()
+  const ends: (() => Promise<void>)[] = []
+  const directory = (): string => {
+    const made = mkdtempSync(join(tmpdir(), 'muster-rendezvous-'))
+    ends.push(async () => rmSync(made, { recursive: true }))
+    return made
+  }
+  return {
+    directory,
+    open: async (listen = '127.0.0.1:0', state = directory()) => {
+      const point = await startRendezvousServer({ state, listen: [listen], protocol: PROTOCOL })
+      ends.push(point.stop)
+      return point
+    },
+    machine: async (tokens, addresses, options = {}, parts = {}) => {
+      const peer = await peers.start(options)
+      const rendezvous = startRendezvous({
+        rendezvous: addresses,
+        rendezvousProtocol: PROTOCOL,
+        privateKey: await newKey(),
+        tokens: typeof tokens === 'function' ? tokens : () => [tokens],
+        isInside: () => false,
+        network: peer.network,
+        mesh: { beacon: async () => undefined, facts: () => ({ up: false, peers: [], problems: [] }) },
+        outside: { seenAt: () => undefined, sighted: () => undefined },
+        status: () => ({ cluster: { leader: null }, nodes: [] }),
+        log: () => undefined,
+        count: () => undefined,
+        ...parts,
+      })
+      ends.push(rendezvous.stop)
+      return { ...peer, rendezvous }
+    },
+    end: async () => {
+      await Promise.all(ends.splice(0).map((end) => end()))
+      await peers.end()
+    },
+  }
+}
+
+/** It answers as the test wants. @returns its address */
+export async function rendezvousWith(serve: (stream: Stream) => void): Promise<string> {
+  const node = await startPublicNode({
+    privateKey: await generateKeyPair('Ed25519'),
+    addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
+    dht: { protocol: PROTOCOL, clientMode: false },
+  })
+  onTestFinished(async () => node.stop())
+  await node.handle(ROOM_PROTOCOL, serve)
+  return String(node.getMultiaddrs()[0])
+}

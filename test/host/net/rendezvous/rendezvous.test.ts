@@ -1,0 +1,100 @@
+import { randomBytes } from 'node:crypto'
+import { generateKeyPair } from '@libp2p/crypto/keys'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { makeToken } from '../../../../src/core/base/token.ts'
+import { testRendezvous } from '../../../../src/host/net/rendezvous/dht-visit.ts'
+import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
+import type { Rendezvous } from '../../../../src/host/net/rendezvous/start-if-configured.ts'
+import { eventually } from '../../../eventually.ts'
+import { freePort } from '../p2p/peers.ts'
+import { addressOf, makePoints, PROTOCOL } from './rendezvous-lab.ts'
+
+const DAY_MS = 24 * 60 * 60_000
+
+const points = makePoints()
+const { machine } = points
+afterEach(async () => {
+  vi.useRealTimers()
+  await points.end()
+})
+
+const codesOf = ({ rendezvous }: { readonly rendezvous: Rendezvous }): string[] =>
+  rendezvous.problems().map(({ code }) => code)
+
+describe('machines with the same rendezvous', () => {
+  it('find each other by the token, also where a clock is wrong by a day', async () => {
+    const rendezvous = [addressOf(await points.open())]
+    const token = makeToken(randomBytes(32), 3, 'shop-12', null)
+    const first = await machine(token, rendezvous)
+    await eventually(() => expect(codesOf(first)).toEqual(['rendezvous.alone']))
+    vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + DAY_MS })
+    const second = await machine(token, rendezvous)
+    await eventually(() => expect(second.network.connected()).toEqual([first.id]))
+    await eventually(() => expect(codesOf(second)).toEqual([]))
+  })
+
+  it('with another token stay strangers', async () => {
+    const rendezvous = [addressOf(await points.open())]
+    const one = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), rendezvous)
+    await eventually(() => expect(codesOf(one)).toEqual(['rendezvous.alone']))
+    const other = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), rendezvous)
+    await eventually(() => expect(codesOf(other)).toEqual(['rendezvous.alone']))
+    expect(other.network.connected()).toEqual([])
+  })
+
+  it('say so where none of it answers, with the address and the reason', async () => {
+    const id = addressOf(await points.open())
+      .split('/')
+      .at(-1)
+    const shut = `/ip4/127.0.0.1/tcp/${await freePort()}/p2p/${id}`
+    const { rendezvous } = await machine(makeToken(randomBytes(32), 3, 'shop-12', null), [shut])
+    const problem = await eventually(() => {
+      const [found] = rendezvous.problems()
+      expect(found?.code).toBe('rendezvous.unreached')
+      return found
+    })
+    expect(problem?.message).toContain(`${shut} (connection refused)`)
+    expect(problem?.hint).toContain('muster.discovery.rendezvous')
+  })
+})
+
+it('a rendezvous keeps its address over a restart', async () => {
+  const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
+  const first = await points.open(...place)
+  const address = addressOf(first)
+  await first.stop()
+  const second = await points.open(...place)
+  expect(addressOf(second)).toBe(address)
+  await expect(points.open(...place)).rejects.toMatchObject({ code: 'MUSTER_E_PORT_TAKEN' })
+})
+
+it('doctor’s look at each address tells a DHT from what speaks another protocol', async () => {
+  const point = addressOf(await points.open())
+  expect(await testRendezvous([point], PROTOCOL)).toMatchObject([
+    { address: point, fault: null, seen: '127.0.0.1', relays: true },
+  ])
+  const [door] = await testRendezvous([point], '/other/kad/1.0.0')
+  expect(door?.fault).toBe('it does not serve the DHT /other/kad/1.0.0')
+})
+
+it('a machine publishes its addresses in its record alone, because servers forget a visitor’s within minutes', async () => {
+  const server = await startPublicNode({
+    privateKey: await generateKeyPair('Ed25519'),
+    addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
+    dht: { protocol: PROTOCOL, clientMode: false },
+  })
+  const told: string[][] = []
+  server.addEventListener('peer:identify', ({ detail }) => void told.push(detail.listenAddrs.map(String)))
+  try {
+    const rendezvous = server.getMultiaddrs().map(String)
+    const token = makeToken(randomBytes(32), 3, 'shop-12', null)
+    const first = await machine(token, rendezvous)
+    await eventually(() => expect(codesOf(first)).toEqual(['rendezvous.alone']))
+    const second = await machine(token, rendezvous)
+    await eventually(() => expect(second.network.connected()).toEqual([first.id]))
+    expect(told.length).toBeGreaterThan(1)
+    expect(told.flat()).toEqual([])
+  } finally {
+    await server.stop()
+  }
+})

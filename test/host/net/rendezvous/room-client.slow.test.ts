@@ -1,0 +1,39 @@
+import { queryObjects } from 'node:v8'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import { makeToken } from '../../../../src/core/base/token.ts'
+import { RELAY_CODEC, textSchema } from '../../../../src/host/net/p2p/relay/relay-requests.ts'
+import { TypedStream } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
+import { eventually } from '../../../eventually.ts'
+import { rendezvousWith } from './rendezvous-lab.ts'
+
+const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
+
+it('a session does not leak memory', async () => {
+  let words = 0
+  const talkative = await rendezvousWith(async (stream) => {
+    const frames = new TypedStream(stream, RELAY_CODEC)
+    const signal = AbortSignal.timeout(300_000)
+    for (; await frames.receive(textSchema, signal).catch(() => null); words += 1)
+      await frames.send('{"others":[]}')
+  })
+  vi.resetModules()
+  vi.doMock('../../../../src/host/net/rendezvous/protocol.ts', async (original) => ({
+    ...(await original<object>()),
+    ROOM_KEEPALIVE_MS: 1,
+  }))
+  const hasty = await import('../../../../src/host/net/rendezvous/room-client.ts')
+  vi.doUnmock('../../../../src/host/net/rendezvous/protocol.ts')
+  // Other test files share this process' modules.
+  vi.resetModules()
+  const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
+  const seats = new hasty.RoomClient({ tokens: () => [token], network })
+  onTestFinished(() => seats.stop())
+  seats.joinAt([talkative])
+  const promisesAfter = async (count: number): Promise<number> => {
+    await eventually(() => expect(words).toBeGreaterThan(count))
+    return Number(queryObjects(Promise, { format: 'count' }))
+  }
+  const before = await promisesAfter(50)
+  expect((await promisesAfter(250)) - before).toBeLessThan(100)
+})

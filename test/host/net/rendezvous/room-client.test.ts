@@ -1,0 +1,43 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import { makeToken } from '../../../../src/core/base/token.ts'
+import { RELAY_CODEC, textSchema } from '../../../../src/host/net/p2p/relay/relay-requests.ts'
+import { TypedStream } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
+import { RoomClient } from '../../../../src/host/net/rendezvous/room-client.ts'
+import { eventually } from '../../../eventually.ts'
+import { makePoints, rendezvousWith } from './rendezvous-lab.ts'
+
+const token = makeToken(new Uint8Array(32).fill(1), 3, 'shop-12', null)
+
+it('a machine that looks for its cluster stops without the answer that it waits for', async () => {
+  const points = makePoints()
+  onTestFinished(points.end)
+  let asked = 0
+  const silent = await rendezvousWith(() => {
+    asked += 1
+  })
+  const looking = vi.spyOn(RoomClient.prototype, 'meet')
+  onTestFinished(() => looking.mockRestore())
+  const { rendezvous } = await points.machine(token, [silent], { listen: [] })
+  await eventually(() => expect(looking).toHaveBeenCalled())
+  await rendezvous.stop()
+  // Without an answer the client would ask again.
+  expect(asked).toBe(1)
+})
+
+it('a machine keeps its session at a rendezvous that tells no port', async () => {
+  const silent = await rendezvousWith(async (stream) => {
+    const frames = new TypedStream(stream, RELAY_CODEC)
+    const signal = AbortSignal.timeout(300_000)
+    while (await frames.receive(textSchema, signal).catch(() => null)) await frames.send('{"others":[]}')
+  })
+  const network = { id: nodeId('one'), connected: () => [], upgradeStream: async () => undefined }
+  const seats = new RoomClient({ tokens: () => [token], network })
+  onTestFinished(() => seats.stop())
+  seats.joinAt([silent])
+  await eventually(() => expect(seats.isOpen).toBe(true))
+  const beacon = vi.fn(async () => undefined)
+  expect(await seats.ports({ beacon })).toEqual(new Map())
+  expect(beacon).not.toHaveBeenCalled()
+  expect(seats.isOpen).toBe(true)
+})

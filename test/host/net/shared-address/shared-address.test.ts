@@ -1,0 +1,100 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { expect, it, onTestFinished } from 'vitest'
+import type { AddressFacts } from '../../../../src/core/plan/orders.ts'
+
+const NETWORK = `set -e
+ip link add eth0 type veth peer name cable
+ip address add 192.0.2.1/24 dev eth0
+ip address add 2001:db8::1/64 dev eth0 nodad
+ip link set eth0 up
+ip link set cable up
+eval "$6"
+PATH="$1:$PATH" exec "$2" "$3" "$1" "$4" "$5"`
+
+/** A machine at the other end of the cable has this address. */
+const STRANGER = `unshare --net setpriv --pdeathsig KILL sleep 600 >/dev/null 2>&1 &
+until [ "$(readlink /proc/$!/ns/net)" != "$(readlink /proc/$$/ns/net)" ]; do :; done
+ip link set cable netns $!
+nsenter --target $! --net sh -c 'ip address add 2001:db8::9/64 dev cable nodad && ip link set cable up'`
+
+/**
+ * A server that holds an address.
+ * @param ip a script in place of ip(8), which is at `$IP`
+ * @param since `moved`: another server held it until now
+ */
+function startServer({
+  ip = 'exec "$IP" "$@"',
+  address = '192.0.2.9',
+  since = 'new',
+  before = '',
+  hasArping = true,
+} = {}) {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-shared-address-'))
+  const find = `IP=$(PATH=\${PATH#*:} command -v ip)`
+  writeFileSync(join(directory, 'ip'), `#!/bin/sh\n${find}\n${ip}\n`, { mode: 0o755 })
+  if (!hasArping) writeFileSync(join(directory, 'arping'), '#!/bin/sh\nexit 127\n', { mode: 0o755 })
+  const holder = join(import.meta.dirname, 'hold-address.ts')
+  const program = ['sh', '-c', NETWORK, 'sh', directory, process.execPath, holder, address, since, before]
+  const server = execa('unshare', ['--net', ...program], { reject: false })
+  onTestFinished(async () => {
+    server.kill()
+    await server
+    rmSync(directory, { recursive: true })
+  })
+  const lines = server[Symbol.asyncIterator]()
+  const run = (...words: readonly string[]) =>
+    execa('nsenter', ['--target', String(server.pid), '--net', '--', ...words])
+  return {
+    until: async (holds: (facts: AddressFacts) => boolean) => {
+      for (;;) {
+        const { value, done } = await lines.next()
+        if (done === true) throw new Error('the server has ended')
+        if (holds(JSON.parse(String(value)))) return true
+      }
+    },
+    ip: (...args: readonly string[]) => run('ip', ...args),
+    /** The next requests that name 192.0.2.9 as their sender. */
+    announcements: async (count: number) => {
+      const filter = 'arp[6:2] = 1 and arp[14:4] = 0xc0000209'
+      const { stdout } = await run('timeout', '100', 'tcpdump', '-lnti', 'cable', '-c', `${count}`, filter)
+      return stdout.trim().split('\n')
+    },
+  }
+}
+
+it('takes the shared address also where each call of ip(8) takes a third of a second', async () => {
+  const server = startServer({ ip: 'sleep 0.3\nexec "$IP" "$@"' })
+  await expect(server.until(({ isSet }) => isSet)).resolves.toBe(true)
+}, 40_000)
+
+it('lets go of the shared address when its card loses its own one', async () => {
+  const server = startServer()
+  await server.until(({ isSet }) => isSet)
+  await server.ip('address', 'delete', '192.0.2.1/24', 'dev', 'eth0')
+  await expect(server.until(({ canHold }) => !canHold)).resolves.toBe(true)
+}, 40_000)
+
+it('says who has an IPv6 address that another machine took before it moved here', async () => {
+  const server = startServer({ address: '2001:db8::9', since: 'moved', before: STRANGER })
+  const isTaken = ({ isSet, canHold, problems }: AddressFacts): boolean =>
+    !isSet && !canHold && problems.some(({ code }) => code === 'address.taken')
+  await expect(server.until(isTaken)).resolves.toBe(true)
+}, 40_000)
+
+it('announces the address by gratuitous ARP', async () => {
+  const server = startServer()
+  await server.until(({ isSet }) => isSet)
+  expect(await server.announcements(1)).toEqual([
+    expect.stringMatching(/who-has 192\.0\.2\.9 .*tell 192\.0\.2\.9/),
+  ])
+})
+
+it('announces it without arping by asking in its name, and does not run out of neighbours to ask for', async () => {
+  const server = startServer({ hasArping: false })
+  await server.until(({ isSet }) => isSet)
+  const asked = expect.stringMatching(/who-has 192\.0\.2\.8 tell 192\.0\.2\.9/)
+  expect(await server.announcements(2)).toEqual([asked, asked])
+})

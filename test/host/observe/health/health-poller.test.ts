@@ -1,0 +1,64 @@
+import { expect, it } from 'vitest'
+import { startHealthPoller } from '../../../../src/host/observe/health/health-poller.ts'
+import { InquiryError, type InquiryQuestion } from '../../../../src/host/observe/inquiry/protocol.ts'
+import { node, readyStatus } from '../../api/fixtures.ts'
+import { STOCK } from './fixtures.ts'
+
+const MACHINE = { load: 0.2, memory: 0.5, disks: [], backup: null }
+const older = () =>
+  new InquiryError('MUSTER_E_OLDER', 'it does not know this question', 'update muster there')
+
+/** Machines without an answer run an older release. */
+function cluster(answers: Readonly<Record<string, Partial<Record<InquiryQuestion['about'], unknown[]>>>>) {
+  const asked: string[] = []
+  const status = { ...readyStatus(), distribution: { ...readyStatus().distribution, kind: 'k3s' } }
+  const health = startHealthPoller({
+    status: () => status,
+    ask: async (id, { about }) => {
+      asked.push(`${about} ${id}`)
+      const items = answers[id ?? '']?.[about]
+      if (items === undefined) throw older()
+      return (async function* () {
+        yield* items
+      })()
+    },
+  })
+  return { asked, health }
+}
+
+it('asks nobody before somebody looks, and then not at each look', async () => {
+  const { asked, health } = cluster({})
+  expect(asked).toEqual([])
+  await health.look()
+  const count = asked.length
+  await health.look()
+  expect(asked).toHaveLength(count)
+})
+
+it('shows what is known where machines of an older release cannot answer', async () => {
+  const at = Date.parse('2026-01-02T00:04:05.678Z')
+  const { health } = cluster({
+    [node(2).id]: { health: [{ ...MACHINE, backup: { at } }], apps: [STOCK] },
+    [node(3).id]: { health: [{ ...MACHINE, later: 'something new' }] },
+  })
+  const { machines, apps, backup } = await health.look()
+  expect(machines.map(({ id }) => id)).toEqual([node(2).id, node(3).id])
+  expect(apps).toEqual([STOCK])
+  expect(backup).toEqual({ at: '2026-01-02T00:04:05.678Z' })
+  expect(await cluster({}).health.look()).toEqual({
+    apiVersion: 'muster/v1',
+    machines: [],
+    apps: null,
+    backup: null,
+  })
+})
+
+it('takes no nonsense from a machine, and tells no backup from none', async () => {
+  const { health } = cluster({
+    [node(0).id]: { health: [{ ...MACHINE, memory: 'much' }] },
+    [node(1).id]: { health: [{ ...MACHINE, backup: { at: null } }] },
+  })
+  const { machines, backup } = await health.look()
+  expect(machines.map(({ id }) => id)).toEqual([node(1).id])
+  expect(backup).toEqual({ at: null })
+})

@@ -1,0 +1,60 @@
+import { expect, it } from 'vitest'
+import type { HostProblem } from '../../../../src/core/plan/orders.ts'
+import type { OsFacts } from '../../../../src/core/plan/os.ts'
+import { FactRedactor } from '../../../../src/host/observe/journal/fact-redactor.ts'
+import { encodingsOfText } from '../../../../src/host/observe/journal/known-secrets.ts'
+
+const SECRET = 'correct-horse-battery'
+const said = new FactRedactor(encodingsOfText(SECRET))
+
+it('what a failing program says becomes a fact without its secrets', () => {
+  const problem: HostProblem = {
+    code: 'k3s.hook-failed',
+    severity: 'error',
+    message: `a command in muster.distribution.hooks.before failed (mount -o pass=${SECRET} //nas/x): --token abcdef.0123456789abcdef`,
+    hint: 'correct the command in this machine’s configuration; muster keeps trying',
+  }
+  expect(said.facts({ ready: false, problems: [problem] })).toEqual({
+    ready: false,
+    problems: [
+      {
+        ...problem,
+        message:
+          'a command in muster.distribution.hooks.before failed (mount -o pass=[secret] //nas/x): --token [secret]',
+      },
+    ],
+  })
+})
+
+it('what a health check says is told without its secrets, as is why a machine fell back', () => {
+  const facts: OsFacts = {
+    engine: 'exec',
+    booted: { slot: 'a', digest: null, version: '2.0' },
+    staged: null,
+    isReversible: false,
+    fetched: null,
+    isOpen: true,
+    drained: null,
+    armed: null,
+    armedVersion: null,
+    trial: null,
+    isOrdered: false,
+    isLeaving: false,
+    trialForMs: 0,
+    ailment: `curl -u admin:${SECRET} exited with code 22`,
+    fallback: { attempt: 3, reason: `unhealthy: ${SECRET}` },
+    problem: null,
+  }
+  expect(said.osFacts(facts)).toEqual({
+    ...facts,
+    ailment: 'curl -u admin:[secret] exited with code 22',
+    fallback: { attempt: 3, reason: 'unhealthy: [secret]' },
+  })
+})
+
+it('a secret that was cut with the text is struck out, too', () => {
+  const cut = (message: string): string | undefined =>
+    said.problems([{ code: 'x', severity: 'error', message, hint: '' }])[0]?.message
+  expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
+  expect(cut('rse-battery is refused')).toMatch(/\[secret\] is refused$/)
+})

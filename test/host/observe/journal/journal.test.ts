@@ -1,0 +1,143 @@
+import { appendFileSync, copyFileSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { createLog, type Log } from '../../../../src/host/base/log/log.ts'
+import {
+  type Journal,
+  type JournalQuery,
+  startJournal,
+} from '../../../../src/host/observe/journal/journal.ts'
+import { type LogLine, logLineSchema } from '../../../../src/host/observe/journal/log-line.ts'
+import { startLogRingBuffer } from '../../../../src/host/observe/journal/log-ring-buffer.ts'
+import { eventually } from '../../../eventually.ts'
+
+let directory: string
+let file: string
+let log: Log
+let journal: Journal
+const SECRET = 'correct-horse-battery'
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-journal-'))
+  file = join(directory, 'k3s.log')
+  log = createLog({ format: 'json', level: 'info' }, () => undefined)
+  journal = startJournal({
+    log,
+    unit: null,
+    program: () => ({ source: 'k3s', file, units: [] }),
+    secrets: async () => [SECRET],
+  })
+})
+afterEach(() => {
+  journal.stop()
+  rmSync(directory, { recursive: true })
+})
+
+const wish: JournalQuery = { of: 'all', ageMs: null, lines: 100, follow: false }
+const read = async (changes: Partial<JournalQuery> = {}): Promise<LogLine[]> => {
+  const lines: LogLine[] = []
+  for await (const line of journal.read({ ...wish, ...changes }, new AbortController().signal))
+    lines.push(line)
+  return lines
+}
+const texts = async (changes?: Partial<JournalQuery>): Promise<string[]> =>
+  (await read(changes)).map(({ text }) => text)
+const k3s = (at: string, text: string): string => `time="${at}" level=info msg="${text}"\n`
+
+describe('a machine’s journal', () => {
+  it('has what muster logged, the last lines of it', async () => {
+    for (let n = 1; n <= 5; n++) log.write('info', `event.${n}`, { n })
+    expect(await texts({ of: 'muster', lines: 2 })).toEqual(['event.4', 'event.5'])
+    expect((await read({ of: 'muster' }))[0]).toMatchObject({
+      source: 'muster',
+      level: 'info',
+      fields: { n: 1 },
+    })
+  })
+
+  it('keeps a bounded number of them', async () => {
+    for (let n = 1; n <= 2_500; n++) log.write('info', `event.${n}`)
+    const kept = await texts({ of: 'muster', lines: 10_000 })
+    expect([kept.length, kept[0], kept.at(-1)]).toEqual([1_000, 'event.1501', 'event.2500'])
+  })
+
+  it('has what earlier daemons wrote where more is asked for than is kept, however long this one runs', async () => {
+    const ring = startLogRingBuffer(log, 3)
+    for (let n = 1; n <= 9; n++) log.write('info', `event.${n}`)
+    const at = '2020-01-01T00:00:00.000Z'
+    const earlier: LogLine = { at, source: 'muster', level: 'info', text: 'event.0', fields: {} }
+    const reader = ring.reader({ recent: async () => [earlier] })
+    const texts = async (lines: number) =>
+      (await reader.recent({ since: null, lines })).map(({ text }) => text)
+    expect(await texts(5)).toEqual(['event.0', 'event.7', 'event.8', 'event.9'])
+    expect(await texts(3)).toEqual(['event.7', 'event.8', 'event.9'])
+    ring.stop()
+  })
+
+  it('has no lines where none are wanted', async () => {
+    writeFileSync(file, 'something\n')
+    log.write('info', 'event.one')
+    expect(await texts({ lines: 0 })).toEqual([])
+  })
+
+  it('has no line that is too long, also where secrets were in it', async () => {
+    writeFileSync(file, `${'password=a '.repeat(1_000)}\n`)
+    const [line] = await read({ of: 'program' })
+    expect(logLineSchema.parse(line).text).toMatch(/^(?:password=\[secret\] ){200}/)
+  })
+
+  it('has both logs in the order of time, and a line without a time behind the one before it', async () => {
+    writeFileSync(
+      file,
+      `${k3s('2020-01-01T00:00:01Z', 'first')}a stack trace\n${k3s('2999-01-01T00:00:00Z', 'last')}`,
+    )
+    log.write('info', 'between.them')
+    const all = await texts()
+    expect(all.map((text) => /first|stack|between|last/.exec(text)?.[0])).toEqual([
+      'first',
+      'stack',
+      'between',
+      'last',
+    ])
+    expect(await texts({ ageMs: 60_000 })).toHaveLength(2)
+  })
+
+  it('goes back into the file before the one that is written now', async () => {
+    writeFileSync(`${file}.1`, 'older\n')
+    writeFileSync(file, 'newer\nhalf a li')
+    expect(await texts({ of: 'program' })).toEqual(['older', 'newer'])
+  })
+
+  it('has no secret, whoever wrote the line', async () => {
+    writeFileSync(file, `password ${SECRET} refused\n`)
+    log.write('info', 'program.said', { text: `it is ${SECRET}` })
+    const shown = JSON.stringify(await read())
+    expect(shown).not.toContain(SECRET)
+    expect(shown.match(/\[secret\]/g)).toHaveLength(2)
+  })
+
+  it('is followed line by line, also when the file is emptied, and misses none on the way', async () => {
+    writeFileSync(file, 'zero\n')
+    log.write('info', 'event.zero')
+    const leaving = new AbortController()
+    const seen: string[] = []
+    const following = (async () => {
+      for await (const { text } of journal.read({ ...wish, follow: true }, leaving.signal)) seen.push(text)
+    })()
+    const until = (text: string) => eventually(() => expect(seen).toContain(text))
+    await until('zero')
+    log.write('info', 'event.one')
+    appendFileSync(file, 'one\ntw')
+    await until('one')
+    appendFileSync(file, 'o\n')
+    await until('two')
+    copyFileSync(file, `${file}.1`)
+    truncateSync(file)
+    appendFileSync(file, '3\n')
+    await until('3')
+    leaving.abort()
+    await following
+    expect(seen.toSorted()).toEqual(['3', 'event.one', 'event.zero', 'one', 'two', 'zero'])
+  })
+})

@@ -1,0 +1,78 @@
+/** A fake journalctl answers like systemd 252's. */
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { delimiter, join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { startJournal } from '../../../../src/host/observe/journal/journal.ts'
+import { journalReader } from '../../../../src/host/observe/journal/journald.ts'
+import type { LogLine } from '../../../../src/host/observe/journal/log-line.ts'
+import { eventually } from '../../../eventually.ts'
+
+const PATH = process.env.PATH ?? ''
+let directory: string
+
+const entry = (cursor: string, message: string | number[]): string =>
+  JSON.stringify({
+    __CURSOR: cursor,
+    __REALTIME_TIMESTAMP: '1767323045678901',
+    __MONOTONIC_TIMESTAMP: '1',
+    _BOOT_ID: 'b',
+    MESSAGE: message,
+  })
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-journald-'))
+  const program = `#!/bin/sh
+echo "$*" >>${directory}/asked
+case "$*" in *--follow*) cat ${directory}/later; exec sleep 1000;; esac
+case "$*" in *--all*) cat ${directory}/recent;; *) sed -E 's/"MESSAGE":"[^"]{4096,}"/"MESSAGE":null/' ${directory}/recent;; esac
+`
+  writeFileSync(join(directory, 'journalctl'), program, { mode: 0o755 })
+  process.env.PATH = `${directory}${delimiter}${PATH}`
+})
+afterEach(() => {
+  process.env.PATH = PATH
+  rmSync(directory, { recursive: true })
+})
+
+it('reads muster’s events, what other programs wrote beside them, and goes on behind the last line', async () => {
+  const event = { level: 'warn', at: '2026-01-02T03:04:05.000Z', event: 'store.failed', tries: 2 }
+  const long = 'x'.repeat(5_000)
+  const lines = [entry('c0', long), entry('c1', JSON.stringify(event)), entry('c2', [104, 105]), 'no JSON']
+  writeFileSync(join(directory, 'recent'), `${lines.join('\n')}\n`)
+  writeFileSync(join(directory, 'later'), `${entry('c3', 'something new')}\n`)
+  const reader = journalReader('muster', ['muster.service'])
+  expect(await reader.recent({ since: 5_000, lines: 7 })).toEqual([
+    { at: '2026-01-02T03:04:05.678Z', source: 'muster', level: null, text: long, fields: {} },
+    { at: event.at, source: 'muster', level: 'warn', text: 'store.failed', fields: { tries: 2 } },
+    { at: '2026-01-02T03:04:05.678Z', source: 'muster', level: null, text: 'hi', fields: {} },
+  ])
+  const seen: LogLine[] = []
+  const end = reader.follow((line) => seen.push(line))
+  await eventually(() => expect(seen.map(({ text }) => text)).toEqual(['something new']))
+  end()
+  const [recent = '', later = ''] = readFileSync(join(directory, 'asked'), 'utf8').split('\n')
+  expect(recent).toMatch(/^--unit=muster\.service .*--lines=7 --since=@5$/)
+  expect(later).toMatch(/--follow --after-cursor=c2$/)
+})
+
+it('is read by one after the other, however many ask', async () => {
+  const program = `#!/bin/sh\necho begin >>${directory}/asked; sleep 0.1; echo end >>${directory}/asked\n`
+  writeFileSync(join(directory, 'journalctl'), program, { mode: 0o755 })
+  const journal = startJournal({
+    log: { subscribe: () => () => undefined },
+    unit: null,
+    program: () => ({ source: 'k3s', file: '', units: ['k3s.service'] }),
+    secrets: async () => [],
+  })
+  const wish = { of: 'program', ageMs: null, lines: 7, follow: false } as const
+  const { signal } = new AbortController()
+  await Promise.all([1, 2, 3].map(() => journal.read(wish, signal).next()))
+  expect(readFileSync(join(directory, 'asked'), 'utf8')).toBe('begin\nend\n'.repeat(3))
+})
+
+it('has no lines where there is no journal', async () => {
+  rmSync(join(directory, 'journalctl'))
+  process.env.PATH = directory
+  expect(await journalReader('k3s', ['k3s.service']).recent({ since: null, lines: 7 })).toEqual([])
+})

@@ -1,0 +1,109 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import {
+  encodingsOfBytes,
+  encodingsOfText,
+  secretWords,
+} from '../../../../src/host/observe/journal/known-secrets.ts'
+import { passwordsInFiles } from '../../../../src/host/observe/journal/own-secrets.ts'
+import { Redactor } from '../../../../src/host/observe/journal/redactor.ts'
+
+const CA = 'ab'.repeat(32)
+const KEY = [
+  '-----BEGIN EC PRIVATE KEY-----',
+  'MHcCAQEEIIrYSSNQFaA2Hwf1duRSxKtLYX5',
+  'bW9yZQ==',
+  '-----END EC PRIVATE KEY-----',
+]
+
+describe('a secret that nobody told of is struck out by its form', () => {
+  it.for([
+    ['a token of muster', 'joining with muster1EbQp7QFLnTdx3nKb3RtXq8Uz', 'EbQp7'],
+    ['a token of k3s', `level=info msg="token K10${CA}::server:0123456789abcdef"`, '0123456789abcdef'],
+    ['a bootstrap token', 'kubeadm join --token abcdef.0123456789abcdef', '0123456789abcdef'],
+    ['a private key', KEY.join('\n'), 'MHcCAQEE'],
+    ['a private key in base64', `it is ${Buffer.from(KEY.join('\n')).toString('base64')}, they say`, 'LS0t'],
+    ['a private key in JSON', JSON.stringify({ msg: KEY.join('\n') }), 'MHcCAQEE'],
+    ['a password in an address', 'cannot reach postgres://k3s:s3cr3t/9@db.example:5432/k3s', 's3cr3t'],
+    ['a password for MySQL', 'dsn is k3s:s3cr3t@tcp(db.example:3306)/k3s', 's3cr3t'],
+    ['a password of HTTP', 'Authorization: Basic bm9kZTpwYXNzd29yZA==', 'bm9k'],
+    ['the token of an account', 'Bearer eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJr.c2lnbmF0dXJl', 'eyJ'],
+    ['a named one', 'starting with --etcd-s3-secret-key=wJalrXUtnFEMI and more', 'wJalr'],
+    ['a named one in quotes', '{"password":"correct horse battery"}', 'horse'],
+    ['a quoted one in JSON', JSON.stringify({ msg: '{"token":"correct horse"}' }), 'horse'],
+  ] as const)('%s', ([, text, secret]) => {
+    const shown = new Redactor([]).redact(text)
+    expect(shown).not.toContain(secret)
+    expect(shown).toContain('[secret]')
+  })
+
+  it('also where a key takes many lines, and no further', () => {
+    const censor = new Redactor([])
+    const shown = ['before', ...KEY, 'after'].map((line) => censor.redactLine('k3s', line))
+    expect(shown).toEqual(['before', '[secret]', '[secret]', '[secret]', '[secret]', 'after'])
+  })
+
+  it('and what a person needs to find a fault stays', () => {
+    for (const line of [
+      'time="2026-01-02T03:04:05Z" level=info msg="Running kube-apiserver --service-account-key-file=/var/lib/rancher/k3s/server/tls/service.key"',
+      'E0102 03:04:05.678901 12 pod_workers.go:965] "Error syncing pod" pod="kube-system/coredns-6799fbcd5-x2x9f"',
+      'failed to pull https://registry.example.org:5000/app@sha256:0123456789abcdef',
+    ])
+      expect(new Redactor([]).redact(line)).toBe(line)
+  })
+})
+
+describe('a secret that is known is struck out', () => {
+  it('in each form in which bytes are written', () => {
+    fc.assert(
+      fc.property(fc.uint8Array({ minLength: 32, maxLength: 32 }), (bytes) => {
+        const censor = new Redactor(encodingsOfBytes(bytes))
+        for (const form of ['hex', 'base64', 'base64url'] as const) {
+          const text = Buffer.from(bytes).toString(form).replace(/=+$/, '')
+          expect(censor.redact(`x ${text} y`)).not.toContain(text)
+        }
+      }),
+    )
+  })
+
+  it('and a password, also encoded', () => {
+    const censor = new Redactor(encodingsOfText('p@ss "word" 1'))
+    for (const form of ['p@ss "word" 1', 'p%40ss%20%22word%22%201', 'cEBzcyAid29yZCIgMQ'])
+      expect(censor.redact(`user=k3s pw ${form}`)).toBe('user=k3s pw [secret]')
+  })
+})
+
+describe('a file of secrets', () => {
+  it('of S3 has its keys, also where they look like names, and not the words beside them', () => {
+    const directory = mkdtempSync(join(tmpdir(), 'muster-keys-'))
+    const file = join(directory, 'credentials')
+    const [id, key] = ['onlylettersandnothingelse', '0b9a7c1e-4f5d-4e0a-9c38-1f2e3d4c5b6a']
+    writeFileSync(
+      file,
+      `[default]\naws_access_key_id = ${id}\naws_secret_access_key=${key}\nregion = eu-central-1\n`,
+    )
+    const settings = { backups: { s3: { credentialsFile: file } } }
+    const censor = new Redactor(passwordsInFiles(settings))
+    rmSync(directory, { recursive: true })
+    expect(censor.redact(`${id} ${key} eu-central-1`)).toBe('[secret] [secret] eu-central-1')
+    expect(passwordsInFiles(settings)).toEqual([])
+  })
+
+  it('has its keys, tokens and passwords, and not the certificates, paths and names beside them', () => {
+    const key = KEY.join('\n')
+    const kubeconfig = `server: https://127.0.0.1:6443
+certificate-authority-data: ${Buffer.from('-----BEGIN CERTIFICATE-----').toString('base64')}
+client-certificate: /var/lib/k0s/kubelet/pki/kubelet-client-current.pem
+user: my-long-machine-name-12
+client-key-data: ${Buffer.from(key).toString('base64')}`
+    const words = secretWords(kubeconfig)
+    expect(words).toContain('MHcCAQEEIIrYSSNQFaA2Hwf1duRSxKtLYX5')
+    expect(words).toContain(Buffer.from(key).toString('base64').replace(/=+$/, ''))
+    for (const open of ['LS0tLS1CRUdJTiBDRVJU', 'kubelet-client', 'machine-name'])
+      expect(words.join(' ')).not.toContain(open)
+    expect(secretWords(`K10${CA}::server:0123456789abcdef0123\n`)).toContain('0123456789abcdef0123')
+  })
+})

@@ -1,0 +1,117 @@
+import { describe, expect, it } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import type { StatusDocument } from '../../../../src/core/status/status.ts'
+import type { PeerTraffic } from '../../../../src/host/net/mesh/wg.ts'
+import { createMetrics } from '../../../../src/host/observe/metrics/metrics.ts'
+import { formingStatus, readyStatus } from '../../api/fixtures.ts'
+
+const figures = (status: StatusDocument, traffic: readonly PeerTraffic[] = []) => ({
+  version: '1.2.3',
+  status,
+  traffic,
+})
+
+it('a metric that cannot be made costs no others', async () => {
+  const parts: string[] = []
+  const broken = figures({ ...readyStatus(), problems: null as never })
+  const text = await createMetrics().text(broken, (part) => parts.push(part))
+  expect(parts).toEqual(['metrics.problems'])
+  expect(text).toContain('muster_ready 1')
+  expect(text).toContain('muster_peer_alive{')
+})
+
+describe('counters', () => {
+  it('come to be when something is first counted, with labels or without', async () => {
+    const metrics = createMetrics()
+    metrics.count('message.refused')
+    metrics.count('message.refused', { what: 'frame' })
+    metrics.count('message.refused', { what: 'frame' })
+    metrics.count('message.refused', { what: 'frame', from: 'a' })
+    const text = await metrics.text(null)
+    expect(text).toContain('# TYPE muster_message_refused_total counter')
+    expect(text).toContain('muster_message_refused_total 1\n')
+    expect(text).toContain('muster_message_refused_total{what="frame"} 2\n')
+    expect(metrics.value('message.refused', { what: 'frame' })).toBe(2)
+    expect(metrics.value('message.refused', { what: 'nothing' })).toBe(0)
+  })
+
+  it('stay bounded, however many labels somebody invents', async () => {
+    const metrics = createMetrics()
+    for (let n = 0; n < 10_000; n++) metrics.count('invented', { peer: `peer-${n}` })
+    for (let n = 0; n < 10_000; n++) metrics.count(`invented.${n}`)
+    const text = await metrics.text(null)
+    expect(text.match(/^muster_invented_total\{/gm)?.length).toBe(65)
+    expect(text).toContain('muster_invented_total{peer="other"} 9936\n')
+    expect(text).toContain('muster_other_total 9489\n')
+  })
+
+  it('of names that read the same are not an error', async () => {
+    const metrics = createMetrics()
+    metrics.count('a.b')
+    metrics.count('a-b')
+    expect(await metrics.text(null)).toContain('muster_a_b_total 1\n')
+  })
+})
+
+describe('gauges', () => {
+  it('say what the status says', async () => {
+    const metrics = createMetrics()
+    const ready = await metrics.text(figures(readyStatus()))
+    expect(ready).toContain('muster_ready 1\n')
+    expect(ready).toContain('muster_leader 0\n')
+    expect(ready).toContain('muster_plan_index 14\n')
+    expect(ready).toContain('muster_nodes{role="server",alive="true"} 3\n')
+    expect(ready).toContain('muster_nodes{role="agent",alive="true"} 1\n')
+    expect(ready).toContain('muster_problems{severity="error"} 0\n')
+    expect(ready).toMatch(/process_resident_memory_bytes \d{7,}/)
+    const forming = await metrics.text(figures(formingStatus()))
+    expect(forming).toContain('muster_ready 0\n')
+    expect(forming).toContain('muster_waiting_for 1\n')
+    expect(forming).not.toContain('muster_plan_index')
+  })
+  it('say of each other machine whether it is there, and what went through the mesh', async () => {
+    const status = readyStatus()
+    const [, other = status.self] = status.nodes
+    const traffic = [
+      { id: nodeId(other.id), handshakeS: 1_700_000_000, receivedBytes: 4_096, sentBytes: 512 },
+    ]
+    const text = await createMetrics().text(figures(status, traffic))
+    expect(text).toContain('muster_build_info{version="1.2.3"} 1\n')
+    expect(text).toContain('muster_node_info{node="rack-1",network="shop-12",role="server"} 1\n')
+    expect(text).toContain('muster_peer_alive{node="rack-2",role="server"} 1\n')
+    expect(text).not.toContain('muster_peer_alive{node="rack-1"')
+    expect(text).toContain('muster_peer_direct{node="rack-4"} 0\n')
+    expect(text).toContain('muster_peer_received_bytes_total{node="rack-2"} 4096\n')
+    expect(text).toContain('muster_peer_last_handshake_timestamp_seconds{node="rack-2"} 1700000000\n')
+    expect(text).not.toContain('muster_peer_sent_bytes_total{node="rack-3"')
+  })
+
+  it('name each problem by its code, and how far a rollout is', async () => {
+    const problem = { severity: 'error', since: '2026-01-02T03:04:05Z', message: 'm', hint: 'h' } as const
+    const nodes = (['done', 'changing', 'waiting'] as const).map((state, at) => ({
+      name: `rack-${at}`,
+      role: 'server' as const,
+      state,
+      detail: null,
+    }))
+    const text = await createMetrics().text(
+      figures({
+        ...readyStatus(),
+        problems: [{ ...problem, code: 'mesh.range-overlap' }],
+        rollout: {
+          kind: 'os',
+          number: 1,
+          state: 'halted',
+          reason: 'r',
+          target: null,
+          isBack: false,
+          nodes,
+        },
+      }),
+    )
+    expect(text).toContain('muster_problem{code="mesh.range-overlap",severity="error"} 1\n')
+    expect(text).toContain('muster_rollout_state{kind="os",state="halted"} 1\n')
+    expect(text).toContain('muster_rollout_state{kind="os",state="running"} 0\n')
+    expect(text).toContain('muster_rollout_machines{kind="os",state="done"} 1\n')
+  })
+})

@@ -1,0 +1,120 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { networkInterfaces, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
+import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { answersTcp, isUdpRefused } from '../../../../src/host/net/reachability.ts'
+import {
+  type CheckName,
+  type PreflightConfig,
+  runCheck,
+} from '../../../../src/host/observe/preflight/checks.ts'
+
+const CLUSTER: ClusterSettings = {
+  ...MEMBERSHIP_DEFAULTS,
+  servers: 'auto',
+  admission: 'open',
+  maxNodes: 10,
+  vpnMode: 'wireguard',
+  vpnCidr: '10.86.0.0/16',
+  distribution: 'none',
+  k3s: null,
+}
+const prospect = (
+  cluster: Partial<ClusterSettings>,
+  more: Partial<PreflightConfig> = {},
+): PreflightConfig => ({
+  cluster: { ...CLUSTER, ...cluster },
+  etcd: [],
+  k3s: { dataDirectory: null },
+  root: '/nowhere',
+  stateDirectory: '/var/lib/muster-of-nobody/state',
+  interfaceName: 'muster0',
+  meshPort: 51_871,
+  mayServe: true,
+  ...more,
+})
+const codesOf = async (check: CheckName, given: PreflightConfig): Promise<string[]> =>
+  (await runCheck(check, given)).map(({ code }) => code)
+
+const closing: (() => void)[] = []
+afterEach(() => {
+  for (const close of closing.splice(0)) close()
+})
+
+async function takenUdpPort(): Promise<number> {
+  const socket = createSocket('udp4')
+  closing.push(() => socket.close())
+  socket.bind(0)
+  await once(socket, 'listening')
+  return socket.address().port
+}
+
+describe('before there is a cluster, a machine says', () => {
+  it('that it has no WireGuard, if this kernel has none and wireguard-go is missing', async ({ skip }) => {
+    const add = ['--map-root-user', '--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
+    const tried = await execa('unshare', add, { reject: false })
+    skip(tried.failed && !tried.stderr.includes('Unknown device type'), 'no namespaces here')
+    const bin = mkdtempSync(join(tmpdir(), 'muster-checks-'))
+    closing.push(() => rmSync(bin, { recursive: true }), vi.unstubAllEnvs)
+    for (const tool of ['ip', 'unshare'])
+      symlinkSync((await execa('sh', ['-c', `command -v ${tool}`])).stdout, join(bin, tool))
+    vi.stubEnv('PATH', bin)
+    expect((await codesOf('programs', prospect({}))).includes('mesh.no-wireguard')).toBe(tried.failed)
+  })
+
+  it('that the port of the mesh is taken', async () => {
+    const meshPort = await takenUdpPort()
+    expect(await codesOf('ports', prospect({}, { meshPort }))).toEqual(['mesh.port-taken'])
+    expect(await codesOf('ports', prospect({ vpnMode: 'none' }, { meshPort }))).toEqual([])
+  })
+
+  it('that pods would have addresses of its own network, with a range to write instead', async () => {
+    const own = Object.values(networkInterfaces())
+      .flat()
+      .find((info) => info?.family === 'IPv4' && !info.internal)
+    const k3s = (range: string) => ({
+      ...plainKubernetes(),
+      server: { ...plainKubernetes().server, args: [`--cluster-cidr=${range}`] },
+    })
+    const given = prospect({ vpnMode: 'none', distribution: 'k3s', k3s: k3s(own?.cidr ?? '') })
+    const problems = await runCheck('ranges', given)
+    expect(problems).toMatchObject([
+      { code: 'k3s.range-overlap', hint: expect.stringContaining('args: [--cluster-cidr=') },
+    ])
+    expect(
+      await codesOf('ranges', prospect({ vpnMode: 'none', distribution: 'k3s', k3s: k3s('198.18.0.0/24') })),
+    ).toEqual([])
+  })
+
+  it('that the disk has no room', async () => {
+    expect(await codesOf('disk', prospect({}, { stateDirectory: '/proc/self' }))).toEqual(['disk.small'])
+    expect(await codesOf('disk', prospect({}))).toEqual([])
+  })
+})
+
+describe('whether something arrives', () => {
+  it('by UDP is told by the refusal of a port at which nobody listens', async () => {
+    const port = await takenUdpPort()
+    expect(await isUdpRefused('127.0.0.1', port)).toBe(false)
+    for (const close of closing.splice(0)) close()
+    expect(await isUdpRefused('127.0.0.1', port)).toBe(true)
+  })
+
+  it('by TCP is told by any answer', async () => {
+    const server = createServer()
+    server.listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    const address = server.address()
+    const port = typeof address === 'object' && address !== null ? address.port : 0
+    expect(await answersTcp('127.0.0.1', port)).toBe(true)
+    server.close()
+    await once(server, 'close')
+    expect(await answersTcp('127.0.0.1', port)).toBe(true)
+  })
+})

@@ -1,0 +1,58 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
+import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
+import { freePort } from '../../net/p2p/peers.ts'
+
+const cluster: ClusterSettings = {
+  ...MEMBERSHIP_DEFAULTS,
+  servers: 'auto',
+  admission: 'open',
+  maxNodes: 10,
+  vpnMode: 'wireguard',
+  vpnCidr: '10.86.0.0/16',
+  distribution: 'k3s',
+  k3s: plainKubernetes(),
+}
+const TODAY = Date.UTC(2027, 0, 1)
+
+let root: string
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-around-'))
+})
+afterEach(() => rmSync(root, { recursive: true }))
+
+const write = (path: string, text: string): void => {
+  mkdirSync(dirname(join(root, path)), { recursive: true })
+  writeFileSync(join(root, path), text)
+}
+const codes = async (now = TODAY, peers: readonly string[] = []): Promise<string[]> =>
+  (await checkEnvironment({ cluster, peers }, { root, now: () => now })).flatMap(({ problems }) =>
+    problems.map(({ code }) => code),
+  )
+
+it('a kernel without the control groups that containers need is named, in either form', async () => {
+  expect(await codes()).toEqual([])
+  write(
+    'proc/cgroups',
+    '#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpuset\t1\t1\t1\ncpu\t2\t1\t1\nmemory\t0\t1\t0\npids\t3\t1\t1\n',
+  )
+  expect(await codes()).toEqual(['k3s.no-cgroups'])
+  write('sys/fs/cgroup/cgroup.controllers', 'cpuset cpu io memory pids\n')
+  expect(await codes()).toEqual([])
+})
+
+it('a clock that is long past, or that no time server has set, is named', async () => {
+  expect(await codes(0)).toEqual(['clock.past'])
+  mkdirSync(join(root, 'run/systemd/timesync'), { recursive: true })
+  expect(await codes()).toEqual(['clock.unset'])
+  write('run/systemd/timesync/synchronized', '')
+  expect(await codes()).toEqual([])
+})
+
+it('a machine of the configuration counts as there when it refuses: the way is open', async () => {
+  expect(await codes(TODAY, [`127.0.0.1:${await freePort()}`])).toEqual([])
+})

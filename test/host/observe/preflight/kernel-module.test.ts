@@ -1,0 +1,34 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { release, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { lacksKernelModule } from '../../../../src/host/observe/preflight/kernel-module.ts'
+
+let root: string
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-modules-'))
+})
+afterEach(() => rmSync(root, { recursive: true }))
+
+const kernelWith = (builtIn: string, loadable: string): void => {
+  const modules = join(root, 'lib/modules', release())
+  mkdirSync(modules, { recursive: true })
+  writeFileSync(join(modules, 'modules.builtin'), builtIn)
+  writeFileSync(join(modules, 'modules.dep'), loadable)
+}
+
+it('a kernel lacks a module only where its lists are there, and do not name it', async () => {
+  expect(await lacksKernelModule('vxlan', root)).toBe(false)
+  kernelWith('kernel/drivers/net/dummy.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
+  expect(await lacksKernelModule('vxlan', root)).toBe(true)
+  mkdirSync(join(root, 'sys/module/vxlan'), { recursive: true })
+  expect(await lacksKernelModule('vxlan', root)).toBe(false)
+})
+
+it.each([
+  ['built in', 'kernel/drivers/net/vxlan/vxlan.ko\n', ''],
+  ['to be loaded', '', 'kernel/drivers/net/vxlan/vxlan.ko.zst: kernel/net/ipv4/udp_tunnel.ko.zst\n'],
+])('a module that is %s is there', async (_how, builtIn, loadable) => {
+  kernelWith(builtIn, loadable)
+  expect(await lacksKernelModule('vxlan', root)).toBe(false)
+})

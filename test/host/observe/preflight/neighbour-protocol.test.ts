@@ -1,0 +1,23 @@
+import { expect, it } from 'vitest'
+import {
+  type NeighbourReport,
+  readReport,
+} from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
+
+const WORD: NeighbourReport = { name: 'rack-2', now: 1, idlePort: null, lost: ['udp'], problems: [] }
+async function* pieces(text: string, size = 7) {
+  for (let at = 0; at < text.length; at += size) yield Buffer.from(text.slice(at, at + size))
+}
+
+it('a word is heard in any pieces, and what a newer release says beyond it is passed over', async () => {
+  expect(await readReport(pieces(JSON.stringify({ ...WORD, more: true })))).toEqual(WORD)
+})
+
+it.for([
+  ['too much of it', 'x'.repeat(17_000)],
+  ['what is none', '{"name": "rack-2"'],
+  ['a name that would not be one in a message', JSON.stringify({ ...WORD, name: 'rack\u001b[2J' })],
+  ['more problems than anybody reads', JSON.stringify({ ...WORD, problems: Array(9).fill({}) })],
+] as const)('%s is refused', async ([, text]) => {
+  await expect(readReport(pieces(text, 4_096))).rejects.toThrow()
+})

@@ -1,0 +1,79 @@
+import { describe, expect, it } from 'vitest'
+import type { NeighbourReport } from '../../../../src/host/observe/preflight/neighbour-protocol.ts'
+import { FORGET_MS, LASTS_MS, Neighbours } from '../../../../src/host/observe/preflight/neighbours.ts'
+
+const WORD: NeighbourReport = { name: 'rack-2', now: 1_000_000, idlePort: 51_871, lost: [], problems: [] }
+const hear = (word: Partial<NeighbourReport>, wallMs = 1_000_000): Neighbours => {
+  const neighbours = new Neighbours()
+  neighbours.hear('peer', { ...WORD, ...word }, wallMs, 0)
+  return neighbours
+}
+const told = (neighbours: Neighbours, now = 0) => neighbours.problems(now, 51_871, 'muster0')
+
+describe('of the neighbours', () => {
+  it('nothing is said where all arrives and clocks agree', () => {
+    expect(told(hear({}))).toEqual([])
+  })
+
+  it('both sides name a firewall once what one sends did not arrive for a while', () => {
+    const sender = hear({})
+    for (const now of [0, 10_000, 20_000]) sender.tried('peer', 'udp', false, now)
+    expect(sender.lostTo('peer', 20_000)).toEqual([])
+    expect(told(sender, 20_000)).toEqual([])
+    sender.tried('peer', 'udp', false, 30_000)
+    expect(sender.lostTo('peer', 30_000)).toEqual(['udp'])
+    expect(told(sender, 30_000)).toMatchObject([
+      { code: 'firewall.udp', message: expect.stringContaining('to 51871/udp do not reach rack-2') },
+    ])
+    expect(told(hear({ lost: ['mesh', 'of another release'] }))).toMatchObject([
+      { code: 'firewall.mesh-here', hint: expect.stringContaining('ufw allow in on muster0') },
+    ])
+    sender.forgetBut(new Set(['peer']))
+    expect(sender.lostTo('peer', 30_000)).toEqual(['udp'])
+    sender.tried('peer', 'udp', true, 30_000)
+    expect(told(sender, 30_000)).toEqual([])
+  })
+
+  it('a firewall is no guess for what failed before an address changed, or a connection was made anew', () => {
+    const neighbours = hear({ lost: ['udp'] })
+    for (const now of [0, 10_000, 20_000]) neighbours.tried('peer', 'mesh', false, now)
+    neighbours.changed('peer')
+    neighbours.tried('peer', 'mesh', false, 30_000)
+    expect(told(neighbours, 30_000)).toEqual([])
+    expect(neighbours.isDoubted('peer')).toBe(true)
+  })
+
+  it('a way that was not tried for long is not judged by what was then', () => {
+    const neighbours = hear({})
+    neighbours.tried('peer', 'mesh', false, 0)
+    neighbours.tried('peer', 'mesh', false, FORGET_MS + 1)
+    expect(neighbours.lostTo('peer', FORGET_MS + 1)).toEqual([])
+  })
+
+  it('a clock that stays far off is named, and which way; one that is set soon after a boot is not', () => {
+    const neighbours = hear({ now: 1_300_000 })
+    expect(told(neighbours)).toEqual([])
+    expect(neighbours.isDoubted('peer')).toBe(true)
+    neighbours.hear('peer', { ...WORD, now: 1_330_000 }, 1_030_000, LASTS_MS)
+    const [problem] = told(neighbours, LASTS_MS)
+    expect(problem).toMatchObject({ code: 'clock.differs.rack-2' })
+    expect(problem?.message).toContain('rack-2 is 300 s ahead of')
+    neighbours.hear('peer', { ...WORD, now: 1_070_000 }, 1_040_000, LASTS_MS + 10_000)
+    expect(told(neighbours, LASTS_MS + 10_000)).toEqual([])
+    expect(neighbours.isDoubted('peer')).toBe(false)
+  })
+
+  it('what stands in the way of one is told by all, until it is silent', () => {
+    const obstacle = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
+    const neighbours = hear({ problems: [obstacle] })
+    expect(told(neighbours)).toEqual([
+      {
+        code: 'mesh.no-wg.rack-2',
+        severity: 'warning',
+        message: 'rack-2: no wg',
+        hint: 'on rack-2: install wireguard-tools',
+      },
+    ])
+    expect(told(neighbours, FORGET_MS + 1)).toEqual([])
+  })
+})

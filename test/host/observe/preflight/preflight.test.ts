@@ -1,0 +1,89 @@
+/** After the first check DHCP answers late, or a cable is plugged in. */
+import { networkInterfaces } from 'node:os'
+import { expect, it } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
+import { blocksFounding } from '../../../../src/core/founding/obstacles.ts'
+import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { startPreflight } from '../../../../src/host/observe/preflight/preflight.ts'
+import { eventually } from '../../../eventually.ts'
+
+const PEER = nodeId('12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8')
+
+/**
+ * Without a network at the first check. @param podRange its pods would use
+ * @param meshRange of its cluster; null while there is none
+ */
+function lateMachine(podRange: string, meshRange: string | null = null) {
+  const told: (readonly string[])[] = []
+  let routes = 'none'
+  const cluster: ClusterSettings = {
+    ...MEMBERSHIP_DEFAULTS,
+    servers: 'auto',
+    admission: 'open',
+    maxNodes: 10,
+    vpnMode: 'none',
+    vpnCidr: '10.86.0.0/16',
+    distribution: 'k3s',
+    k3s: {
+      ...plainKubernetes(),
+      server: { ...plainKubernetes().server, args: [`--cluster-cidr=${podRange}`] },
+    },
+  }
+  const preflight = startPreflight({
+    prospect: {
+      cluster,
+      etcd: [],
+      k3s: { dataDirectory: null },
+      stateDirectory: '/',
+      // In place of the mesh's interface: it is up and has an address.
+      interfaceName: 'lo',
+      meshPort: 51_871,
+      mayServe: true,
+    },
+    first: { problems: [], routes },
+    status: () => {
+      throw new Error('nobody asks')
+    },
+    planned: () => (meshRange === null ? null : { ...cluster, vpnMode: 'wireguard', vpnCidr: meshRange }),
+    traffic: async () => [],
+    onFindings: (codes) => told.push(codes),
+    log: () => undefined,
+    routes: () => routes,
+  })
+  const holds = (): boolean | undefined => told.at(-1)?.some(blocksFounding)
+  return { preflight, told, holds, getNetwork: () => (routes = 'one') }
+}
+
+const ownRange = (): string =>
+  Object.values(networkInterfaces())
+    .flat()
+    .find((info) => info?.family === 'IPv4' && !info.internal)?.cidr ?? ''
+
+it('a machine whose late network overlaps the pods takes no part in the founding, and says why', async () => {
+  const { preflight, told, holds, getNetwork } = lateMachine(ownRange())
+  getNetwork()
+  preflight.connected(PEER, [])
+  expect(holds()).toBe(true)
+  await eventually(() => expect(told.at(-1)).toEqual(['k3s.range-overlap']))
+  expect(preflight.problems()).toMatchObject([{ code: 'k3s.range-overlap' }])
+})
+
+it('one whose late network is fine founds once that was looked at', async () => {
+  const { preflight, told, holds, getNetwork } = lateMachine('198.18.0.0/24')
+  preflight.connected(PEER, [])
+  expect(told).toEqual([])
+  getNetwork()
+  preflight.connected(PEER, [])
+  expect(holds()).toBe(true)
+  await eventually(() => expect(holds()).toBe(false))
+})
+
+it('a member that gets a network with the mesh’s own addresses says so, and not only after a reboot', async () => {
+  const { preflight, told, getNetwork } = lateMachine('198.18.0.0/24', ownRange())
+  expect(preflight.problems()).toEqual([])
+  getNetwork()
+  preflight.connected(PEER, [])
+  await eventually(() => expect(preflight.problems()).toMatchObject([{ code: 'mesh.range-taken' }]))
+  expect(told).toEqual([])
+})

@@ -1,0 +1,63 @@
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
+import { systemShell } from '../../../../src/host/os/shell.ts'
+import { BootcDouble, RpmOstreeDouble } from './deployments.ts'
+import { by, type Double, type ToolDouble } from './double.ts'
+import { KairosAgentDouble } from './doubles.ts'
+
+const LAYOUT = '/var/cache/muster/os-'
+
+it.each<[string, () => Double, string]>([
+  ['bootc', () => new BootcDouble(), `bootc switch --retain --transport oci ${LAYOUT}`],
+  ['rpm-ostree', () => new RpmOstreeDouble(), `ostree-unverified-image:oci:${LAYOUT}`],
+  ['kairos-agent', () => new KairosAgentDouble(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
+])('%s boots it', async (_, make, told) => {
+  const machine = make()
+  try {
+    // Unpacking is tested separately below.
+    const programs: Record<string, ToolDouble> = machine.programs
+    programs.sh = () => 'ustar'
+    programs.rm = () => ''
+    const target = by(null, 'v2', '/content/os:v2')
+    await (await machine.engine()).stage(target)
+    await (await machine.engine()).arm({ attempt: 1, digest: target.digest })
+    expect(machine.called.join('\n')).toContain(told)
+    expect(await machine.boot()).toBe('v2')
+    expect((await (await machine.engine()).status()).booted.digest).toBe(target.digest)
+  } finally {
+    await machine.remove()
+  }
+})
+
+it('it is unpacked for nobody else to read, as long as the tool needs it', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-archive-'))
+  try {
+    const archive = join(directory, 'os.tar')
+    mkdirSync(join(directory, 'image'))
+    writeFileSync(join(directory, 'image/index.json'), '{}')
+    execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
+    const place = join(directory, 'cache')
+    // Left by a daemon that was killed in between.
+    mkdirSync(join(place, 'os-before'), { recursive: true })
+    const shell = systemShell({ env: process.env, notes: directory })
+    const seen = await withLayout(
+      shell,
+      by(null, 'v2', archive),
+      async (layout) => {
+        const { mode, uid } = statSync(layout)
+        const text = readFileSync(join(layout, 'index.json'), 'utf8')
+        return { layout, text, mode: mode & 0o777, uid }
+      },
+      place,
+    )
+    const nobody = Number(execFileSync('id', ['-u', 'nobody'], { encoding: 'utf8' }))
+    expect(seen).toMatchObject({ text: '{}', mode: 0o700, uid: nobody })
+    expect([existsSync(seen.layout), existsSync(join(place, 'os-before'))]).toEqual([false, false])
+  } finally {
+    rmSync(directory, { recursive: true })
+  }
+})

@@ -1,0 +1,157 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, describe, expect, it } from 'vitest'
+import { detectSlots } from '../../../../src/host/os/engines/detect.ts'
+import { bootedSlot } from '../../../../src/host/os/engines/kairos/booted-slot.ts'
+import { parseSigningKey } from '../../../../src/host/os/images/minisign.ts'
+import type { ProgramResult, Shell } from '../../../../src/host/os/shell.ts'
+import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
+import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'muster-detect-'))
+afterAll(() => rm(directory, { recursive: true, force: true }))
+
+const AUTO: SlotsSettings = { slots: 'auto', exec: null, talosNode: null }
+
+function shellOf(
+  files: Readonly<Record<string, string>>,
+  programs: readonly string[],
+  ended: Partial<ProgramResult> = {},
+): Shell {
+  return {
+    run: async () => ({ exitCode: 0, stdout: '', stderr: '', ...ended }),
+    read: async (path) => files[path] ?? null,
+    note: async () => undefined,
+    noted: async () => null,
+    has: async (program) => programs.includes(program),
+  }
+}
+const machine = (shell: Shell) => ({ shell, stateDirectory: directory, root: directory })
+
+it('every system that muster’s GRUB boots is known by its command line', async () => {
+  const config = readFileSync(join(import.meta.dirname, '../../../../config/grub.cfg'), 'utf8')
+  const [installed = '', live = ''] = [...config.matchAll(/set place="([^"]+)"/g)].map(
+    ([, line = '']) => line,
+  )
+  const commandLines = [...config.matchAll(/load_image "[^"]+" (\S+) (\w+)( live)?$/gm)].map(
+    ([, file = '', label = '', isLive]) =>
+      (isLive === undefined ? installed : live).replaceAll('$2', file).replaceAll('$3', label),
+  )
+  expect(commandLines.map(bootedSlot)).toEqual(['active', 'passive', 'recovery', 'recovery'])
+  for (const line of commandLines)
+    expect(await detectSlots(machine(shellOf({ '/proc/cmdline': line }, [])), AUTO)).toBe('kairos')
+})
+
+describe('what a machine has', () => {
+  const ostree = { '/run/ostree-booted': '' }
+  it.each([
+    [
+      'Kairos',
+      { '/etc/kairos-release': 'KAIROS_VERSION=v3', '/proc/cmdline': 'cos-img/filename=/cOS/active.img' },
+      [],
+      'kairos',
+    ],
+    [
+      'Kairos from images for UEFI',
+      { '/etc/kairos-release': '', '/proc/cmdline': 'rd.immucore.uki' },
+      [],
+      'kairos-agent',
+    ],
+    [
+      'muster’s GRUB without Kairos',
+      { '/proc/cmdline': 'root=LABEL=COS_ACTIVE cos-img/filename=/cOS/active.img' },
+      [],
+      'kairos',
+    ],
+    ['RAUC', { '/etc/rauc/system.conf': '[system]' }, ['rauc'], 'rauc'],
+    ['a machine that merely builds bundles', {}, ['rauc'], 'none'],
+    ['rpm-ostree', ostree, ['rpm-ostree', 'ostree'], 'rpm-ostree'],
+    ['Atomic Host', ostree, ['atomic', 'ostree'], 'atomic'],
+    ['OSTree', ostree, ['ostree'], 'ostree'],
+    ['ostree that is merely installed', {}, ['ostree', 'rpm-ostree'], 'none'],
+    ['Flatcar', {}, ['flatcar-update', 'cgpt'], 'flatcar'],
+    ['MicroOS', {}, ['transactional-update', 'snapper'], 'transactional-update'],
+    ['Ubuntu Core', { '/proc/cmdline': 'snapd_recovery_mode=run console=ttyS0' }, ['snap'], 'snap'],
+    ['a classic Ubuntu with snaps', { '/proc/cmdline': 'root=UUID=1' }, ['snap'], 'none'],
+    ['k3OS', { '/etc/os-release': 'ID=k3os' }, ['k3os'], 'k3os'],
+    ['RancherOS', {}, ['ros'], 'ros'],
+    ['Debian', { '/proc/cmdline': 'root=UUID=1' }, ['apt-get'], 'none'],
+  ] as const)('%s', async (_, files, programs, kind) => {
+    expect(await detectSlots(machine(shellOf(files, programs)), AUTO)).toBe(kind)
+  })
+
+  it('bootc, unless packages were layered, or the host is none of its own', async () => {
+    const programs = ['bootc', 'rpm-ostree']
+    const by = (stdout: string) => detectSlots(machine(shellOf(ostree, programs, { stdout })), AUTO)
+    const booted = (entry: unknown) => by(JSON.stringify({ status: { staged: null, booted: entry } }))
+    const image = { image: { image: 'quay.io/os', transport: 'registry' }, imageDigest: 'sha256:a' }
+    expect(await booted({ image, incompatible: false })).toBe('bootc')
+    expect(await booted({ image, incompatible: true })).toBe('rpm-ostree')
+    expect(await booted({ image: null, cachedUpdate: null, incompatible: false })).toBe('rpm-ostree')
+    expect(await booted(null)).toBe('rpm-ostree')
+    expect(await by('no JSON')).toBe('rpm-ostree')
+    // With composefs there is no OSTree.
+    const stdout = JSON.stringify({ status: { booted: { image, incompatible: false } } })
+    expect(await detectSlots(machine(shellOf({}, programs, { stdout })), AUTO)).toBe('bootc')
+  })
+
+  it('the tool that armed an image judges it, though the host is another tool’s since', async () => {
+    const [commit, image] = ['c'.repeat(64), 'd'.repeat(64)]
+    const entry = { image: { image: {}, imageDigest: `sha256:${image}` } }
+    const stdout = JSON.stringify({
+      status: { staged: null, booted: entry, rollback: null },
+      deployments: [{ checksum: commit, booted: true }],
+    })
+    const shell = shellOf(ostree, ['bootc', 'rpm-ostree'], { stdout })
+    const armed = (slot: string) => {
+      const trial = { attempt: 1, digest: 'v2', slot, own: slot, from: null, bootId: 'b', isSet: true }
+      const record = { version: 1, known: [], staged: null, armed: trial, ended: null, leaving: null }
+      writeFileSync(join(directory, 'slots.json'), JSON.stringify(record))
+      return detectSlots(machine(shell), AUTO)
+    }
+    try {
+      expect(await armed(commit)).toBe('rpm-ostree')
+      expect(await armed(image)).toBe('bootc')
+    } finally {
+      rmSync(join(directory, 'slots.json'))
+    }
+  })
+
+  it('what the configuration names comes first', async () => {
+    const shell = shellOf({ '/etc/kairos-release': '' }, ['rauc'])
+    expect(await detectSlots(machine(shell), { ...AUTO, slots: 'rauc' })).toBe('rauc')
+    expect(await detectSlots(machine(shell), { ...AUTO, slots: 'none' })).toBe('none')
+    expect(await detectSlots(machine(shell), { ...AUTO, exec: '/opt/slots' })).toBe('exec')
+  })
+
+  it('a system’s own words go to its tool; files come as they are, and signed where keys are given', async () => {
+    const digest = 'a'.repeat(64)
+    const target = (source: string | null) => ({
+      version: 'v2',
+      images: [{ arch: null, digest, size: 5, source, signature: null }],
+    })
+    const options = {
+      directory,
+      env: {},
+      keys: [],
+      signal: new AbortController().signal,
+      ensure: async () => '/images/file',
+    }
+    const common = { digest, version: 'v2', size: 5 }
+    const ref = `quay.io/os@sha256:${digest}`
+    const container = target(`docker://${ref}`)
+    expect(await fetchForSystem(container, 'bootc', options)).toEqual({ ...common, path: null, ref })
+    const file = { ...common, path: '/images/file', ref: null }
+    expect(await fetchForSystem(target('https://images.test/v2.raucb'), 'rauc', options)).toEqual(file)
+    expect(await fetchForSystem(target(null), 'rauc', options)).toEqual(file)
+    const key = parseSigningKey('RWSNFKFKgT/3O9B9V+lUJ4VJAG/kGw5rZkVBrYBdsLrYiae12B8v+qHl')
+    const signed = { ...options, keys: key === null ? [] : [key] }
+    for (const source of [`docker://${ref}`, null]) {
+      await expect(fetchForSystem(target(source), 'rauc', signed)).rejects.toMatchObject({
+        code: 'MUSTER_E_SLOT_SIGNATURE',
+      })
+    }
+  })
+})

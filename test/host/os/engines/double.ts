@@ -1,0 +1,81 @@
+/** What the tools' doubles share: programs are functions, a reboot is a call. */
+import { mkdtempSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
+import { ToolEngine } from '../../../../src/host/os/engines/tool-engine.ts'
+import type { ProgramResult, Shell } from '../../../../src/host/os/shell.ts'
+import type { SlotEngine, StageTarget } from '../../../../src/host/os/slot-engine.ts'
+import { SCRATCH } from '../scratch.ts'
+import type { TestMachine, Version } from '../slot-engine.ts'
+
+/** A string means exit code 0. */
+export type ToolDouble = (args: readonly string[]) => string | Partial<ProgramResult>
+
+/** `systemctl is-active` prints one word per unit. */
+export const isActive =
+  (active: () => readonly string[]): ToolDouble =>
+  ([, ...units]) =>
+    units.map((unit) => `${active().includes(unit) ? 'active' : 'inactive'}\n`).join('')
+
+export abstract class Double implements TestMachine {
+  readonly #directory = mkdtempSync(join(SCRATCH, 'muster-tool-'))
+  readonly #notes = new Map<string, string>()
+  readonly record = join(this.#directory, 'slots.json')
+  readonly files = new Map<string, string>()
+  /** Without queries. */
+  readonly called: string[] = []
+  #boots = 1
+
+  abstract readonly programs: Readonly<Record<string, ToolDouble>>
+  abstract target(version: Version): StageTarget
+  /** @returns the running version */
+  protected abstract start(): string
+  protected abstract tool(shell: Shell): Promise<SlotTool> | SlotTool
+
+  readonly shell: Shell = {
+    run: async (program, args) => {
+      const found = this.programs[program]
+      if (found === undefined) throw new Error(`no program ${program}`)
+      this.called.push([program, ...args].join(' '))
+      const said = found(args)
+      const ended = typeof said === 'string' ? { stdout: said } : said
+      return { exitCode: 0, stdout: '', stderr: '', ...ended }
+    },
+    read: async (path) => this.files.get(path) ?? null,
+    note: async (name, text) => void this.#notes.set(name, text),
+    noted: async (name) => this.#notes.get(name) ?? null,
+    has: async (program) => program in this.programs || this.files.has(program),
+  }
+
+  async engine(): Promise<SlotEngine> {
+    const bootId = async (): Promise<string> => `boot-${this.#boots}`
+    return new ToolEngine({
+      tool: await this.tool(this.shell),
+      path: join(this.#directory, 'slots.json'),
+      bootId,
+    })
+  }
+
+  async boot(): Promise<string> {
+    this.#boots += 1
+    this.#notes.clear()
+    return this.start()
+  }
+
+  async remove(): Promise<void> {
+    await rm(this.#directory, { recursive: true, force: true })
+  }
+}
+
+export const failedWith = (stderr: string): Partial<ProgramResult> => ({ exitCode: 1, stderr })
+
+export const named = (version: string): string => Buffer.from(version).toString('hex').padEnd(64, '0')
+
+export const by = (ref: string | null, version: Version, path: string | null = null): StageTarget => ({
+  digest: named(`image ${version}`),
+  version,
+  path,
+  size: path === null ? null : 1,
+  ref,
+})

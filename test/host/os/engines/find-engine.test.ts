@@ -1,0 +1,79 @@
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import type { OsFacts } from '../../../../src/core/plan/os.ts'
+import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updater.ts'
+import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
+import { eventually } from '../../../eventually.ts'
+
+let directory: string
+let part: OsUpdater
+let facts: (OsFacts | null)[]
+let logged: string[]
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-search-'))
+  facts = []
+  logged = []
+})
+afterEach(async () => {
+  await part.stop()
+  rmSync(directory, { recursive: true })
+})
+
+async function start(settings: SlotsSettings): Promise<void> {
+  part = await startOsUpdater({
+    directory: join(directory, 'os'),
+    root: directory,
+    env: {},
+    os: { ...settings, keys: [], health: { commands: [], timeoutMs: 1 }, registries: new Map() },
+    notes: join(directory, 'notes'),
+    drainer: { drain: async () => true, uncordon: async () => undefined },
+    content: {
+      ensure: () => Promise.reject(new Error('nothing is fetched')),
+      adoptLocal: () => Promise.reject(new Error('nothing is offered')),
+      keep: async () => [],
+    },
+    againMs: 20,
+    onFacts: (told) => void facts.push(told),
+    log: (_, event) => void logged.push(event),
+  })
+}
+
+it('are asked for again, with the reason told meanwhile, and then get the order that was given', async () => {
+  const [program, locked, state] = ['slots', 'locked', 'state'].map((name) => join(directory, name))
+  if (program === undefined || locked === undefined || state === undefined) throw new Error('no paths')
+  const double = join(import.meta.dirname, 'exec-double.ts')
+  const later = `if [ -e '${locked}' ]; then echo 'the disk is not there yet' >&2; exit 75; fi`
+  writeFileSync(program, `#!/bin/sh\n${later}\nexec '${process.execPath}' '${double}' '${state}' "$@"\n`)
+  chmodSync(program, 0o755)
+  writeFileSync(locked, '')
+  const slots = { A: { digest: 'one', version: 'v1' }, B: { digest: null, version: 'v0' } }
+  writeFileSync(state, JSON.stringify({ booted: 'A', next: 'A', once: null, failed: null, slots }))
+
+  await start({ slots: 'auto', exec: program, talosNode: null })
+  const image = { digest: 'one', arch: null, size: null, source: 'ref:one', signature: null }
+  const target = { version: null, images: [image] }
+  part.apply({ number: 7, target, window: null, step: { kind: 'wait' } })
+  const problem = expect.stringMatching(
+    /slots cannot be read: .* cannot do `status` now: the disk is not there yet/,
+  )
+  await eventually(() => expect(facts).toMatchObject([{ problem }]))
+  const asked = { source: 'ref:v2', architectures: [], signature: null }
+  const offered = part.offer(asked, new AbortController().signal)
+  await expect(offered).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LATER' })
+  rmSync(locked)
+  const booted = { slot: 'A', digest: 'one', version: 'v1' }
+  await vi.waitFor(() => expect(facts.at(-1)).toMatchObject({ problem: null, staged: 7, booted }), 20_000)
+  expect(logged.filter((event) => event === 'slots.unreadable')).toHaveLength(1)
+  expect(await part.offer(asked, new AbortController().signal)).toMatchObject({ version: 'v2' })
+})
+
+it('are not asked for again where there are none', async () => {
+  await start({ slots: 'none', exec: null, talosNode: null })
+  const asked = { source: 'ref:v2', architectures: [], signature: null }
+  const offered = part.offer(asked, new AbortController().signal)
+  await expect(offered).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
+  expect([...facts, ...logged]).toEqual([null])
+})

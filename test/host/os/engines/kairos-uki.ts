@@ -1,0 +1,139 @@
+/**
+ * Double of Kairos with UEFI images: what its agent writes to the EFI partition (kairos-agent:
+ * pkg/uki/upgrade.go), and systemd-boot, which selects an entry there and counts failed boots in its name.
+ */
+
+import { KairosAgentTool } from '../../../../src/host/os/engines/kairos-agent.ts'
+import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
+import type { Shell } from '../../../../src/host/os/shell.ts'
+import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
+import type { Version } from '../slot-engine.ts'
+import { by, Double, failedWith, type ToolDouble } from './double.ts'
+
+const ROLES = ['active', 'passive', 'recovery']
+const ENTRY_OF: Readonly<Record<string, string>> = { cos: 'active', fallback: 'passive' }
+
+export class KairosUkiDouble extends Double {
+  /** Cloud-config by path. */
+  readonly config: Record<string, string> = {}
+  /** Versions of the images. */
+  readonly #images = new Map([
+    ['/efi/EFI/kairos/active.efi', 'v1'],
+    ['/efi/EFI/kairos/passive.efi', 'v0'],
+    ['/efi/EFI/kairos/recovery.efi', 'factory'],
+  ])
+  #entries = ROLES.map((role) => `${role}.conf`)
+  #isWritable = false
+  /** EFI variables: a name, or a pattern of names. */
+  #once = ''
+  #default = ''
+  #running = { role: 'active', version: 'v1' }
+
+  constructor() {
+    super()
+    this.files.set('/proc/cmdline', 'console=tty1 rd.immucore.uki')
+  }
+
+  readonly programs: Readonly<Record<string, ToolDouble>> = {
+    'kairos-agent': ([verb, ...args]) => {
+      switch (verb) {
+        case 'state':
+          return args[1] === 'boot' ? `${this.#running.role}_boot` : `${this.#running.version}\n`
+        case 'config':
+          return this.config[args[1] ?? ''] ?? ''
+        case 'upgrade':
+          return this.#upgrade(args[1]?.split(':').at(-1) ?? '')
+        case 'grubedit':
+          return ''
+        case 'bootentry':
+          this.#once = this.#entryOf(ENTRY_OF[args[1] ?? ''] ?? '')
+          return ''
+        default:
+          return failedWith('unknown')
+      }
+    },
+    bootctl: ([, pattern = '']) => {
+      this.#default = pattern
+      return ''
+    },
+    mount: ([, options]) => {
+      this.#isWritable = options === 'remount,rw'
+      return ''
+    },
+    sync: () => '',
+    ls: ([directory]) => {
+      const images = [...this.#images.keys()].map((path) => path.replace('/efi/EFI/kairos/', ''))
+      return `${(directory === '/efi/loader/entries' ? this.#entries : images).join('\n')}\n`
+    },
+    cp: ([from = '', to = '']) => {
+      if (!this.#isWritable) return failedWith('Read-only file system')
+      this.#images.set(to, this.#images.get(from) ?? '')
+      return ''
+    },
+    mv: ([from = '', to = '']) => {
+      if (!this.#isWritable) return failedWith('Read-only file system')
+      this.#rename(from.replace('/efi/loader/entries/', ''), to.replace('/efi/loader/entries/', ''))
+      return ''
+    },
+  }
+
+  target(version: Version): StageTarget {
+    return by(`oci:quay.io/kairos/os:${version}`, version)
+  }
+
+  protected start(): string {
+    for (let tries = 0; tries < 9; tries++) {
+      const entry = this.#chosen()
+      this.#once = ''
+      const [, role = '', left, done = '0'] = /^(\w+)(?:\+(\d+)(?:-(\d+))?)?\.conf$/.exec(entry) ?? []
+      const version = this.#images.get(`/efi/EFI/kairos/${role}.efi`) ?? ''
+      if (version !== 'dies') {
+        // systemd-bless-boot
+        this.#rename(entry, `${role}.conf`)
+        this.#running = { role, version }
+        return version
+      }
+      if (left !== undefined) {
+        this.#rename(entry, `${role}+${Math.max(0, Number(left) - 1)}-${Number(done) + 1}.conf`)
+      }
+    }
+    throw new Error('it boots for ever what dies')
+  }
+
+  protected tool(shell: Shell): Promise<SlotTool> {
+    return KairosAgentTool.start(shell)
+  }
+
+  /** Those without tries come last. */
+  #chosen(): string {
+    const isSpent = (entry: string) => entry.includes('+0')
+    const sorted = [...this.#entries].sort(
+      (a, b) => Number(isSpent(a)) - Number(isSpent(b)) || a.localeCompare(b),
+    )
+    const matching = (pattern: string) =>
+      sorted.find((entry) => new RegExp(`^${pattern.replaceAll('*', '.*')}$`).test(entry))
+    // Like systemd-boot 256, for which the counter is part of the name.
+    const once = sorted.find((entry) => entry === this.#once)
+    return once ?? matching(this.#default) ?? sorted[0] ?? ''
+  }
+
+  /** Active becomes passive, with its boot counter, whatever runs. */
+  #upgrade(version: string): string {
+    const active = this.#entryOf('active')
+    this.#images.set('/efi/EFI/kairos/passive.efi', this.#images.get('/efi/EFI/kairos/active.efi') ?? '')
+    this.#images.set('/efi/EFI/kairos/active.efi', version)
+    const entries = [active.replace('active', 'passive'), 'active.conf', this.#entryOf('recovery')]
+    this.#entries = entries.map((entry) => (entry.includes('+') ? entry : entry.replace('.conf', '+3.conf')))
+    this.#once = this.#entryOf('active')
+    this.#isWritable = false
+    return ''
+  }
+
+  #entryOf(role: string): string {
+    return this.#entries.find((entry) => entry.startsWith(role)) ?? ''
+  }
+
+  #rename(from: string, to: string): void {
+    this.#entries = this.#entries.map((entry) => (entry === from ? to : entry))
+  }
+}

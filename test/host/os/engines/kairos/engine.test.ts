@@ -1,0 +1,243 @@
+import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterEach, describe, expect, it } from 'vitest'
+import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
+import { type Grub, imageOf, KairosTestMachine } from './machines.ts'
+import { cutInEveryStep, upgrade } from './upgrades.ts'
+
+const factory = await imageOf('factory')
+const v1 = await imageOf('v1')
+const v2 = await imageOf('v2')
+const panics = await imageOf('v2-panics', 'panics')
+const unreadable = await imageOf('v2-unreadable', 'unreadable')
+
+const machines: KairosTestMachine[] = []
+afterEach(async () => {
+  for (const machine of machines.splice(0)) await machine.remove()
+})
+
+async function machineOn(grub: Grub, active: PreparedImage = v1): Promise<KairosTestMachine> {
+  const machine = await KairosTestMachine.installed(grub, active, factory)
+  machines.push(machine)
+  return machine
+}
+
+describe.each<Grub>(['muster', 'kairos'])('with the GRUB configuration of %s', (grub) => {
+  it('upgrades: the new image is on trial until it is confirmed', async () => {
+    const machine = await machineOn(grub)
+    await machine.engine().stage(v2)
+    const staged = await machine.engine().status()
+    expect(staged).toMatchObject({ staged: { digest: v2.digest }, trial: null, next: { slot: 'active' } })
+    await machine.engine().arm({ attempt: 7, digest: v2.digest })
+    expect((await machine.engine().status()).trial).toMatchObject({ attempt: 7, isBooted: false })
+    expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
+    const trial = await machine.engine().status()
+    expect(trial).toMatchObject({
+      booted: { slot: 'active', digest: v2.digest, version: 'v2' },
+      trial: { attempt: 7, isBooted: true },
+      fallback: null,
+    })
+    await machine.engine().confirm(7)
+    expect((await machine.engine().status()).trial).toBeNull()
+    for (let i = 0; i < 4; i++) expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
+  })
+
+  it('falls back to what ran before, which is in passive, when the new image panics', async () => {
+    const machine = await machineOn(grub)
+    expect(await upgrade(machine, panics)).toEqual({ slot: 'passive', version: 'v1' })
+    const status = await machine.engine().status()
+    expect(status).toMatchObject({ booted: { slot: 'passive' }, trial: null })
+    expect(status.fallback).toMatchObject({ from: panics.digest, attempt: 1, reason: 'died' })
+    expect(status.slots[0]).toMatchObject({ slot: 'active', state: 'bad' })
+    for (let i = 0; i < 3; i++) expect((await machine.boot()).version).toBe('v1')
+  })
+
+  it('a trial that is never confirmed falls back after its boots', async () => {
+    const machine = await machineOn(grub)
+    await upgrade(machine, v2)
+    let { version } = machine.running
+    for (let i = 0; i < 3 && version === 'v2'; i++) version = (await machine.boot()).version
+    expect(machine.running).toEqual({ slot: 'passive', version: 'v1' })
+    expect((await machine.engine().status()).fallback).toMatchObject({ reason: 'died' })
+  })
+
+  it('says that GRUB could not load the new image, as far as GRUB tells', async () => {
+    const machine = await machineOn(grub)
+    expect(await upgrade(machine, unreadable)).toEqual({ slot: 'passive', version: 'v1' })
+    const { fallback } = await machine.engine().status()
+    expect(fallback?.reason).toBe(grub === 'muster' ? 'unreadable' : 'unknown')
+  })
+
+  it('a rollback lasts, and the next upgrade is tried again', async () => {
+    const machine = await machineOn(grub)
+    await upgrade(machine, v2)
+    await machine.engine().rollback(1, 'the shop’s own check failed')
+    for (let i = 0; i < 3; i++) expect((await machine.boot()).version).toBe('v1')
+    const { fallback } = await machine.engine().status()
+    expect(fallback).toMatchObject({ reason: 'unhealthy', evidence: 'the shop’s own check failed' })
+    expect(await upgrade(machine, v2, 2)).toEqual({ slot: 'active', version: 'v2' })
+  })
+
+  it('three upgrades in a row', async () => {
+    const machine = await machineOn(grub)
+    for (const [i, image] of [v2, v1, v2].entries()) {
+      expect((await upgrade(machine, image, i)).version).toBe(image.version)
+      await machine.engine().confirm(i)
+    }
+    const { slots } = await machine.engine().status()
+    expect(slots.map(({ version }) => version)).toEqual(['v2', 'v1', null])
+  })
+
+  it('booted from passive, only active is written, and passive stays', async () => {
+    const machine = await machineOn(grub)
+    await upgrade(machine, panics)
+    expect(machine.running.slot).toBe('passive')
+    expect(await upgrade(machine, v2, 2)).toEqual({ slot: 'active', version: 'v2' })
+    expect((await machine.engine().status()).slots[1]).toMatchObject({ slot: 'passive' })
+    await machine.engine().rollback(2, 'wanted')
+    expect((await machine.boot()).version).toBe('v1')
+  })
+
+  it('booted from recovery, active is never rotated over passive', async () => {
+    const machine = await machineOn(grub)
+    writeFileSync(machine.layout.active, 'broken')
+    writeFileSync(machine.layout.passive, 'broken too')
+    expect(await machine.boot()).toEqual({ slot: 'recovery', version: 'recovery' })
+    const { slots } = await machine.engine().status()
+    expect(slots.map(({ state }) => state)).toEqual(['bad', 'bad', 'unknown'])
+    expect(await upgrade(machine, v2)).toEqual({ slot: 'active', version: 'v2' })
+    expect(machine.steps.filter((step) => step === 'move')).toHaveLength(1)
+  })
+})
+
+it('boots something that worked when the power is cut in the middle of any step of an upgrade', () =>
+  cutInEveryStep(() => machineOn('muster'), { image: v2, good: v2, isTorn: true }))
+
+describe('recovery', () => {
+  const renewed = async (machine: KairosTestMachine): Promise<boolean> => machine.engine().renewRecovery()
+
+  it('becomes what runs once that is proven, and not before', async () => {
+    const machine = await machineOn('muster')
+    expect(await renewed(machine)).toBe(false)
+    await machine.engine().stage(v2)
+    expect(await renewed(machine)).toBe(false)
+    await machine.engine().arm({ attempt: 1, digest: v2.digest })
+    expect(await renewed(machine)).toBe(false)
+    await machine.boot()
+    expect(await renewed(machine)).toBe(false)
+    expect(await machine.loads('recovery')).toEqual({ name: 'recovery', behaviour: 'healthy' })
+    await machine.engine().confirm(1)
+    expect(await renewed(machine)).toBe(true)
+    expect(await machine.loads('recovery')).toEqual({ name: 'v2', behaviour: 'healthy' })
+    const { slots } = await machine.engine().status()
+    expect(slots[2]).toEqual({ slot: 'recovery', digest: v2.digest, version: 'v2', state: 'good' })
+    expect(await renewed(machine)).toBe(false)
+    // Recovery is for this: both slots are broken.
+    writeFileSync(machine.layout.active, 'broken')
+    writeFileSync(machine.layout.passive, 'broken too')
+    expect(await machine.boot()).toEqual({ slot: 'recovery', version: 'v2' })
+    expect(await renewed(machine)).toBe(false)
+  })
+
+  it('stays what it was where the new image did not stay', async () => {
+    const machine = await machineOn('muster')
+    await upgrade(machine, panics)
+    expect(await renewed(machine)).toBe(false)
+    await upgrade(machine, v2, 2)
+    await machine.engine().rollback(2, 'wanted')
+    expect(await renewed(machine)).toBe(false)
+    await machine.boot()
+    expect(await renewed(machine)).toBe(false)
+    expect(await machine.loads('recovery')).toEqual({ name: 'recovery', behaviour: 'healthy' })
+  })
+})
+
+describe('what is refused before a slot is touched', () => {
+  it('an image of another digest', async () => {
+    const machine = await machineOn('muster')
+    const damaged = join(machine.root, 'damaged.img')
+    writeFileSync(damaged, 'something else')
+    await expect(machine.engine().stage({ ...v2, path: damaged })).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_DIGEST',
+    })
+    expect(await machine.engine().status()).toMatchObject({ staged: null, trial: null })
+    expect((await machine.boot()).version).toBe('v1')
+  })
+
+  it('one for which there is no room', async () => {
+    const machine = await machineOn('kairos')
+    // It is retried, and people's hooks must not run each time.
+    const none = async (): Promise<void> => Promise.reject(new Error('a stage runs'))
+    const engine = machine.engine({ stages: { before: none, inside: none, after: none } })
+    await expect(engine.stage({ ...v2, size: 2 ** 50 })).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_SPACE',
+    })
+    expect((await machine.engine().status()).staged).toBeNull()
+  })
+
+  it('arming what is not staged, or no longer what was staged', async () => {
+    const machine = await machineOn('muster')
+    const arm = () => machine.engine().arm({ attempt: 1, digest: v2.digest })
+    await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
+    await machine.engine().stage(v2)
+    appendFileSync(machine.layout.transition, 'x')
+    await expect(arm()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
+  })
+
+  it('staging in a boot that is itself on trial', async () => {
+    const machine = await machineOn('muster')
+    await upgrade(machine, v2)
+    await expect(machine.engine().stage(v1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
+  })
+
+  it('confirming what does not run', async () => {
+    const machine = await machineOn('muster')
+    await upgrade(machine, panics)
+    await expect(machine.engine().confirm(1)).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_BOOTED' })
+  })
+
+  it('a record that cannot be read: named, and nothing is written', async () => {
+    const machine = await machineOn('muster')
+    await machine.engine().stage(v2)
+    writeFileSync(machine.layout.record, '{"version":1')
+    const before = readdirSync(join(machine.layout.state, 'cOS'))
+    const engine = machine.engine()
+    const verbs = [
+      () => engine.status(),
+      () => engine.stage(v1),
+      () => engine.begin(),
+      () => engine.confirm(1),
+      () => engine.rollback(1, 'unwanted'),
+    ]
+    for (const verb of verbs) await expect(verb()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
+    expect(readdirSync(join(machine.layout.state, 'cOS'))).toEqual(before)
+  })
+})
+
+it('every verb may be asked for again', async () => {
+  const machine = await machineOn('muster')
+  for (let i = 0; i < 2; i++) await machine.engine().stage(v2)
+  for (let i = 0; i < 2; i++) await machine.engine().arm({ attempt: 1, digest: v2.digest })
+  await machine.boot()
+  for (let i = 0; i < 2; i++) await machine.engine().confirm(1)
+  for (let i = 0; i < 2; i++) await machine.engine().rollback(1, 'the cluster goes back')
+  expect((await machine.boot()).version).toBe('v1')
+})
+
+it('the system’s own stages run around an upgrade, once, and what they do in the new root is part of it', async () => {
+  const machine = await machineOn('kairos')
+  const said: string[] = []
+  const stages = {
+    before: async () => void said.push('before'),
+    inside: async (image: string) => {
+      said.push(image === machine.layout.transition ? 'inside' : image)
+      appendFileSync(image, Buffer.alloc(1_024))
+    },
+    after: async () => void said.push('after'),
+  }
+  for (let i = 0; i < 2; i++) await machine.engine({ stages }).stage(v2)
+  expect(said).toEqual(['before', 'inside'])
+  for (let i = 0; i < 2; i++) await machine.engine({ stages }).arm({ attempt: 1, digest: v2.digest })
+  expect(said).toEqual(['before', 'inside', 'after'])
+  expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
+})

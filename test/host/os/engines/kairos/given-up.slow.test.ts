@@ -1,0 +1,74 @@
+import { afterEach, describe, expect, it } from 'vitest'
+import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
+import { type Grub, imageOf, KairosTestMachine } from './machines.ts'
+import { upgrade } from './upgrades.ts'
+
+const factory = await imageOf('factory')
+const v1 = await imageOf('v1')
+/** It boots, but fails the shop's own check. */
+const sick = await imageOf('sick')
+const v3 = await imageOf('v3')
+const panics = await imageOf('panics', 'panics')
+
+const machines: KairosTestMachine[] = []
+afterEach(async () => {
+  for (const machine of machines.splice(0)) await machine.remove()
+})
+
+async function put(machine: KairosTestMachine, image: PreparedImage, attempt: number): Promise<void> {
+  await machine.engine().stage(image)
+  await machine.engine().arm({ attempt, digest: image.digest })
+}
+
+const giveUp = (machine: KairosTestMachine): Promise<void> =>
+  machine.engine().rollback(1, 'the till does not answer')
+
+const ways: Readonly<Record<string, (machine: KairosTestMachine) => Promise<void>>> = {
+  'after its trial': async (machine) => {
+    await upgrade(machine, sick, 1)
+    await giveUp(machine)
+    await machine.boot()
+  },
+  'after its trial, and still runs': async (machine) => {
+    await upgrade(machine, sick, 1)
+    await giveUp(machine)
+  },
+  'after it was kept, and still runs': async (machine) => {
+    await upgrade(machine, sick, 1)
+    await machine.engine().confirm(1)
+    await giveUp(machine)
+  },
+  'before it ever booted': async (machine) => {
+    await put(machine, sick, 1)
+    await giveUp(machine)
+  },
+}
+
+describe.each<readonly [Grub, string, boolean]>([
+  ['muster', 'before', false],
+  ['kairos', 'in the middle of', true],
+])(
+  'with the GRUB configuration of %s, the power is cut %s every step of the next upgrade',
+  (grub, _, isTorn) => {
+    it.each(Object.entries(ways))('of a machine whose image was given up %s', async (_way, prepare) => {
+      for (let step = 0; ; step++) {
+        const machine = await KairosTestMachine.installed(grub, v1, factory)
+        machines.push(machine)
+        await prepare(machine)
+        const isCut = await machine.isCut(step, isTorn, () => put(machine, v3, 2))
+        const where = `cut in step ${step + 1}, after ${machine.steps.join(', ')}`
+        const { slot, version } = await machine.boot()
+        expect(slot, where).not.toBe('recovery')
+        expect(isCut ? ['v1', 'v3'] : ['v3'], where).toContain(version)
+        if (version === 'v3') await machine.engine().rollback(2, 'wanted')
+        for (let i = 0; i < 3; i++) expect((await machine.boot()).version, where).toBe('v1')
+        expect((await upgrade(machine, panics, 3)).version, where).toBe('v1')
+        await machine.remove()
+        if (!isCut) {
+          expect(step).toBeGreaterThan(6)
+          return
+        }
+      }
+    })
+  },
+)

@@ -1,0 +1,98 @@
+/** In a recovery system the slots' partition is mounted only on demand. */
+import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, describe, expect, it } from 'vitest'
+import { installedSlots, mountedOnDemand } from '../../../../../src/host/os/engines/kairos/installed.ts'
+import { type SlotDisk, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { GRUB_CONFIG } from '../../../../../src/tools/disk-images/grub-config.ts'
+import { imageOf } from './machines.ts'
+
+const roots: string[] = []
+afterEach(() => {
+  for (const root of roots.splice(0)) rmSync(root, { recursive: true })
+})
+
+interface Scene {
+  readonly disk: SlotDisk
+  /** Only while it is mounted. */
+  readonly path: string
+  readonly visits: () => number
+}
+
+function scene(): Scene {
+  const root = mkdtempSync(join(tmpdir(), 'muster-visited-'))
+  roots.push(root)
+  const [away, here] = [join(root, 'away'), join(root, 'here')]
+  writeFileSync(away, 'one')
+  let visits = 0
+  const real = slotDisk({ mountPoint: here, oemPoint: root, recoveryPoint: root })
+  const disk = mountedOnDemand(real, async (act) => {
+    visits += 1
+    // Fails if it is mounted.
+    renameSync(away, here)
+    try {
+      return await act()
+    } finally {
+      renameSync(here, away)
+    }
+  })
+  return { disk, path: here, visits: () => visits }
+}
+
+it('is visited by one after the other, and not again for what is known', async () => {
+  const { disk, path, visits } = scene()
+  const [text, size, digest] = await Promise.all([disk.read(path), disk.size(path), disk.digest(path)])
+  expect([String(text), size, digest.length]).toEqual(['one', 3, 64])
+  expect(visits()).toBe(3)
+  expect(String(await disk.read(path))).toBe('one')
+  expect(visits()).toBe(3)
+})
+
+it('is visited once for all that is written, and what was known is forgotten', async () => {
+  const { disk, path, visits } = scene()
+  expect(await disk.size(path)).toBe(3)
+  await disk.writable(async () => {
+    writeFileSync(path, 'second')
+    expect(await disk.size(path)).toBe(6)
+    expect(readFileSync(path, 'utf8')).toBe('second')
+  })
+  expect(visits()).toBe(2)
+  expect(await disk.size(path)).toBe(6)
+  await expect(disk.writable(() => Promise.reject(new Error('no room')))).rejects.toThrow('no room')
+  expect(String(await disk.read(path))).toBe('second')
+})
+
+describe('an installed machine', () => {
+  function machine(): string {
+    const root = mkdtempSync(join(tmpdir(), 'muster-installed-'))
+    roots.push(root)
+    for (const at of ['proc/self', 'oem', 'run/initramfs/cos-state/cOS', 'run/initramfs/cos-state/grub2'])
+      mkdirSync(join(root, at), { recursive: true })
+    writeFileSync(join(root, 'run/initramfs/cos-state/cOS/active.img'), '')
+    return root
+  }
+
+  it.each([
+    ['in /oem', '/dev/sda2', 'oem/grubenv'],
+    [
+      'beside the images where GRUB cannot read an encrypted /oem',
+      '/dev/mapper/vda2',
+      'run/initramfs/cos-state/grubenv',
+    ],
+  ])('has GRUB’s choice %s', async (_, device, path) => {
+    const root = machine()
+    writeFileSync(join(root, 'proc/self/mounts'), `proc /proc proc rw 0 0\n${device} /oem ext4 rw 0 0\n`)
+    expect((await installedSlots(root)).layout.grubenv).toBe(join(root, path))
+  })
+
+  it('takes no image whose kernel its GRUB would start without a command line', async () => {
+    const root = machine()
+    const { path } = await imageOf('v2')
+    const state = join(root, 'run/initramfs/cos-state')
+    writeFileSync(join(state, 'grub.cfg'), GRUB_CONFIG)
+    await (await installedSlots(root)).fits?.(path)
+    writeFileSync(join(state, 'grub2/grub.cfg'), 'source (loop0)/etc/cos/bootargs.cfg\n')
+    await expect((await installedSlots(root)).fits?.(path)).rejects.toThrow(/no \/etc\/cos\/bootargs\.cfg/)
+  })
+})

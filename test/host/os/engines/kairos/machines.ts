@@ -1,0 +1,278 @@
+/**
+ * A simulated machine with the Kairos layout in a directory: real images, the engine on real files, and a
+ * boot that does what GRUB and initramfs do. The power can be cut at every step.
+ */
+import { createHash } from 'node:crypto'
+import { copyFileSync, existsSync, mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll } from 'vitest'
+import { KairosEngine, type KairosEngineOptions } from '../../../../../src/host/os/engines/kairos/engine.ts'
+import {
+  changeEnvBlock,
+  formatEnvBlock,
+  parseEnvBlock,
+} from '../../../../../src/host/os/engines/kairos/grub-env.ts'
+import {
+  type KairosLayout,
+  type KairosSlot,
+  layoutOf,
+} from '../../../../../src/host/os/engines/kairos/layout.ts'
+import { type SlotDisk, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { readSuperblock } from '../../../../../src/host/os/engines/kairos/superblock.ts'
+import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
+import { SCRATCH } from '../../scratch.ts'
+
+class PowerCut extends Error {}
+
+/** How a version behaves at boot. */
+type Behaviour = 'healthy' | 'panics' | 'unreadable'
+
+interface Version {
+  readonly name: string
+  readonly behaviour: Behaviour
+}
+
+/** Whose GRUB configuration: muster's counts boots, Kairos' has one bit. */
+export type Grub = 'muster' | 'kairos'
+
+export interface Running {
+  readonly slot: KairosSlot
+  readonly version: string
+}
+
+const BOOTS_MAX = 8
+const LABEL_OF = { active: 'COS_ACTIVE', passive: 'COS_PASSIVE', recovery: 'COS_SYSTEM' } as const
+
+export class KairosTestMachine {
+  readonly root: string
+  readonly layout: KairosLayout
+  readonly #grub: Grub
+  readonly #disk: SlotDisk
+  running: Running = { slot: 'recovery', version: 'none' }
+  boots = 0
+  #afterFailure = false
+  /** Steps before the power cut; null for none. */
+  #cutAfter: number | null = null
+  /** Bytes; null for the real number. */
+  free: number | null = null
+  /** The interrupted step is half done. */
+  #isTorn = false
+  readonly steps: string[] = []
+
+  private constructor(root: string, grub: Grub) {
+    this.root = root
+    this.#grub = grub
+    const at = (name: string): string => {
+      mkdirSync(join(root, name, 'cOS'), { recursive: true })
+      return join(root, name)
+    }
+    this.layout = layoutOf({ state: at('state'), oem: at('oem'), recovery: at('recovery') })
+    this.#disk = slotDisk({
+      mountPoint: this.layout.state,
+      oemPoint: join(root, 'oem'),
+      recoveryPoint: join(root, 'recovery'),
+    })
+  }
+
+  /** Freshly installed, with a recovery, and booted. */
+  static async installed(
+    grub: Grub,
+    active: PreparedImage,
+    passive: PreparedImage,
+  ): Promise<KairosTestMachine> {
+    const machine = new KairosTestMachine(await mkdtemp(join(SCRATCH, 'muster-slots-')), grub)
+    const { layout } = machine
+    writeFileSync(layout.active, await labelled(active.path, 'COS_ACTIVE'))
+    writeFileSync(layout.passive, await labelled(passive.path, 'COS_PASSIVE'))
+    await writeFile(layout.recovery.squashed, 'squashfs')
+    writeFileSync(layout.grubenv, formatEnvBlock(new Map()))
+    writeFileSync(layout.assessment, formatEnvBlock(new Map()))
+    await machine.boot()
+    return machine
+  }
+
+  async remove(): Promise<void> {
+    await rm(this.root, { recursive: true, force: true })
+  }
+
+  /** As the daemon starts it in this boot. */
+  engine(more: Partial<KairosEngineOptions> = {}): KairosEngine {
+    const booted = {
+      slot: this.running.slot,
+      isAfterFailure: this.#afterFailure,
+      bootId: `boot-${this.boots}`,
+    }
+    return new KairosEngine({
+      ...{ layout: this.layout, disk: this.#cuttable(), booted: async () => booted },
+      ...more,
+    })
+  }
+
+  /** Cuts the power in this step. @returns whether it was reached */
+  async isCut(step: number, isTorn: boolean, act: () => Promise<unknown>): Promise<boolean> {
+    this.steps.length = 0
+    this.#cutAfter = step
+    this.#isTorn = isTorn
+    try {
+      await act()
+      return false
+    } catch (error) {
+      if (error instanceof PowerCut) return true
+      throw error
+    }
+  }
+
+  /** Again after each panic, until something runs. */
+  async boot(): Promise<Running> {
+    this.#cutAfter = null
+    for (let i = 0; i < BOOTS_MAX; i++) {
+      this.boots += 1
+      const entry = this.#chosenEntry()
+      for (const slot of [entry, ...(['active', 'passive', 'recovery'] as const)]) {
+        const version = await this.loads(slot)
+        if (version === null) {
+          if (slot === 'active' && this.#grub === 'muster') this.#set({ muster_why: 'unreadable' })
+          continue
+        }
+        if (version.behaviour === 'panics') break
+        this.running = { slot, version: version.name }
+        // Kairos' stage boot.before, once userspace runs in the active slot.
+        if (this.#grub === 'kairos' && slot === 'active') {
+          this.#set({ enable_boot_assessment: null, boot_assessment_tentative: null })
+        }
+        await this.engine().begin()
+        return this.running
+      }
+    }
+    throw new Error(`the machine does not boot: ${BOOTS_MAX} tries`)
+  }
+
+  /** GRUB's choice: the saved entry, for once or for good, unless the assessment failed. */
+  #chosenEntry(): KairosSlot {
+    const env = parseEnvBlock(readFileSync(this.layout.grubenv))
+    const assessment = parseEnvBlock(readFileSync(this.layout.assessment))
+    const saved = env.get('saved_entry')
+    this.#afterFailure = false
+    if (saved === 'fallback') return 'passive'
+    if (saved === 'recovery') return 'recovery'
+    if (assessment.get('enable_boot_assessment') !== 'yes') return 'active'
+    if (this.#grub === 'muster') {
+      const tries = Number(assessment.get('muster_tries') ?? '1')
+      if (tries > 0) {
+        this.#set({ muster_tries: String(tries - 1) })
+        return 'active'
+      }
+      this.#set({ muster_why: 'tries' })
+    } else if (assessment.get('boot_assessment_tentative') !== 'yes') {
+      this.#set({ boot_assessment_tentative: 'yes' })
+      return 'active'
+    }
+    this.#afterFailure = true
+    return 'passive'
+  }
+
+  /** GRUB and initramfs need an intact file with the entry's label. */
+  async loads(slot: KairosSlot): Promise<Version | null> {
+    if (slot === 'recovery' && existsSync(this.layout.recovery.squashed))
+      return { name: 'recovery', behaviour: 'healthy' }
+    const path = slot === 'recovery' ? this.layout.recovery.image : this.layout[slot]
+    const superblock = await readSuperblock(path)
+    if (superblock?.label !== LABEL_OF[slot]) return null
+    const content = createHash('sha256').update(readFileSync(path)).digest('hex')
+    const known = VERSIONS.get(content)
+    if (known !== undefined) return known
+    const version = await versionIn(path)
+    VERSIONS.set(content, version)
+    return version
+  }
+
+  #set(changes: Record<string, string | null>): void {
+    const { assessment } = this.layout
+    writeFileSync(assessment, changeEnvBlock(readFileSync(assessment), changes))
+  }
+
+  #cuttable(): SlotDisk {
+    const disk = this.#disk
+    const step = async <T>(name: string, act: () => Promise<T>, tear?: () => Promise<void>): Promise<T> => {
+      if (this.#cutAfter !== null && this.#cutAfter <= 0) {
+        if (this.#cutAfter === 0 && this.#isTorn) await tear?.()
+        this.#cutAfter = -1
+        throw new PowerCut(name)
+      }
+      if (this.#cutAfter !== null) this.#cutAfter -= 1
+      this.steps.push(name)
+      return await act()
+    }
+    return {
+      ...disk,
+      free: async (path) => this.free ?? (await disk.free(path)),
+      withRecovery: (act) => act(),
+      write: (path, content) => step('write', () => disk.write(path, content)),
+      remove: (path) => step('remove', () => disk.remove(path)),
+      move: (from, to) => step('move', () => disk.move(from, to)),
+      copy: (from, to) =>
+        step(
+          'copy',
+          () => disk.copy(from, to),
+          async () => {
+            copyFileSync(from, to)
+            truncateSync(to, Math.floor(readFileSync(from).length / 2))
+          },
+        ),
+      seal: (path, as) =>
+        step(
+          'seal',
+          () => disk.seal(path, as),
+          async () => {
+            await disk.seal(path, as)
+            // One of tune2fs' blocks did not reach the disk.
+            const bytes = readFileSync(path)
+            bytes.fill(0, 1_024, 1_536)
+            writeFileSync(path, bytes)
+          },
+        ),
+    }
+  }
+}
+
+/** By content: after power cuts the same few images boot again and again. */
+const VERSIONS = new Map<string, Version | null>()
+
+async function versionIn(path: string): Promise<Version | null> {
+  const check = await execa('e2fsck', ['-fn', path], { reject: false })
+  if (check.exitCode !== 0) return null
+  const { stdout } = await execa('debugfs', ['-R', 'cat /version', path])
+  const [name = '', behaviour = ''] = stdout.trim().split(' ')
+  if (behaviour === 'unreadable') return null
+  return { name, behaviour: behaviour === 'panics' ? 'panics' : 'healthy' }
+}
+
+/** By path and label. */
+const LABELLED = new Map<string, Buffer>()
+
+async function labelled(path: string, label: string): Promise<Buffer> {
+  const known = LABELLED.get(`${path} ${label}`)
+  if (known !== undefined) return known
+  const copy = `${path}.${label}`
+  copyFileSync(path, copy)
+  await execa('tune2fs', ['-L', label, copy])
+  const bytes = readFileSync(copy)
+  LABELLED.set(`${path} ${label}`, bytes)
+  return bytes
+}
+
+/** Its root says what it is, and how it behaves. Deleted after the file's tests. */
+export async function imageOf(name: string, behaviour: Behaviour = 'healthy'): Promise<PreparedImage> {
+  const directory = await mkdtemp(join(SCRATCH, 'muster-image-'))
+  afterAll(() => rm(directory, { recursive: true, force: true }))
+  const root = join(directory, 'root')
+  mkdirSync(root)
+  writeFileSync(join(root, 'version'), `${name} ${behaviour}\n`)
+  const path = join(directory, 'image')
+  await execa('mke2fs', ['-q', '-t', 'ext2', '-d', root, path, '512k'], { env: { E2FSPROGS_FAKE_TIME: '1' } })
+  const bytes = readFileSync(path)
+  const digest = createHash('sha256').update(bytes).digest('hex')
+  return { path, digest, size: bytes.length, version: name, ref: null }
+}

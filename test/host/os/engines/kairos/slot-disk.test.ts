@@ -1,0 +1,27 @@
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+
+const SEAL = { label: 'COS_ACTIVE', uuid: '01234567-89ab-cdef-0123-456789abcdef' }
+
+test('an ext4 image that was mounted to be filled is sealed like any other', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-disk-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const at = (name: string): string => join(directory, name)
+  const image = at('image.img')
+  execFileSync('mke2fs', ['-q', '-t', 'ext4', '-O', 'metadata_csum', image, '8M'])
+  // As by a mount an hour after the last fsck.
+  execFileSync('debugfs', ['-w', '-R', 'set_super_value lastcheck 20260101000000', image], {
+    stdio: 'ignore',
+  })
+  execFileSync('debugfs', ['-w', '-R', 'set_super_value mtime 20260101010000', image], { stdio: 'ignore' })
+  const disk = slotDisk({ mountPoint: at('state'), oemPoint: at('oem'), recoveryPoint: at('recovery') })
+
+  await disk.seal(image, SEAL)
+
+  expect(await disk.superblock(image)).toEqual(SEAL)
+  execFileSync('e2fsck', ['-f', '-n', image], { stdio: 'ignore' })
+})

@@ -1,0 +1,24 @@
+/** What muster reads from snapd: the last refresh was rolled back, and the next one waits for its reboot. */
+import { expect, it } from 'vitest'
+import { SnapTool } from '../../../../src/host/os/engines/snap.ts'
+import type { Shell } from '../../../../src/host/os/shell.ts'
+
+export function snapFacts(name: string, start: () => Promise<Shell>): void {
+  it(`${name} says which kernel runs, which is tried next, and why the last one was not kept`, async () => {
+    const tool = new SnapTool(await start())
+    const slot = (revision: number) => {
+      const name = `pc-kernel=${revision}`
+      return { slot: name, digest: name, version: `v${revision}`, state: 'unknown' }
+    }
+    expect(await tool.facts()).toEqual({
+      booted: 'pc-kernel=1',
+      next: { slot: 'pc-kernel=2', once: true },
+      slots: [slot(1), slot(2)],
+    })
+    const armed = { attempt: 1, digest: 'pc-kernel=4', slot: 'pc-kernel=4', from: 'pc-kernel=1' }
+    expect(await tool.why(armed)).toMatchObject({
+      reason: 'died',
+      evidence: expect.stringContaining('rollback across reboot'),
+    })
+  })
+}

@@ -1,0 +1,29 @@
+/**
+ * The real one, as root: SNAPD_ROOT=/path/of/the/unpacked/package. Debian's is in
+ * test/lab/slots/snapd.slow.test.ts.
+ */
+
+import { constants } from 'node:fs'
+import { fileIn } from '../../../../lab/machines/real-program.ts'
+import type { Shell } from '../../../../src/host/os/shell.ts'
+import { leaveOut } from '../../../left-out.ts'
+import { SnapDouble } from './doubles.ts'
+import { snapFacts } from './snap-facts.ts'
+import { realSnap } from './snap-real.ts'
+
+/** The last refresh was rolled back, and the next one waits for its reboot. */
+async function played(): Promise<Shell> {
+  const machine = new SnapDouble(true)
+  await machine.shell.run('snap', ['refresh', '--revision=4', 'pc-kernel'])
+  await machine.boot()
+  await machine.shell.run('snap', ['refresh', '--revision=2', 'pc-kernel'])
+  // It still answers for some seconds.
+  machine.isGoingDown = false
+  await machine.remove()
+  return machine.shell
+}
+
+snapFacts('the double', played)
+const unpacked = fileIn(process.env, 'SNAPD_ROOT', constants.R_OK)
+if (unpacked !== null) snapFacts('the snapd of SNAPD_ROOT', async () => realSnap(unpacked))
+else leaveOut('the real snapd', 'SNAPD_ROOT')

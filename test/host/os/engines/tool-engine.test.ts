@@ -1,0 +1,79 @@
+import { writeFileSync } from 'node:fs'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import type { Shell } from '../../../../src/host/os/shell.ts'
+import { RaucDouble } from './doubles.ts'
+
+let machine: RaucDouble
+beforeEach(() => {
+  machine = new RaucDouble(false)
+})
+afterEach(() => machine.remove())
+
+/** The power fails when the tool is called like this. */
+function cutBefore(word: string): void {
+  const { run } = machine.shell
+  const cut: Shell['run'] = async (program, args) => {
+    if (args.includes(word)) throw new Error('the power was cut')
+    return run(program, args)
+  }
+  Object.assign(machine.shell, { run: cut })
+}
+const { digest } = new RaucDouble(false).target('v2')
+
+it('cut before the tool set the next boot: never armed, and the same can be had again', async () => {
+  await (await machine.engine()).stage(machine.target('v2'))
+  const { run } = machine.shell
+  cutBefore('mark-active')
+  await expect((await machine.engine()).arm({ attempt: 1, digest })).rejects.toThrow('cut')
+  Object.assign(machine.shell, { run })
+  expect(await machine.boot()).toBe('v1')
+  const { fallback, trial } = await (await machine.engine()).status()
+  expect(trial).toBeNull()
+  expect(fallback).toMatchObject({ attempt: 1, from: digest, reason: 'never-armed' })
+  await (await machine.engine()).stage(machine.target('v2'))
+  await (await machine.engine()).arm({ attempt: 2, digest })
+  expect(await machine.boot()).toBe('v2')
+})
+
+it('cut while an image is written: nothing is staged', async () => {
+  cutBefore('install')
+  await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toThrow('cut')
+  const status = await (await machine.engine()).status()
+  expect(status).toMatchObject({ staged: null, trial: null, fallback: null })
+  expect(await machine.boot()).toBe('v1')
+})
+
+it('cut before the tool gave an image up: it is given up when that is asked for again', async () => {
+  await (await machine.engine()).stage(machine.target('v2'))
+  await (await machine.engine()).arm({ attempt: 1, digest })
+  expect(await machine.boot()).toBe('v2')
+  const { run } = machine.shell
+  // The daemon dies here.
+  const dead = Promise.withResolvers<void>()
+  const killed: Shell['run'] = (program, args) => {
+    if (!args.includes('mark-active')) return run(program, args)
+    dead.resolve()
+    return new Promise(() => undefined)
+  }
+  Object.assign(machine.shell, { run: killed })
+  void (await machine.engine()).rollback(1, 'sick')
+  await dead.promise
+  Object.assign(machine.shell, { run })
+  expect((await (await machine.engine()).status()).trial).toMatchObject({ attempt: 1, isBooted: true })
+  await (await machine.engine()).rollback(1, 'sick')
+  expect(await machine.boot()).toBe('v1')
+  const { fallback } = await (await machine.engine()).status()
+  expect(fallback).toMatchObject({ attempt: 1, reason: 'unhealthy', evidence: 'sick' })
+})
+
+it('what somebody else wrote into the slot since is not armed', async () => {
+  await (await machine.engine()).stage(machine.target('v2'))
+  await machine.shell.run('rauc', ['install', '/bundles/v3.raucb'])
+  const arm = (await machine.engine()).arm({ attempt: 1, digest })
+  await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
+})
+
+it('a record that cannot be read is named', async () => {
+  writeFileSync(machine.record, '{"version":1')
+  await expect((await machine.engine()).status()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
+})

@@ -1,0 +1,103 @@
+/** Keys and signatures are from minisign 0.10. */
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import {
+  type MinisignKey,
+  parseSignature,
+  parseSigningKey,
+  verifySignature,
+} from '../../../../src/host/os/images/minisign.ts'
+import { SlotError } from '../../../../src/host/os/slot-engine.ts'
+
+const CONTENT = 'an image of an operating system\n'
+const KEY = 'RWSNFKFKgT/3O9B9V+lUJ4VJAG/kGw5rZkVBrYBdsLrYiae12B8v+qHl'
+const OTHER_KEY = 'RWTco73QE0m7bQvCn89eFqhVdwW1Be3QoRufnPh2H+GqqCPOV01mtwOe'
+const SIGNATURE = `untrusted comment: signature from minisign secret key
+RUSNFKFKgT/3O7xuph1sSqxBa43mXIULMWV8lahyTl4tenNIixOM8glXElCW+khrkhDbMBSE1i+65g6UGjMJxl9E32TiyDJXBwY=
+trusted comment: muster test image 1.2
+3jQQ4Q8LZ2t8ip1ghYBkWLUBJ9YiOybuF2zRnRtGO35HRixlSWU2ZI6N8BDytr9RknXPJGdwq6tHBpOTWMJ0Dw==
+`
+const LEGACY = `untrusted comment: signature from minisign secret key
+RWSNFKFKgT/3OzgNUbTuTucTkBJfaEk/BEZ0khs0OvdTHS+QEsz/9/CeWgQKtAetC+BwgIWtsU8VPgB1k3nomA85JYl5vVmK8Qs=
+trusted comment: timestamp:1795628322\tfile:image
+uL+QZIsMS8usNn2v+bQ5ZUZSBKlEr2H//zoiY7NjkQUJGbd1vcn5IXaSnSy3TRFbuBPOysoywWiAjgFpFflEAw==
+`
+
+let directory: string
+let image: string
+beforeAll(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'muster-minisign-'))
+  image = join(directory, 'image')
+  await writeFile(image, CONTENT)
+})
+afterAll(() => rm(directory, { recursive: true, force: true }))
+
+function keyOf(text: string): MinisignKey {
+  const key = parseSigningKey(text)
+  if (key === null) throw new Error(`no key: ${text}`)
+  return key
+}
+
+describe('a signature of minisign', () => {
+  it('is good for what was signed, and gives the trusted comment', async () => {
+    const keys = [keyOf(OTHER_KEY), keyOf(KEY)]
+    expect(await verifySignature(image, parseSignature(SIGNATURE), keys)).toBe('muster test image 1.2')
+  })
+
+  it('is read from files with either end of line, and keys with their comment', () => {
+    expect(parseSignature(SIGNATURE.replaceAll('\n', '\r\n')).keyId).toBe('3BF73F814AA1148D')
+    expect(keyOf(`untrusted comment: minisign public key 3BF73F814AA1148D\n${KEY}\n`).id).toBe(
+      '3BF73F814AA1148D',
+    )
+  })
+
+  it.each([
+    ['another content', 'x', SIGNATURE, [KEY], /does not match/],
+    ['another trusted comment', CONTENT, SIGNATURE.replace('1.2', '1.3'), [KEY], /does not match/],
+    ['a key that is not trusted', CONTENT, SIGNATURE, [OTHER_KEY], /does not trust/],
+    ['no key at all', CONTENT, SIGNATURE, [], /does not trust/],
+  ])('is refused for %s', async (_, content, signature, keys, why) => {
+    const path = join(directory, 'changed')
+    await writeFile(path, content)
+    const verified = verifySignature(path, parseSignature(signature), keys.map(keyOf))
+    await expect(verified).rejects.toThrow(why)
+    await expect(verified).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
+  })
+
+  it('of the legacy kind is refused by its name', () => {
+    expect(() => parseSignature(LEGACY)).toThrow(/legacy/)
+  })
+
+  it('is refused whatever one bit of it is changed', async () => {
+    const line = SIGNATURE.split('\n')[1] ?? ''
+    const bytes = Buffer.from(line, 'base64')
+    for (let bit = 10 * 8; bit < bytes.length * 8; bit += 37) {
+      const changed = Buffer.from(bytes)
+      changed.writeUInt8(changed.readUInt8(bit >> 3) ^ (1 << (bit & 7)), bit >> 3)
+      const text = SIGNATURE.replace(line, changed.toString('base64'))
+      await expect(verifySignature(image, parseSignature(text), [keyOf(KEY)])).rejects.toThrow(SlotError)
+    }
+  })
+
+  it('parsers take any text, and refuse it by their own error', () => {
+    fc.assert(
+      fc.property(
+        fc.oneof(
+          fc.string(),
+          fc.string().map((text) => SIGNATURE + text),
+        ),
+        (text) => {
+          parseSigningKey(text)
+          try {
+            parseSignature(text)
+          } catch (error) {
+            expect(error).toBeInstanceOf(SlotError)
+          }
+        },
+      ),
+    )
+  })
+})

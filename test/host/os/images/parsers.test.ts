@@ -1,0 +1,277 @@
+import { randomBytes } from 'node:crypto'
+import { gzipSync } from 'node:zlib'
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { kernelArchitecture } from '../../../../src/host/os/images/inspect-image.ts'
+import {
+  type LayerEntry,
+  type LayerEntryKind,
+  type LowerLayers,
+  planLayer,
+} from '../../../../src/host/os/images/layers.ts'
+import {
+  chooseManifest,
+  type OciDescriptor,
+  parseConfig,
+  parseDocument,
+} from '../../../../src/host/os/images/oci.ts'
+import { parseReference } from '../../../../src/host/os/images/registry/reference.ts'
+import { SlotError } from '../../../../src/host/os/slot-engine.ts'
+import { parseSource } from '../../../../src/host/os/sources/image-source.ts'
+
+const HEX = 'a'.repeat(64)
+
+/** Parsed, or refused with an error of ours. */
+function refusesOnlySo(parse: () => unknown): void {
+  try {
+    parse()
+  } catch (error) {
+    expect(error).toBeInstanceOf(SlotError)
+  }
+}
+
+describe('a reference', () => {
+  it.each([
+    ['ubuntu', 'registry-1.docker.io', 'library/ubuntu', 'latest'],
+    ['kairos/ubuntu:24.04', 'registry-1.docker.io', 'kairos/ubuntu', '24.04'],
+    ['docker.io/busybox:1', 'registry-1.docker.io', 'library/busybox', '1'],
+    ['index.docker.io/busybox:1', 'registry-1.docker.io', 'library/busybox', '1'],
+    ['quay.io/kairos/debian:bookworm-standard', 'quay.io', 'kairos/debian', 'bookworm-standard'],
+    ['localhost/os', 'localhost', 'os', 'latest'],
+    ['registry.shop:5000/a/b/c', 'registry.shop:5000', 'a/b/c', 'latest'],
+    [`quay.io/a:v1@sha256:${HEX}`, 'quay.io', 'a', `sha256:${HEX}`],
+  ])('%s', (text, registry, repository, target) => {
+    expect(parseReference(text)).toMatchObject({ registry, repository, target })
+  })
+
+  it.each([
+    '',
+    ':',
+    'a:',
+    'A',
+    'quay.io/',
+    'quay.io/a@sha256:12',
+    'a/../b',
+    '-x.y/a',
+    'a b',
+    'x:1/y:2:3',
+    '.x/y',
+  ])('%j is none', (text) => {
+    expect(parseReference(text)).toBeNull()
+  })
+
+  it('never leads to another path of the registry, whatever the text', () => {
+    fc.assert(
+      fc.property(fc.string({ unit: fc.constantFrom(...'ab./:@-_?#%0A\\ ') }), (text) => {
+        const reference = parseReference(text)
+        if (reference === null) return
+        const url = new URL(
+          `https://${reference.registry}/v2/${reference.repository}/manifests/${reference.target}`,
+        )
+        expect(url.pathname).toBe(`/v2/${reference.repository}/manifests/${reference.target}`)
+      }),
+    )
+  })
+})
+
+describe('a source', () => {
+  it.each([
+    ['oci:quay.io/a/b:1', 'registry'],
+    ['docker://quay.io/a/b:1', 'registry'],
+    ['ocifile:/a.tar', 'archive'],
+    ['ocidir:/layout:v1', 'layout'],
+    ['ocidir:/layout', 'layout'],
+    ['dir:/root', 'directory'],
+    ['file:/a.img', 'file'],
+    ['https://shop.test/a.img', 'address'],
+  ])('%s is of the kind %s', (text, kind) => {
+    expect(parseSource(text).kind).toBe(kind)
+  })
+
+  it.each(['quay.io/a/b', 'file:a.img', 'dir:', 'oci:', 'ftp://x/y', 'constructor:/x'])(
+    '%s is none',
+    (text) => {
+      expect(() => parseSource(text)).toThrow(/is not an image/)
+    },
+  )
+
+  it('any text is one, or refused', () => {
+    fc.assert(fc.property(fc.string(), (text) => refusesOnlySo(() => parseSource(text))))
+  })
+})
+
+describe('documents of a container image', () => {
+  const descriptor: OciDescriptor = { digest: `sha256:${HEX}`, size: 3 }
+  const bytes = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
+
+  it('an index, a manifest, a configuration', () => {
+    expect(parseDocument(bytes({ manifests: [descriptor] }), 'it').kind).toBe('index')
+    expect(parseDocument(bytes({ config: descriptor, layers: [descriptor] }), 'it').kind).toBe('manifest')
+    const config = { architecture: 'amd64', os: 'linux', rootfs: { diff_ids: [`sha256:${HEX}`] } }
+    expect(parseConfig(bytes(config), 'it').architecture).toBe('amd64')
+  })
+
+  it.each([
+    ['a digest of another kind', { config: { ...descriptor, digest: 'sha512:00' }, layers: [descriptor] }],
+    ['a digest that is a path', { config: descriptor, layers: [{ digest: 'sha256:../../etc', size: 1 }] }],
+    ['a negative size', { config: descriptor, layers: [{ ...descriptor, size: -1 }] }],
+    ['no layers', { config: descriptor, layers: [] }],
+    ['Docker’s first schema', { schemaVersion: 1, fsLayers: [] }],
+  ])('%s is refused', (_, value) => {
+    expect(() => parseDocument(bytes(value), 'it')).toThrow(SlotError)
+  })
+
+  it('any bytes and any JSON are one, or refused', () => {
+    const any = fc.oneof(
+      fc.uint8Array({ maxLength: 200 }),
+      fc.jsonValue().map(bytes),
+      fc.dictionary(fc.constantFrom('manifests', 'config', 'layers', 'rootfs'), fc.jsonValue()).map(bytes),
+    )
+    fc.assert(
+      fc.property(any, (given) => {
+        refusesOnlySo(() => parseDocument(given, 'it'))
+        refusesOnlySo(() => parseConfig(given, 'it'))
+      }),
+    )
+  })
+
+  it('the manifest of this architecture is chosen, and what is offered instead is named', () => {
+    const of = (architecture: string): OciDescriptor => ({
+      ...descriptor,
+      platform: { os: 'linux', architecture },
+    })
+    expect(chooseManifest([of('arm64'), of('amd64')], 'it', 'amd64')).toEqual(of('amd64'))
+    expect(chooseManifest([descriptor], 'it', 'amd64')).toEqual(descriptor)
+    expect(() => chooseManifest([of('arm64'), of('s390x')], 'it', 'amd64')).toThrow(
+      /linux\/arm64, linux\/s390x/,
+    )
+    expect(() => chooseManifest([descriptor, descriptor], 'it', 'amd64')).toThrow(/unnamed/)
+  })
+})
+
+describe('before a layer is extracted', () => {
+  const file = (path: string): LayerEntry => ({ path, kind: 'other' })
+  const link = (path: string): LayerEntry => ({ path, kind: 'symlink' })
+  const directory = (path: string): LayerEntry => ({ path, kind: 'directory' })
+  const below = (tree: Record<string, LayerEntryKind>, links: Record<string, string> = {}): LowerLayers => ({
+    kindOf: (path) => tree[path] ?? null,
+    leadsTo: (link) => links[link] ?? null,
+  })
+  const through = new Map()
+
+  it('what it whites out goes, and what it replaces by another kind', async () => {
+    const tree = below({ etc: 'directory', 'etc/a': 'other', lib: 'directory', run: 'symlink' })
+    const entries = [
+      directory('etc'),
+      file('etc/.wh.a'),
+      file('etc/x/.wh..wh..opq'),
+      link('lib'),
+      directory('run'),
+    ]
+    expect(await planLayer(entries, tree)).toEqual({
+      remove: ['etc/a', 'lib', 'run'],
+      empty: ['etc/x'],
+      through,
+    })
+  })
+
+  it('a file that replaces a file needs nothing', async () => {
+    expect(await planLayer([file('a')], below({ a: 'other' }))).toEqual({ remove: [], empty: [], through })
+  })
+
+  it.each([
+    ['above the tree', [file('../etc/passwd')]],
+    ['above the tree, in the middle', [file('a/../../b')]],
+    ['absolute', [file('/etc/passwd')]],
+    ['through a link of its own', [link('a'), file('a/b')]],
+    ['through a link of a lower layer', [file('out/passwd')]],
+    ['a whiteout through a link', [file('out/.wh.passwd')]],
+    ['through a directory that it replaces by a link', [link('etc'), file('etc/passwd')]],
+  ])('a path that leads outside is refused: %s', async (_, entries) => {
+    await expect(planLayer(entries, below({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
+      /outside|symbolic link/,
+    )
+  })
+
+  it('what goes through a link of a lower layer is meant for the directory behind it', async () => {
+    const tree = below({ lib: 'symlink', 'usr/lib/a': 'other', 'usr/lib/b': 'symlink' }, { lib: 'usr/lib' })
+    expect(await planLayer([file('lib/.wh.a'), directory('lib/b')], tree)).toEqual({
+      remove: ['usr/lib/a', 'usr/lib/b'],
+      empty: [],
+      through: new Map([['lib', 'usr/lib']]),
+    })
+    await expect(planLayer([file('lib/b/c')], tree)).rejects.toThrow(/symbolic link/)
+  })
+
+  it('a link that it replaces by a directory first leads nowhere', async () => {
+    const entries = [directory('out'), file('out/passwd')]
+    expect((await planLayer(entries, below({ out: 'symlink' }))).remove).toEqual(['out'])
+  })
+
+  it('60,000 files beside 3,000 whiteouts take a moment, not that for each whiteout', async () => {
+    const names = (count: number, name: string): LayerEntry[] =>
+      Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
+    const before = process.cpuUsage()
+    const { remove } = await planLayer([...names(3_000, '.wh.'), ...names(60_000, 'a')], below({}))
+    expect(remove).toHaveLength(3_000)
+    expect(process.cpuUsage(before).user / 1e6).toBeLessThan(2)
+  })
+})
+
+describe('a kernel', () => {
+  const head = (write: (bytes: Buffer) => void): Buffer => {
+    const bytes = Buffer.alloc(4_096)
+    write(bytes)
+    return bytes
+  }
+
+  it.each([
+    [
+      'x64',
+      head((bytes) => {
+        bytes.writeUInt16LE(0xaa55, 0x1fe)
+        bytes.write('HdrS', 0x202)
+        bytes.writeUInt16LE(0x20f, 0x206)
+        bytes.writeUInt16LE(1, 0x236)
+      }),
+    ],
+    [
+      'ia32',
+      head((bytes) => {
+        bytes.writeUInt16LE(0xaa55, 0x1fe)
+        bytes.write('HdrS', 0x202)
+        bytes.writeUInt16LE(0x20b, 0x206)
+      }),
+    ],
+    ['arm64', head((bytes) => bytes.write('ARM\x64', 0x38))],
+    [
+      'riscv64',
+      head((bytes) => {
+        bytes.write('MZ')
+        bytes.writeUInt32LE(0x80, 0x3c)
+        bytes.write('PE\0\0', 0x80)
+        bytes.writeUInt16LE(0x5064, 0x84)
+      }),
+    ],
+    [
+      'arm64',
+      gzipSync(Buffer.concat([head((bytes) => bytes.write('ARM\x64', 0x38)), randomBytes(65_536)])).subarray(
+        0,
+        4_096,
+      ),
+    ],
+    [null, gzipSync(head(() => undefined))],
+    [null, head(() => undefined)],
+  ])('for %s', (architecture, bytes) => {
+    expect(kernelArchitecture(bytes)).toBe(architecture)
+  })
+
+  it('any bytes are one, or none', () => {
+    fc.assert(
+      fc.property(fc.uint8Array({ maxLength: 1_024 }), (bytes) => {
+        const found = kernelArchitecture(bytes)
+        expect(found === null || found.length > 0).toBe(true)
+      }),
+    )
+  })
+})

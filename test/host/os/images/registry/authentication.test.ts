@@ -1,0 +1,151 @@
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { Secret } from '../../../../../src/core/base/secret.ts'
+import type { ImageBlobs } from '../../../../../src/host/os/images/registry/blobs.ts'
+import {
+  PLAIN_REGISTRY,
+  parseReference,
+  type RegistrySettings,
+} from '../../../../../src/host/os/images/registry/reference.ts'
+import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
+import { type Registry, startRegistry } from '../containers.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'muster-logins-'))
+let registry: Registry
+let mirror: Registry
+let caFile: string
+beforeAll(async () => {
+  registry = await startRegistry(directory, 'registry')
+  mirror = await startRegistry(directory, 'mirror')
+  caFile = join(directory, 'both.pem')
+  writeFileSync(caFile, [registry, mirror].map((each) => readFileSync(each.caFile, 'utf8')).join('\n'))
+})
+beforeEach(() => {
+  for (const each of [registry, mirror]) {
+    each.manifests.set('v1', Buffer.from('{}'))
+    Object.assign(each, { credentials: null, logins: null, elsewhere: null })
+    each.asked.length = 0
+  }
+  registry.credentials = ROBOT
+})
+afterAll(async () => {
+  await registry[Symbol.asyncDispose]()
+  await mirror[Symbol.asyncDispose]()
+  await rm(directory, { recursive: true })
+})
+
+const ROBOT = { username: 'robot', password: 'sesame' }
+const as = ({ username, password }: typeof ROBOT): Partial<RegistrySettings> => ({
+  username,
+  password: new Secret(password),
+})
+
+/** @param accesses by host */
+function reach(accesses: Readonly<Record<string, Partial<RegistrySettings>>>): ImageBlobs {
+  const reference = parseReference(`${registry.host}/os/test:v1`)
+  if (reference === null) throw new Error('no reference')
+  const registries = new Map(
+    Object.entries({ [registry.host]: {}, ...accesses }).map(([host, access]) => [
+      host,
+      { ...PLAIN_REGISTRY, caFile, ...access },
+    ]),
+  )
+  const { signal } = new AbortController()
+  return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 })
+}
+const get = async (accesses: Parameters<typeof reach>[0]): Promise<string> =>
+  Buffer.from(await reach(accesses).root()).toString()
+
+it.each([
+  ['tokens', 'Bearer', ['Bearer realm="REALM",service="registry",scope="repository:os/test:pull"']],
+  [
+    'tokens and passwords, as Gitea',
+    'Bearer',
+    ['Bearer realm="REALM",service="x",scope="*"', 'Basic realm="G"'],
+  ],
+  ['passwords and tokens', 'Bearer', ['Basic realm="Gitea"', 'Bearer realm="REALM"']],
+  ['passwords alone, as ECR', 'Basic', ['Basic realm="https://ecr.example/",service="ecr.amazonaws.com"']],
+  ['passwords, and tokens from nowhere', 'Basic', ['Bearer realm="http://a.example/token"', 'Basic']],
+  [
+    'passwords beside what nobody here knows',
+    'Basic',
+    ['Negotiate', 'Digest realm="a, b"', 'BASIC realm="c"'],
+  ],
+])('logs in where a registry offers %s', async (_, scheme, logins) => {
+  registry.logins = logins
+  expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
+  expect(registry.asked.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
+})
+
+it('asks again where the host that gives tokens is down for a moment', async () => {
+  registry.logins = [`Bearer realm="https://${mirror.host}/token"`]
+  mirror.limit = { times: 2, retryAfter: '0', status: 503 }
+  expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
+  expect(mirror.limit.times).toBe(0)
+})
+
+it('says what a registry wants that offers no such login', async () => {
+  registry.logins = ['Negotiate']
+  await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
+    /no login with a name and a password \(neg/,
+  )
+  registry.logins = ['Bearer realm="http://a.example/token"']
+  await expect(get({ [registry.host]: as(ROBOT) })).rejects.toThrow(
+    /http:\/\/a\.example\/token, which is not an https/,
+  )
+})
+
+it.each([[['Basic realm="a"']], [['Bearer realm="REALM"']]])(
+  'names the host for which the configuration has no login: %s',
+  async (logins) => {
+    registry.logins = logins
+    await expect(get({})).rejects.toThrow(`os.registries has none for ${registry.host}`)
+  },
+)
+
+it('asks for another token where the old one is good no longer, as in a download of hours', async () => {
+  const blobs = reach({ [registry.host]: as(ROBOT) })
+  await blobs.root()
+  registry.token = 'another'
+  expect(Buffer.from(await blobs.root()).toString()).toBe('{}')
+  registry.token = 'the-token'
+})
+
+it.each([['Basic realm="mirror"'], ['Bearer realm="REALM"']])(
+  'never tells a mirror the registry’s password, whatever it asks for: %s',
+  async (login) => {
+    Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins: [login] })
+    expect(await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })).toBe('{}')
+    expect(mirror.asked.length).toBeGreaterThan(0)
+    expect(mirror.asked.filter((line) => !line.endsWith(' open'))).toEqual([])
+  },
+)
+
+it('logs in to a mirror with the login that its own host has', async () => {
+  mirror.credentials = { username: 'cache', password: 'own' }
+  const accesses = { [registry.host]: { mirror: mirror.host }, [mirror.host]: as(mirror.credentials) }
+  expect(await get(accesses)).toBe('{}')
+  expect(registry.asked).toEqual([])
+})
+
+it('tells a mirror whose image is meant, and the registry nothing', async () => {
+  mirror.manifests.clear()
+  await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })
+  expect(mirror.asked).toEqual([`/v2/os/test/manifests/v1?ns=${registry.host} open`])
+  expect(registry.asked.filter((line) => line.includes('ns='))).toEqual([])
+})
+
+it('tells no password to the host to which a registry redirects, though that asks for it', async () => {
+  Object.assign(registry, { elsewhere: mirror.host })
+  for (const logins of [['Bearer realm="REALM"'], ['Basic realm="mine"']]) {
+    Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins })
+    const blob = { mediaType: 'x', digest: `sha256:${'a'.repeat(64)}`, size: 2 }
+    await expect(reach({ [registry.host]: as(ROBOT) }).document(blob)).rejects.toThrow(
+      `os.registries has none for ${mirror.host}`,
+    )
+  }
+  expect(mirror.asked.filter((line) => !line.endsWith(' open'))).toEqual([])
+})

@@ -1,0 +1,112 @@
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { parseChallenges } from '../../../../../src/host/os/images/registry/challenges.ts'
+
+const read = (header: string): unknown[] =>
+  parseChallenges(header).map(({ scheme, parameters }) => [scheme, Object.fromEntries(parameters)])
+
+it.each([
+  [
+    'Gitea’s',
+    'Bearer realm="https://git.example.org/v2/token",service="container_registry",scope="*", Basic realm="Gitea Container Registry"',
+    [
+      ['bearer', { realm: 'https://git.example.org/v2/token', service: 'container_registry', scope: '*' }],
+      ['basic', { realm: 'Gitea Container Registry' }],
+    ],
+  ],
+  [
+    'Forgejo’s',
+    'Bearer realm="https://git.example.org/v2/token", Basic',
+    [
+      ['bearer', { realm: 'https://git.example.org/v2/token' }],
+      ['basic', {}],
+    ],
+  ],
+  [
+    'that of Docker Hub, GitLab, GHCR and Quay',
+    'Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:shop/os:pull"',
+    [
+      [
+        'bearer',
+        {
+          realm: 'https://auth.docker.io/token',
+          service: 'registry.docker.io',
+          scope: 'repository:shop/os:pull',
+        },
+      ],
+    ],
+  ],
+  [
+    'that of ECR',
+    'Basic realm="https://123456789012.dkr.ecr.eu-central-1.amazonaws.com/",service="ecr.amazonaws.com"',
+    [
+      [
+        'basic',
+        {
+          realm: 'https://123456789012.dkr.ecr.eu-central-1.amazonaws.com/',
+          service: 'ecr.amazonaws.com',
+        },
+      ],
+    ],
+  ],
+  ['Nexus’', 'BASIC realm="Sonatype Nexus"', [['basic', { realm: 'Sonatype Nexus' }]]],
+  [
+    'one beside a ticket’s',
+    'Negotiate YII+/==, Basic realm = lab',
+    [
+      ['negotiate', {}],
+      ['basic', { realm: 'lab' }],
+    ],
+  ],
+  [
+    'one without quotes',
+    'Bearer realm=https://a.example/token?a=b',
+    [['bearer', { realm: 'https://a.example/token?a=b' }]],
+  ],
+  ['none', '', []],
+  ['parameters of nothing', 'realm="https://a.example/token"', []],
+  [
+    'what cannot be read between two, whose parameters are nobody’s',
+    'Basic realm="a", @@ ?, realm="lost", Bearer realm="b"',
+    [
+      ['basic', { realm: 'a' }],
+      ['bearer', { realm: 'b' }],
+    ],
+  ],
+])('reads %s', (_, header, challenges) => {
+  expect(read(header)).toEqual(challenges)
+})
+
+const token = fc.stringMatching(/^[A-Za-z][A-Za-z0-9_.!-]{0,8}$/)
+const value = fc.oneof(token, fc.string())
+const challenge = fc.record({
+  scheme: token,
+  parameters: fc.uniqueArray(fc.tuple(token, value), { selector: ([name]) => name.toLowerCase() }),
+})
+const quoted = (text: string): string => `"${text.replaceAll(/["\\]/g, '\\$&')}"`
+
+it('reads any that are written as RFC 9110 says, whatever is in the quotes', () => {
+  fc.assert(
+    fc.property(fc.array(challenge), fc.constantFrom(',', ', ', ' ,, '), (challenges, comma) => {
+      const header = challenges
+        .map(({ scheme, parameters }) => {
+          const written = parameters.map(([name, said]) => `${name}=${quoted(said)}`)
+          return [scheme, written.join(comma)].join(' ')
+        })
+        .join(comma)
+      expect(parseChallenges(header)).toEqual(
+        challenges.map(({ scheme, parameters }) => ({
+          scheme: scheme.toLowerCase(),
+          parameters: new Map(parameters.map(([name, said]) => [name.toLowerCase(), said])),
+        })),
+      )
+    }),
+  )
+})
+
+it('reads any text, quickly', () => {
+  fc.assert(fc.property(fc.string(), (text) => void parseChallenges(text)))
+  const began = performance.now()
+  for (const piece of ['"\\', 'a ', 'a = ', '"', ',', '\\']) parseChallenges(piece.repeat(8_000))
+  expect(performance.now() - began).toBeLessThan(500)
+})

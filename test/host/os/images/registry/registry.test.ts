@@ -1,0 +1,49 @@
+import { mkdtempSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { PLAIN_REGISTRY, parseReference } from '../../../../../src/host/os/images/registry/reference.ts'
+import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
+import { type Registry, startRegistry } from '../containers.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'muster-registry-'))
+let registry: Registry
+beforeAll(async () => {
+  registry = await startRegistry(directory, 'registry')
+  registry.manifests.set('v1', Buffer.from('{}'))
+})
+afterAll(async () => {
+  await registry[Symbol.asyncDispose]()
+  await rm(directory, { recursive: true })
+})
+
+function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null): Promise<Uint8Array> {
+  const reference = parseReference(image)
+  if (reference === null) throw new Error('no reference')
+  const access = { ...PLAIN_REGISTRY, mirror, caFile: registry.caFile }
+  const registries = new Map([[reference.registry, access]])
+  const { signal } = new AbortController()
+  return registryBlobs({ reference, registries, work: directory, env: {}, signal, backoffMs: 1 }).root()
+}
+
+it('is left alone for as long as it says', async () => {
+  registry.limit = { times: 1, retryAfter: '1' }
+  const began = performance.now()
+  expect(Buffer.from(await ask()).toString()).toBe('{}')
+  expect(performance.now() - began).toBeGreaterThan(990)
+})
+
+it('is not waited for during hours, nor asked meanwhile: that is said, with what helps', async () => {
+  registry.limit = { times: 9, retryAfter: new Date(Date.now() + 6 * 3_600_000).toUTCString() }
+  await expect(ask()).rejects.toMatchObject({
+    message: expect.stringMatching(/too many requests, ask again in 3[56]\d min/),
+    hint: expect.stringMatching(/log in there, set a mirror/),
+  })
+  expect(registry.limit.times).toBe(8)
+})
+
+it('has another one’s images below a path, as a proxy project of Harbor', async () => {
+  registry.limit = null
+  expect(Buffer.from(await ask('registry.invalid/test:v1', `${registry.host}/os`)).toString()).toBe('{}')
+})

@@ -1,0 +1,89 @@
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { zstdCompressSync } from 'node:zlib'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { namesInUki } from '../../../../src/host/os/images/uki.ts'
+import { systemShell } from '../../../../src/host/os/shell.ts'
+import { stagedImageFault } from '../../../../src/host/os/turn/staged-image-check.ts'
+
+let directory: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-uki-'))
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+/** A UEFI program in PE format. */
+function programWith(sections: Readonly<Record<string, Buffer>>): string {
+  const head = Buffer.alloc(1_024)
+  const [pe, optional] = [128, 240]
+  head.write('MZ')
+  head.writeUInt32LE(pe, 60)
+  head.write('PE\0\0', pe)
+  head.writeUInt16LE(Object.keys(sections).length, pe + 6)
+  head.writeUInt16LE(optional, pe + 20)
+  const parts = [head]
+  let at = pe + 24 + optional
+  for (const [name, bytes] of Object.entries(sections)) {
+    const raw = Buffer.concat([bytes, Buffer.alloc(512 - (bytes.length % 512))])
+    head.write(name, at)
+    head.writeUInt32LE(bytes.length, at + 8)
+    head.writeUInt32LE(raw.length, at + 16)
+    head.writeUInt32LE(Buffer.concat(parts).length, at + 20)
+    parts.push(raw)
+    at += 40
+  }
+  const path = join(directory, 'active.efi')
+  writeFileSync(path, Buffer.concat(parts))
+  return path
+}
+
+/** Like AuroraBoot: cpio in Zstandard, with names from the root. */
+function imageOf(files: readonly string[]): string {
+  const root = join(directory, 'root')
+  for (const file of files) {
+    mkdirSync(join(root, file, '..'), { recursive: true })
+    writeFileSync(join(root, file), 'x'.repeat(100_001))
+  }
+  const script = 'find . | busybox cpio -o -H newc'
+  const archive = execFileSync('sh', ['-c', script], {
+    cwd: root,
+    maxBuffer: 2 ** 24,
+    stdio: ['ignore', 'pipe', 'ignore'],
+  })
+  return programWith({ '.linux': Buffer.from('a kernel'), '.initrd': zstdCompressSync(archive) })
+}
+
+it('has the names of its root, wherever they stand', async () => {
+  const path = imageOf(['etc/os-release', 'usr/bin/muster', 'usr/bin/sh', 'usr/lib/x'])
+  expect([...(await namesInUki(path, ['usr/bin/muster', 'usr/bin/k3s']))]).toEqual(['usr/bin/muster'])
+  expect([...(await namesInUki(path, ['usr/bin/sh']))]).toEqual(['usr/bin/sh'])
+})
+
+it('is refused without muster, where this machine has it in the same place', async () => {
+  const look = async (path: string, here: readonly string[]): Promise<string | undefined> => {
+    const shell = {
+      ...systemShell({ env: process.env, notes: directory }),
+      has: async (program: string) => here.includes(program),
+    }
+    const engine = { stagedRoot: async () => ({ path, tool: 'kairos-agent' }) }
+    return (await stagedImageFault(engine, { shell, point: join(directory, 'point'), log: () => undefined }))
+      ?.message
+  }
+  const both = ['/usr/bin/muster', '/usr/bin/agent-provider-muster']
+  const bare = imageOf(['usr/bin/sh'])
+  expect(await look(bare, both)).toMatch(/does not contain muster/)
+  expect(await look(bare, [])).toBeUndefined()
+  expect(await look(imageOf(['usr/bin/muster']), both)).toMatch(/nothing in it starts muster/)
+  expect(await look(imageOf(['usr/bin/agent-provider-muster']), both)).toBeUndefined()
+})
+
+it('is told from other files', async () => {
+  const path = join(directory, 'x.efi')
+  writeFileSync(path, 'no program')
+  await expect(namesInUki(path, ['x'])).rejects.toThrow(/not an image for UEFI/)
+  await expect(namesInUki(programWith({ '.linux': Buffer.from('x') }), ['x'])).rejects.toThrow(
+    /not an image for UEFI/,
+  )
+})

@@ -1,0 +1,102 @@
+import { expect, it } from 'vitest'
+import {
+  DEFINITION,
+  DEFINITIONS_PATH,
+} from '../../../../src/host/api/rollout-resource/resource-definition.ts'
+import { findClusterRebooters } from '../../../../src/host/os/rebooters/cluster-rebooters.ts'
+import { watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
+import { systemShell } from '../../../../src/host/os/shell.ts'
+import { eventually } from '../../../eventually.ts'
+import { readyStatus } from '../../api/fixtures.ts'
+import { ApiServerDouble } from '../../api/rollout-resource/api-server.ts'
+
+interface Pod {
+  readonly image: string
+  readonly command?: readonly string[]
+}
+
+const daemonSet = (name: string, ...containers: readonly Pod[]) => ({
+  metadata: { name, namespace: 'kube-system' },
+  spec: { template: { spec: { containers } } },
+})
+
+async function foundIn(groups: readonly string[], ...daemonSets: object[]): Promise<string[]> {
+  const answers: Readonly<Record<string, object>> = {
+    '/apis': { kind: 'APIGroupList', groups: groups.map((name) => ({ name, versions: [] })) },
+    '/apis/apps/v1/daemonsets': { kind: 'DaemonSetList', items: daemonSets },
+  }
+  const found = await findClusterRebooters({ request: async (_, path) => JSON.stringify(answers[path]) })
+  return found.map(({ unit }) => unit)
+}
+
+it('operators are known by their kinds of resources', async () => {
+  expect(await foundIn(['apps', 'operator.kairos.io', 'upgrade.cattle.io'])).toEqual([
+    'the Kairos operator',
+    'system-upgrade-controller',
+  ])
+})
+
+it('kured and Flatcar’s operator are known by their images, whatever they are called and wherever they come from', async () => {
+  const found = await foundIn(
+    ['apps'],
+    daemonSet('reboots', { image: 'registry.shop.example:5000/mirror/kured:1.23.0@sha256:ab' }),
+    daemonSet(
+      'updates',
+      { image: 'busybox' },
+      { image: 'ghcr.io/flatcar/flatcar-linux-update-operator:v0.10.0' },
+    ),
+    daemonSet('svclb', { image: 'rancher/klipper-lb:v0.4.9' }),
+    daemonSet('kured', { image: 'ghcr.io/kubereboot/kured-exporter' }),
+  )
+  expect(found).toEqual(['kube-system/reboots', 'kube-system/updates'])
+})
+
+it('kured that reboots by muster is no other', async () => {
+  const command = ['/usr/bin/kured', '--reboot-command=muster act run -- systemctl reboot']
+  expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
+})
+
+it('the server that leads names them in the same problem as what reboots itself, with the line that removes each', async () => {
+  await using api = await ApiServerDouble.start()
+  const { spec } = DEFINITION
+  const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }
+  const plans = { ...DEFINITION, metadata: { name: 'plans.upgrade.cattle.io' } }
+  await api.ask('POST', DEFINITIONS_PATH, { ...plans, spec: { ...spec, group: 'upgrade.cattle.io', names } })
+  const kured = daemonSet('kured', { image: 'ghcr.io/kubereboot/kured:1.23.0' })
+  await api.ask('POST', '/apis/apps/v1/namespaces/kube-system/daemonsets', kured)
+
+  const shell = {
+    ...systemShell({ env: {}, notes: '/nowhere' }),
+    read: async () => 'systemd\n',
+    run: async (_: string, [, ...units]: readonly string[]) => ({
+      exitCode: 0,
+      stdout: units.map((unit) => (unit === 'locksmithd.service' ? 'active\n' : 'inactive\n')).join(''),
+      stderr: '',
+    }),
+  }
+  const watching = watchRebooters({ shell, isAllowed: false, log: () => undefined })
+  try {
+    const status = () => {
+      const ready = readyStatus()
+      const distribution = { ...ready.distribution, healthy: true }
+      return { ...ready, cluster: { ...ready.cluster, leader: ready.self.id }, distribution }
+    }
+    const kubeconfig = async () => api.kubeconfig()
+    watching.join({ distribution: () => ({ kind: 'k3s', index: 1 }), status, kubeconfig })
+    await eventually(() =>
+      expect(watching.problems()).toMatchObject([
+        {
+          code: 'os.others-reboot',
+          message: expect.stringMatching(
+            /locksmithd.service reboots .*system-upgrade-controller .*kube-system\/kured reboots/,
+          ),
+          hint: expect.stringMatching(
+            /^run `systemctl mask .*; run `.*kubectl delete crd plans.* and `kubectl delete -n kube-system daemonset kured`$/,
+          ),
+        },
+      ]),
+    )
+  } finally {
+    await watching.stop()
+  }
+})

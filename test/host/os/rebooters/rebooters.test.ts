@@ -1,0 +1,189 @@
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, expect, it, vi } from 'vitest'
+import { findRebooters, watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
+import type { Shell } from '../../../../src/host/os/shell.ts'
+
+interface Made {
+  readonly active: readonly string[]
+  readonly files?: Readonly<Record<string, string>>
+  /** Output by command line. */
+  readonly says?: Readonly<Record<string, string>>
+  readonly refuses?: boolean
+}
+
+/** With systemd: masking stops a unit permanently. */
+function machineWith({ active, files = {}, says = {}, refuses = false }: Made) {
+  const on = new Set(active)
+  const ran: string[] = []
+  const answer = (stdout: string, exitCode = 0, stderr = '') => ({ exitCode, stdout, stderr })
+  const shell: Pick<Shell, 'run' | 'read'> = {
+    read: async (path) => ({ '/proc/1/comm': 'systemd\n', ...files })[path] ?? null,
+    run: async (program, args) => {
+      const line = [program, ...args].join(' ')
+      if (args[0] === 'is-active')
+        return answer(
+          args
+            .slice(1)
+            .map((unit) => `${on.has(unit) ? 'active' : 'inactive'}\n`)
+            .join(''),
+          3,
+        )
+      if (program !== 'sh') return answer(says[line] ?? '')
+      ran.push(args[1] ?? '')
+      if (refuses) return answer('', 1, 'Failed to mask unit: Read-only file system\n')
+      on.delete(/^systemctl mask --now (\S+)$/.exec(args[1] ?? '')?.[1] ?? '')
+      return answer('')
+    },
+  }
+  return { shell: shell as Shell, ran }
+}
+
+const ALLOWED = 'kairos-agent config get phonehome.allowed_commands'
+
+const unitsOf = async (made: Made): Promise<string[]> =>
+  (await findRebooters(machineWith(made).shell)).map(({ unit }) => unit)
+
+describe('found', () => {
+  it.each([
+    ['Flatcar', 'locksmithd.service'],
+    ['Flatcar that updates itself', 'update-engine.service'],
+    ['MicroOS', 'transactional-update.timer'],
+    ['a bootc host', 'bootc-fetch-apply-updates.timer'],
+    ['Fedora CoreOS', 'zincati.service'],
+    ['a host with rebootmgr', 'rebootmgr.service'],
+    ['a host with systemd-sysupdate', 'systemd-sysupdate-reboot.timer'],
+    ['openSUSE with os-update', 'os-update.timer'],
+  ])('on %s: %s', async (_, unit) => {
+    expect(await unitsOf({ active: [unit, 'sshd.service'] })).toEqual([unit])
+  })
+
+  it.each([
+    [
+      'zincati.service',
+      {},
+      {
+        'systemctl show -p StatusText zincati.service':
+          'StatusText=initialization complete, auto-updates logic disabled by configuration\n',
+      },
+    ],
+    ['rebootmgr.service', { '/etc/rebootmgr.conf': '[rebootmgr]\nstrategy=off\n' }, {}],
+    ['update-engine.service', { '/etc/flatcar/update.conf': 'GROUP=stable\nSERVER=disabled\n' }, {}],
+    [
+      'rpm-ostreed-automatic.timer',
+      { '/etc/rpm-ostreed.conf': '[Daemon]\nAutomaticUpdatePolicy=stage\n' },
+      {},
+    ],
+    ['apt-daily-upgrade.timer', {}, { 'apt-config dump': 'Unattended-Upgrade::Automatic-Reboot "false";\n' }],
+    ['dnf-automatic.timer', { '/etc/dnf/automatic.conf': 'reboot = never\n' }, {}],
+    ['rauc-hawkbit-updater.service', { '/etc/rauc-hawkbit-updater/config.conf': '[client]\n' }, {}],
+    [
+      'snapd.service',
+      { '/proc/cmdline': 'snapd_recovery_mode=run' },
+      { 'snap get system refresh.hold': 'forever\n' },
+    ],
+    ['snapd.service', { '/proc/cmdline': 'root=UUID=1' }, {}],
+    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '- unregister\n- apply-cloud-config\n' }],
+    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '[]\n' }],
+  ])('not where %s was told to leave the machine alone', async (unit, files, says) => {
+    expect(await unitsOf({ active: [unit], files, says })).toEqual([])
+  })
+
+  it.each<[string, Readonly<Record<string, string>>, Readonly<Record<string, string>>]>([
+    [
+      'rpm-ostreed-automatic.timer',
+      { '/etc/rpm-ostreed.conf': '[Daemon]\nAutomaticUpdatePolicy=apply\n' },
+      {},
+    ],
+    ['apt-daily-upgrade.timer', {}, { 'apt-config dump': 'Unattended-Upgrade::Automatic-Reboot "true";\n' }],
+    ['dnf-automatic.timer', { '/etc/dnf/automatic.conf': '[commands]\nreboot = when-needed\n' }, {}],
+    [
+      'rauc-hawkbit-updater.service',
+      { '/etc/rauc-hawkbit-updater/config.conf': '[client]\npost_update_reboot        = true\n' },
+      {},
+    ],
+    ['snapd.service', { '/proc/cmdline': 'snapd_recovery_mode=run' }, {}],
+    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: 'null\n' }],
+    ['kairos-agent-phonehome.service', {}, { [ALLOWED]: '- unregister\n- reboot\n' }],
+    // Lasts only until the next reboot.
+    ['rebootmgr.service', {}, { 'rebootmgrctl get-strategy': 'Reboot strategy: off\n' }],
+    ...['True', 'yes', '1'].map((yes): [string, Record<string, string>, Record<string, string>] => [
+      'rauc-hawkbit-updater.service',
+      { '/etc/rauc-hawkbit-updater/config.conf': `[client]\npost_update_reboot=${yes}\n` },
+      {},
+    ]),
+  ])('where %s reboots', async (unit, files, says) => {
+    expect(await unitsOf({ active: [unit], files, says })).toEqual([unit])
+  })
+})
+
+it.each([
+  [
+    'dnf-automatic.timer',
+    '/etc/dnf/automatic.conf',
+    '[commands]\nreboot = when-needed\n',
+    'reboot_command = "shutdown -r"',
+  ],
+  [
+    'rauc-hawkbit-updater.service',
+    '/etc/rauc-hawkbit-updater/config.conf',
+    '[client]\npost_update_reboot = true\n',
+    'target_name = till-7',
+  ],
+  ['update-engine.service', '/etc/flatcar/update.conf', 'SERVER=https://updates.example\n', 'GROUP=beta'],
+])(
+  'the line for %s has it leave the machine alone, and its file else as it was',
+  async (unit, path, text, kept) => {
+    const directory = mkdtempSync(join(tmpdir(), 'muster-rebooters-'))
+    try {
+      const copy = join(directory, 'file')
+      writeFileSync(copy, `${text}${kept}\n`)
+      const files = (): Record<string, string> => ({ [path]: readFileSync(copy, 'utf8') })
+      const [found] = await findRebooters(machineWith({ active: [unit], files: files() }).shell)
+      const [line = ''] = (found?.off ?? '').split(' && ')
+      execFileSync('sh', ['-c', line.replaceAll(path, copy)])
+      expect(await unitsOf({ active: [unit], files: files() })).toEqual([])
+      expect(files()[path]).toContain(kept)
+    } finally {
+      rmSync(directory, { recursive: true })
+    }
+  },
+)
+
+describe('watched', () => {
+  const watch = async (made: Made, isAllowed: boolean) => {
+    const { shell, ran } = machineWith(made)
+    const log = vi.fn()
+    const watching = watchRebooters({ shell, isAllowed, log })
+    await watching.stop()
+    return { problems: watching.problems(), ran, log }
+  }
+  const made = { active: ['locksmithd.service'] }
+
+  it('it is named with what it does, and with the line that ends it', async () => {
+    const { problems, ran } = await watch(made, false)
+    expect(ran).toEqual([])
+    expect(problems).toMatchObject([{ code: 'os.others-reboot', severity: 'warning' }])
+    expect(problems[0]?.message).toContain(
+      'locksmithd.service reboots as soon as an update of Flatcar is written',
+    )
+    expect(problems[0]?.hint).toContain('`systemctl mask --now locksmithd.service`')
+  })
+
+  it('it is switched off where the configuration allows it', async () => {
+    const { problems, ran } = await watch(made, true)
+    expect(ran).toEqual(['systemctl mask --now locksmithd.service'])
+    expect(problems).toEqual([])
+  })
+
+  it('what cannot be switched off is named still', async () => {
+    const { problems, log } = await watch({ ...made, refuses: true }, true)
+    expect(problems).toHaveLength(1)
+    expect(log).toHaveBeenCalledWith('warn', 'rebooter.stays', {
+      unit: 'locksmithd.service',
+      message: 'Failed to mask unit: Read-only file system',
+    })
+  })
+})

@@ -1,0 +1,42 @@
+import { tmpdir } from 'node:os'
+import { expect, it } from 'vitest'
+import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
+
+it('ends what a program has started when its time is over', async () => {
+  const shell = systemShell({ env: process.env, notes: tmpdir() })
+  const began = performance.now()
+  const asked = shell.run('sh', ['-c', 'sleep 4; echo late'], { timeoutMs: 100 })
+  await expect(asked).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
+  expect(performance.now() - began).toBeLessThan(3_000)
+})
+
+it('lets a program log as much as it likes while it fetches, and keeps its last words', async () => {
+  const shell = systemShell({ env: process.env, notes: tmpdir() })
+  const script = 'head -c 5000000 /dev/zero | tr "\\0" . >&2; echo the disk is full >&2; echo {}; exit 1'
+  const { exitCode, stdout, stderr } = await shell.run('sh', ['-c', script])
+  expect([exitCode, stdout]).toEqual([1, '{}\n'])
+  expect(stderr).toMatch(/\.the disk is full\n$/)
+})
+
+it('lets scripts open anew what they read and say, as flatcar-update does', async () => {
+  const shell = systemShell({ env: process.env, notes: tmpdir() })
+  const script =
+    'set -e; cat /dev/stdin >/dev/stdout; echo before >&2; echo sorry >/dev/stderr; echo after >&2; exit 4'
+  expect(await shell.run('sh', ['-c', script], { input: 'asked' })).toEqual({
+    exitCode: 4,
+    stdout: 'asked',
+    stderr: 'sorry\nafter\n',
+  })
+})
+
+it.each([
+  'initializing source docker://os:v2: reading manifest v2: toomanyrequests: You have reached your pull rate limit.',
+  'error: Fetching manifest: received unexpected HTTP status: 429 Too Many Requests',
+])('a registry’s limit is named as that, with what helps: %s', async (said) => {
+  const shell = systemShell({ env: process.env, notes: tmpdir() })
+  const asked = runOrThrow(shell, 'sh', ['-c', `echo '${said}' >&2; exit 1`])
+  await expect(asked).rejects.toMatchObject({
+    code: 'MUSTER_E_SLOT_SOURCE',
+    hint: expect.stringMatching(/log in .* mirror/),
+  })
+})

@@ -1,0 +1,512 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import type { OsFacts, OsOrder, OsRelease } from '../../../src/core/plan/os.ts'
+import { DrainError } from '../../../src/host/distribution/node-drainer.ts'
+import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
+import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
+import { eventually } from '../../eventually.ts'
+import { EASY, NEW, OLD, TwoSlotMachine } from './two-slots.ts'
+
+const target = (digest = NEW): OsRelease => ({
+  version: 'v2',
+  images: [{ digest, arch: null, size: 3, source: null, signature: null }],
+})
+const wayBack = (step: OsOrder['step']): OsOrder => ({ number: 2, target: null, window: null, step })
+const order = (step: OsOrder['step'], digest = NEW): OsOrder => ({
+  number: 1,
+  target: target(digest),
+  window: null,
+  step,
+})
+
+let directory: string
+let machine: TwoSlotMachine
+let facts: OsFacts | null
+let running: SlotController | null
+
+const start = (changes: Partial<SlotControllerOptions> = {}): SlotController => {
+  running = new SlotController({
+    ...{ ...EASY, engine: machine, name: 'test' },
+    directory,
+    drainer: {
+      drain: async () => {
+        machine.calls.push('empty')
+        return true
+      },
+      uncordon: async () => {
+        machine.calls.push('restore')
+      },
+    },
+    prepare: async () => ({ path: '/image', digest: NEW, size: 3, version: 'v2', ref: null }),
+    reboot: async () => {
+      machine.calls.push('reboot')
+    },
+    health: { failure: () => null, stop: async () => undefined },
+    isOpen: () => true,
+    onFacts: (told) => {
+      facts = told
+    },
+    log: () => undefined,
+    pollMs: 5,
+    upMs: () => 7_000,
+    ...changes,
+  })
+  return running
+}
+
+const restart = async (changes: Partial<SlotControllerOptions> = {}): Promise<SlotController> => {
+  await running?.stop()
+  return start(changes)
+}
+
+const told = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
+
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'slots-'))
+  machine = new TwoSlotMachine()
+  facts = null
+})
+afterEach(async () => {
+  await running?.stop()
+  await rm(directory, { recursive: true })
+})
+
+describe('an image on its way', () => {
+  test('is told in steps, with what keeps it from coming; once it is there, nothing is told of it', async () => {
+    const seen: OsFacts['fetched'][] = []
+    const problems = new Set<string | null>()
+    const whole = Promise.withResolvers<void>()
+    const slots = start({
+      prepare: async (_target, _signal, onProgress) => {
+        onProgress({ bytes: 0, size: null, problem: 'the origin does not answer' })
+        for (let bytes = 0; bytes <= 1_000; bytes++) onProgress({ bytes, size: 1_000, problem: null })
+        await whole.promise
+        return { path: '/image', digest: NEW, size: 1_000, version: 'v2', ref: null }
+      },
+      onFacts: (told) => {
+        facts = told
+        problems.add(told.problem)
+        if (told.fetched !== null) seen.push(told.fetched)
+      },
+    })
+    await told({ staged: null, fetched: null })
+    slots.apply(order({ kind: 'stage' }))
+    await told({ fetched: { bytes: 1_000, size: 1_000 } })
+    expect(problems).toContain('the origin does not answer')
+    expect(seen.map((fetched) => fetched?.bytes)).toEqual(Array.from({ length: 21 }, (_, i) => i * 50))
+    whole.resolve()
+    await told({ staged: 1, fetched: null, problem: null })
+  })
+})
+
+test('slots that cannot be read are told with the reason, from the start or later, until they can be', async () => {
+  const { status } = machine
+  const fail = async () => {
+    throw new SlotError('MUSTER_E_SLOT_LAYOUT', 'slots.json is damaged', 'remove it')
+  }
+  const problem = 'its slots cannot be read: slots.json is damaged; remove it'
+  machine.status = fail
+  start()
+  await told({ engine: 'test', booted: { slot: null, digest: null, version: null }, problem })
+  machine.status = status
+  await told({ booted: { slot: 'active', digest: OLD, version: null }, problem: null })
+  machine.status = fail
+  await told({ booted: { slot: 'active', digest: OLD, version: null }, problem })
+})
+
+test('a trial is held open for as long as it runs, whoever settles it meanwhile', async () => {
+  let held = 0
+  machine.begin = async () => {
+    if (machine.isTried) held += 1
+  }
+  machine.armed = { attempt: 7, digest: NEW }
+  machine.boot()
+  start()
+  await eventually(() => expect(held).toBeGreaterThan(3))
+})
+
+describe('a turn', () => {
+  test('is staged, armed, emptied, rebooted once, confirmed, and filled again', async () => {
+    let slots = start()
+    // Its maintenance window is not known yet.
+    await told({ isOpen: false })
+    slots.apply(order({ kind: 'stage' }))
+    await told({ isOpen: true, staged: 1, drained: null, trial: null })
+    slots.apply(order({ kind: 'drain', attempt: 7 }))
+    await told({ drained: 7 })
+    slots.apply(order({ kind: 'reboot', attempt: 7 }))
+    await eventually(() => expect(machine.calls).toContain('reboot'))
+    machine.boot()
+    slots = await restart()
+    // From an unchanged plan: the reboot for it has happened.
+    slots.apply(order({ kind: 'reboot', attempt: 7 }))
+    await told({
+      trial: 7,
+      trialForMs: 7_000,
+      drained: null,
+      booted: { slot: 'active', digest: NEW, version: null },
+    })
+    slots.apply(order({ kind: 'confirm', attempt: 7 }))
+    await told({ trial: null, trialForMs: 0 })
+    slots.apply(order({ kind: 'rest' }))
+    await eventually(() => expect(machine.calls).toContain('restore'))
+    expect(machine.calls).toEqual(['stage b', 'empty', 'arm 7', 'reboot', 'confirm 7', 'restore'])
+  })
+
+  test('goes on where it was when the daemon is started anew after the node was emptied', async () => {
+    start().apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    running?.apply(order({ kind: 'drain', attempt: 7 }))
+    await told({ drained: 7 })
+    await restart()
+    await told({ drained: 7, staged: 1 })
+    // After another boot the node is not drained.
+    await running?.stop()
+    machine.boots += 1
+    start()
+    await told({ drained: null, staged: 1 })
+  })
+
+  test('that is given up goes back and down, and tells why', async () => {
+    const slots = start()
+    machine.armed = { attempt: 7, digest: NEW }
+    machine.boot()
+    slots.apply(order({ kind: 'rollback', attempt: 7, reason: 'no mesh' }))
+    await eventually(() => expect(machine.calls).toEqual(['rollback 7', 'reboot']))
+    machine.boots += 1
+    await restart()
+    await told({ fallback: { attempt: 7, reason: 'unhealthy: no mesh' } })
+    expect(machine.calls).toEqual(['rollback 7', 'reboot'])
+  })
+
+  test('confirms and takes back no other attempt than the one that runs', async () => {
+    const slots = start()
+    machine.armed = { attempt: 7, digest: NEW }
+    machine.boot()
+    slots.apply(order({ kind: 'confirm', attempt: 6 }))
+    await told({ trial: 7 })
+    slots.apply(order({ kind: 'rollback', attempt: 6, reason: 'x' }))
+    slots.apply(order({ kind: 'wait' }))
+    await slots.stop()
+    expect(machine.calls).toEqual([])
+  })
+})
+
+test('an image that may be innocent has one more trial, also where to arm it reboots; a refusal ends that', async () => {
+  machine.declares = { ...NO_TRAITS, armReboots: true }
+  machine.fallback = { from: NEW, attempt: 7, reason: 'never-armed', evidence: '' }
+  const slots = start()
+  await told({ fallback: null })
+  slots.apply(order({ kind: 'stage' }))
+  await told({ staged: 1 })
+  slots.apply(order({ kind: 'drain', attempt: 7 }))
+  await told({ drained: 7, fallback: null })
+  slots.apply(order({ kind: 'refuse', attempt: 7, reason: 'another image' }))
+  await told({ drained: null, fallback: { attempt: 7, reason: 'another image' } })
+})
+
+describe('a way back to what ran before', () => {
+  beforeEach(() => {
+    machine.booted = NEW
+    machine.reversible = 7
+  })
+
+  test('fetches nothing, is set once the machine is empty, and is no fallback that anybody is told of', async () => {
+    const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
+    slots.apply(wayBack({ kind: 'stage' }))
+    await told({ isReversible: true, problem: null, drained: null })
+    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    await told({ drained: 9 })
+    await restart()
+    await told({ drained: 9 })
+    running?.apply(wayBack({ kind: 'reboot', attempt: 9 }))
+    await eventually(() => expect(machine.calls).toContain('reboot'))
+    machine.boot()
+    await restart()
+    running?.apply(wayBack({ kind: 'rest' }))
+    await eventually(() => expect(machine.calls).toContain('restore'))
+    await told({ booted: { slot: 'active', digest: OLD, version: null }, drained: null, fallback: null })
+    expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
+  })
+
+  test('goes down by its own hand where to set it reboots', async () => {
+    machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
+    const slots = start()
+    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    await told({ drained: 9 })
+    expect(machine.calls).toEqual(['empty'])
+    slots.apply(wayBack({ kind: 'reboot', attempt: 9 }))
+    await eventually(() => expect(machine.calls).toEqual(['empty', 'rollback 7']))
+  })
+
+  test('that the system refuses ends the attempt, and the machine is filled again', async () => {
+    machine.rollback = () => Promise.reject(new SlotError('MUSTER_E_SLOT_LAYOUT', 'passive is empty', 'x'))
+    const slots = start()
+    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    await told({ fallback: { attempt: 9, reason: 'cannot go back: passive is empty' }, drained: null })
+    expect(machine.calls).toEqual(['empty', 'restore'])
+  })
+
+  test('that leads to the same again is told, and not gone twice', async () => {
+    machine.former = NEW
+    const slots = start()
+    slots.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    await told({ drained: 9 })
+    slots.apply(wayBack({ kind: 'reboot', attempt: 9 }))
+    await eventually(() => expect(machine.calls).toContain('reboot'))
+    machine.boot()
+    await restart()
+    running?.apply(wayBack({ kind: 'drain', attempt: 9 }))
+    const reason = 'rebooted to go back, but booted the same system again'
+    await told({ fallback: { attempt: 9, reason } })
+    expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
+  })
+})
+
+describe('a machine that does not go down', () => {
+  const REFUSAL = 'systemctl reboot exited with code 1: Access denied'
+  let isRefused: boolean
+  const reboot = async (): Promise<void> => {
+    machine.calls.push('reboot')
+    if (isRefused) throw new Error(REFUSAL)
+  }
+  const reboots = (): number => machine.calls.filter((call) => call === 'reboot').length
+  beforeEach(() => {
+    isRefused = true
+  })
+
+  test('is told again, and says why all the while; another boot ends that', async () => {
+    start({ reboot }).apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    running?.apply(order({ kind: 'drain', attempt: 7 }))
+    await told({ drained: 7 })
+    const problems = new Set<string | null>()
+    await restart({
+      reboot,
+      onFacts: (now) => {
+        facts = now
+        if (reboots() > 0) problems.add(now.problem)
+      },
+    })
+    running?.apply(order({ kind: 'reboot', attempt: 7 }))
+    await eventually(() => expect(reboots()).toBeGreaterThan(3))
+    expect(problems).toEqual(new Set([REFUSAL]))
+    isRefused = false
+    await told({ problem: null, drained: 7 })
+    const before = reboots()
+    // The fallback is not reported yet, so the plan is unchanged.
+    machine.armed = null
+    machine.boots += 1
+    await restart({ reboot })
+    running?.apply(order({ kind: 'reboot', attempt: 7 }))
+    await told({ drained: null, problem: null })
+    await running?.stop()
+    expect(reboots()).toBe(before)
+  })
+
+  test('though it took the order is told once more, and that is a problem', async () => {
+    isRefused = false
+    start({ reboot, downMs: 20 }).apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    running?.apply(order({ kind: 'drain', attempt: 7 }))
+    await told({ drained: 7 })
+    running?.apply(order({ kind: 'reboot', attempt: 7 }))
+    await told({ problem: 'this machine was told to reboot, but is still running' })
+    expect(reboots()).toBeGreaterThan(1)
+  })
+
+  test('on its way back is on trial until it does, and is never kept', async () => {
+    start({ reboot })
+    machine.armed = { attempt: 7, digest: NEW }
+    machine.boot()
+    running?.apply(order({ kind: 'rollback', attempt: 7, reason: 'no mesh' }))
+    await told({ trial: 7, isLeaving: true, fallback: null, problem: REFUSAL })
+    await restart({ reboot })
+    running?.apply(order({ kind: 'confirm', attempt: 7 }))
+    await told({ trial: 7, isLeaving: true, fallback: null, problem: null })
+    isRefused = false
+    const before = reboots()
+    running?.apply(order({ kind: 'rollback', attempt: 7, reason: 'no mesh' }))
+    await eventually(() => expect(reboots()).toBe(before + 1))
+    expect(machine.calls.filter((call) => call !== 'reboot')).toEqual(['rollback 7'])
+    machine.boots += 1
+    machine.booted = OLD
+    await restart({ reboot })
+    await told({ trial: null, isLeaving: false, fallback: { attempt: 7, reason: 'unhealthy: no mesh' } })
+  })
+})
+
+describe('a system that arms by staging', () => {
+  const emptied = (): void => running?.apply(order({ kind: 'drain', attempt: 7 }))
+
+  test('fetches before its turn, stages in it, and is emptied only then', async () => {
+    machine.declares = { ...NO_TRAITS, stageArms: true }
+    machine.prefetch = async () => {
+      machine.calls.push('prefetch')
+    }
+    start().apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    expect(machine.calls).toEqual(['prefetch'])
+    emptied()
+    await told({ drained: 7 })
+    expect(machine.calls).toEqual(['prefetch', 'stage b', 'arm 7', 'empty'])
+  })
+
+  test('boots what it runs where that does not leave', async () => {
+    machine.declares = { ...NO_TRAITS, stageArms: true }
+    const empty = () =>
+      Promise.reject(new DrainError('default/web did not leave', 'let it run elsewhere too'))
+    start({ drainer: { drain: empty, uncordon: async () => undefined } }).apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    emptied()
+    await told({ fallback: { attempt: 7, reason: 'did not go down: default/web did not leave' } })
+    expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
+    expect(machine.armed).toBeNull()
+  })
+
+  test('and has nothing newer to stage is through, and never emptied', async () => {
+    machine.declares = { ...NO_TRAITS, stageArms: true }
+    machine.stage = async ({ digest }) => {
+      machine.booted = digest
+    }
+    start().apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    emptied()
+    await told({ booted: { slot: 'active', digest: NEW, version: null }, drained: null, problem: null })
+    expect(machine.calls).toEqual([])
+  })
+
+  test('and could be taken back by a reboot alone is emptied first, and goes down by its own hand', async () => {
+    machine.declares = { ...NO_TRAITS, stageArms: true, armReboots: true, rollbackReboots: true }
+    const arm = machine.arm
+    machine.arm = async (trial) => {
+      if (machine.armed === null) await arm(trial)
+    }
+    start().apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    expect(machine.calls).toEqual([])
+    emptied()
+    await told({ drained: 7 })
+    running?.apply(order({ kind: 'reboot', attempt: 7 }))
+    await eventually(() => expect(machine.calls).toEqual(['empty', 'stage b', 'arm 7']))
+  })
+})
+
+describe('what runs here', () => {
+  test('and does not leave keeps the machine up: nothing is armed, and the attempt ends with the reason', async () => {
+    let stays = true
+    const slots = start({
+      drainer: {
+        drain: async () => {
+          machine.calls.push('empty')
+          if (stays) throw new DrainError('default/web did not leave', 'let it run elsewhere too')
+          return true
+        },
+        uncordon: async () => {
+          machine.calls.push('restore')
+        },
+      },
+    })
+    slots.apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    slots.apply(order({ kind: 'drain', attempt: 7 }))
+    const fallback = { attempt: 7, reason: 'did not go down: default/web did not leave' }
+    await told({ fallback, drained: null, problem: null })
+    expect(machine.calls).toEqual(['stage b', 'empty', 'restore'])
+    // The next daemon knows, and does not ask again.
+    await restart()
+    running?.apply(order({ kind: 'drain', attempt: 7 }))
+    await told({ fallback })
+    expect(machine.calls).toHaveLength(3)
+    stays = false
+    running?.apply(order({ kind: 'drain', attempt: 8 }))
+    await told({ drained: 8, fallback: null })
+  })
+
+  test('and is nothing that goes elsewhere leaves nothing to be restored', async () => {
+    const slots = start({
+      drainer: {
+        drain: async () => false,
+        uncordon: async () => {
+          machine.calls.push('restore')
+        },
+      },
+    })
+    slots.apply(order({ kind: 'stage' }))
+    await told({ staged: 1 })
+    slots.apply(order({ kind: 'drain', attempt: 7 }))
+    await told({ drained: 7 })
+    slots.apply(order({ kind: 'rest' }))
+    await slots.stop()
+    expect(machine.calls).toEqual(['stage b', 'arm 7'])
+  })
+})
+
+test('recovery is renewed once for what runs, at rest, and its failure is no problem of the rollout', async () => {
+  machine.renewRecovery = async () => {
+    machine.calls.push('renew')
+    throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'make some')
+  }
+  const slots = start()
+  slots.apply(order({ kind: 'wait' }))
+  await told({ problem: null })
+  slots.apply(order({ kind: 'rest' }))
+  await eventually(() => expect(machine.calls).toEqual(['renew']))
+  slots.apply(order({ kind: 'stage' }))
+  await told({ staged: 1, problem: null })
+  slots.apply(order({ kind: 'rest' }))
+  await slots.stop()
+  expect(machine.calls).toEqual(['renew', 'stage b'])
+})
+
+describe('staging', () => {
+  test('that fails is a problem with its reason, tried again, and nothing else is touched', async () => {
+    let isFull = true
+    const slots = start({
+      prepare: async () => {
+        if (isFull) throw new SlotError('MUSTER_E_SLOT_SPACE', 'no room', 'free some')
+        return { path: '/image', digest: NEW, size: 3, version: null, ref: null }
+      },
+    })
+    slots.apply(order({ kind: 'stage' }))
+    await told({ problem: 'no room', staged: null })
+    isFull = false
+    await told({ problem: null, staged: 1 })
+    expect(machine.calls).toEqual(['stage b'])
+  })
+
+  test('fetches nothing that a slot has already, such as what ran before', async () => {
+    machine.other = NEW
+    const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
+    slots.apply(order({ kind: 'stage' }))
+    await told({ staged: 1, problem: null })
+    expect(machine.calls).toEqual(['stage b'])
+    expect(machine.stagedFrom).toBe('a slot')
+  })
+
+  test('has nothing to do where the target runs', async () => {
+    const slots = start({ prepare: () => Promise.reject(new Error('fetched')) })
+    slots.apply(order({ kind: 'stage' }, OLD))
+    await told({ staged: 1, problem: null })
+  })
+
+  test('ends when another order comes', async () => {
+    const slots = start({
+      prepare: (_target, signal) =>
+        new Promise((_resolve, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
+    })
+    slots.apply(order({ kind: 'stage' }))
+    await eventually(() => expect(running).toBe(slots))
+    slots.apply(order({ kind: 'rest' }))
+    await told({ problem: null, staged: null })
+  })
+})
+
+test('a memory that cannot be read is none', async () => {
+  const { writeFile } = await import('node:fs/promises')
+  await writeFile(join(directory, 'rollout.json'), '{"staged": 7')
+  start()
+  await told({ staged: null, drained: null })
+})

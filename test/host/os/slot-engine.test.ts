@@ -1,0 +1,142 @@
+/** Engines that start real programs are in slot-engine.slow.test.ts. */
+import { chmodSync, mkdtempSync, writeFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, describe, expect, it } from 'vitest'
+import { ExecTool } from '../../../src/host/os/engines/exec.ts'
+import { systemShell } from '../../../src/host/os/shell.ts'
+import { BootcDouble, OstreeDouble, RpmOstreeDouble } from './engines/deployments.ts'
+import { failedWith } from './engines/double.ts'
+import {
+  K3osDouble,
+  KairosAgentDouble,
+  RaucDouble,
+  RosDouble,
+  SnapDouble,
+  TalosDouble,
+} from './engines/doubles.ts'
+import { KairosUkiDouble } from './engines/kairos-uki.ts'
+import { slotContract, type TestMachine } from './slot-engine.ts'
+
+const doubles: readonly (readonly [
+  string,
+  () => TestMachine,
+  Parameters<typeof slotContract>[0]['death'],
+])[] = [
+  ['rauc, installing without arming', () => new RaucDouble(false), 'died'],
+  ['rauc, as it comes', () => new RaucDouble(true), 'died'],
+  ['ostree', () => new OstreeDouble(), null],
+  ['rpm-ostree with greenboot', () => new RpmOstreeDouble(), 'died'],
+  ['atomic host', () => new RpmOstreeDouble(['atomic', 'host']), 'died'],
+  ['bootc with greenboot', () => new BootcDouble(), 'died'],
+  ['bootc over composefs', () => new BootcDouble('composefs'), 'died'],
+  ['Ubuntu Core 16 and 18', () => new SnapDouble(false), 'died'],
+  ['Ubuntu Core 20 and later', () => new SnapDouble(true), 'died'],
+  ['kairos-agent with GRUB', () => new KairosAgentDouble(), 'died'],
+  ['kairos-agent with images for UEFI', () => new KairosUkiDouble(), 'died'],
+  ['Talos', () => new TalosDouble(), 'unknown'],
+  ['Talos before 1.13', () => new TalosDouble('v1.12.4'), 'unknown'],
+  ['RancherOS', () => new RosDouble(), null],
+  ['k3OS', () => new K3osDouble(), null],
+]
+for (const [name, machine, death] of doubles) slotContract({ name, death, machine: async () => machine() })
+
+it('k3OS is believed only for its link: an upgrade that could not write ends well', async () => {
+  const machine = new K3osDouble()
+  machine.isFull = true
+  try {
+    const engine = await machine.engine()
+    await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_ADAPTER',
+      message: expect.stringMatching(/v1 would boot next, not v2/),
+    })
+    expect((await engine.status()).staged).toBeNull()
+  } finally {
+    await machine.remove()
+  }
+})
+
+it.each([
+  ['Talos v1.12.4', () => new TalosDouble('v1.12.4')],
+  ['Talos v1.13.2', () => new TalosDouble('v1.13.2')],
+  ['Ubuntu Core', () => new SnapDouble(true)],
+])('%s does not go down before its turn to reboot', async (_, make) => {
+  const machine = make()
+  try {
+    const engine = await machine.engine()
+    await engine.stage(machine.target('v2'))
+    if (!engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+    expect(machine.isGoingDown).toBe(false)
+    if (engine.declares.armReboots) await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+    expect(await machine.boot()).toBe('v2')
+  } finally {
+    await machine.remove()
+  }
+})
+
+it.each(['reboot', 'poweroff'])(
+  'kairos-agent stages nothing where its upgrades end with a %s',
+  async (key) => {
+    const machine = new KairosUkiDouble()
+    machine.config[`upgrade.${key}`] = 'true\n'
+    try {
+      const engine = await machine.engine()
+      for (const verb of ['prefetch', 'stage'] as const) {
+        await expect(engine[verb]?.(machine.target('v2'))).rejects.toMatchObject({
+          code: 'MUSTER_E_SLOT_LATER',
+          message: expect.stringContaining(`upgrade: {${key}: true}`),
+        })
+      }
+      expect(machine.called.filter((line) => line.includes(' upgrade '))).toEqual([])
+    } finally {
+      await machine.remove()
+    }
+  },
+)
+
+it('Kairos’ EFI partition is not left writable where what runs has no room to be kept', async () => {
+  const machine = new KairosUkiDouble()
+  try {
+    const { digest } = machine.target('dies')
+    await (await machine.engine()).stage(machine.target('dies'))
+    await (await machine.engine()).arm({ attempt: 1, digest })
+    expect(await machine.boot()).toBe('v1')
+    Object.assign(machine.programs, { cp: () => failedWith('No space left on device') })
+    const stage = (await machine.engine()).stage(machine.target('v2'))
+    await expect(stage).rejects.toThrow(/No space left/)
+    expect(machine.called.findLast((line) => line.startsWith('mount'))).toBe('mount -o remount,ro /efi')
+  } finally {
+    await machine.remove()
+  }
+})
+
+describe('a program of the user’s that does not keep the contract', () => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-contract-'))
+  afterAll(() => rm(directory, { recursive: true, force: true }))
+  const start = async (script: string): Promise<ExecTool> => {
+    const program = join(directory, 'program')
+    writeFileSync(program, `#!/bin/sh\n${script}\n`)
+    chmodSync(program, 0o755)
+    return ExecTool.start(program, systemShell({ env: process.env, notes: directory }))
+  }
+
+  it.each([
+    ['prints no JSON', 'echo hello', 'MUSTER_E_SLOT_ADAPTER', /no JSON/],
+    ['leaves out what must be there', 'echo "{}"', 'MUSTER_E_SLOT_ADAPTER', /booted/],
+    ['fails', 'echo "no disk" >&2; exit 1', 'MUSTER_E_SLOT_ADAPTER', /no disk/],
+    ['does not support a verb', 'exit 2', 'MUSTER_E_SLOT_UNSUPPORTED', /status/],
+    ['wants to be asked later', 'echo "locked" >&2; exit 75', 'MUSTER_E_SLOT_LATER', /locked/],
+  ])('%s', async (_, script, code, why) => {
+    const started = start(script)
+    await expect(started).rejects.toMatchObject({ code })
+    await expect(started).rejects.toThrow(why)
+  })
+
+  it('is not there', async () => {
+    const shell = systemShell({ env: process.env, notes: directory })
+    await expect(ExecTool.start('/nowhere/slots', shell)).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_ADAPTER',
+    })
+  })
+})

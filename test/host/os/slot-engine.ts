@@ -1,0 +1,314 @@
+/**
+ * The contract of all engines (src/host/os/slot-engine.ts), on a machine of each kind: a double by the
+ * system's documentation, files with a simulated boot loader, or the real thing.
+ */
+import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
+import { afterEach, describe, expect, it } from 'vitest'
+import {
+  type Fallback,
+  type SlotEngine,
+  type SlotStatus,
+  type StageTarget,
+  slotStatusSchema,
+} from '../../../src/host/os/slot-engine.ts'
+
+export type Version = 'v2' | 'v3' | 'dies'
+
+export interface TestMachine {
+  /** As the daemon starts it in this boot. */
+  engine(): Promise<SlotEngine>
+  target(version: Version): StageTarget
+  /** @returns the running version; v1 at first */
+  boot(): Promise<string>
+  remove?(): Promise<void>
+  /** During a shutdown the system's tool does not answer. */
+  readonly isSilent?: boolean
+  /** The file with muster's own record. */
+  readonly record?: string
+}
+
+export interface EngineUnderTest {
+  readonly name: string
+  machine(): Promise<TestMachine>
+  /** Reported for an image that dies at boot; null if the system does not fall back by itself. */
+  readonly death: Fallback['reason'] | null
+}
+
+export function slotContract({ name, machine: make, death }: EngineUnderTest): void {
+  describe(`slots of ${name}`, () => {
+    const machines: TestMachine[] = []
+    afterEach(async () => {
+      for (const machine of machines.splice(0)) await machine.remove?.()
+    })
+    const machineOn = async (): Promise<TestMachine> => {
+      const machine = await make()
+      machines.push(machine)
+      return machine
+    }
+
+    async function status(machine: TestMachine): Promise<SlotStatus> {
+      return slotStatusSchema.parse(await (await machine.engine()).status())
+    }
+
+    async function upgrade(machine: TestMachine, version: Version, attempt: number): Promise<string> {
+      const { digest } = machine.target(version)
+      await (await machine.engine()).stage(machine.target(version))
+      await (await machine.engine()).arm({ attempt, digest })
+      return machine.boot()
+    }
+
+    /** Repeating changes nothing. Nobody asks during a shutdown. */
+    async function twice(machine: TestMachine, verb: () => Promise<void>): Promise<void> {
+      await verb()
+      if (machine.isSilent !== true) await verb()
+    }
+
+    it('a machine that was never upgraded: no trial, no fallback', async () => {
+      const machine = await machineOn()
+      expect(await status(machine)).toMatchObject({ staged: null, trial: null, fallback: null })
+      expect((await status(machine)).booted.slot).not.toBeNull()
+    })
+
+    it('an upgrade is staged, armed, on trial, confirmed, and stays', async () => {
+      const machine = await machineOn()
+      const target = machine.target('v2')
+      const engine = await machine.engine()
+      const before = (await status(machine)).next.slot
+      await engine.stage(target)
+      const staged = await status(machine)
+      expect(staged).toMatchObject({ staged: { digest: target.digest }, trial: null, fallback: null })
+      if (!engine.declares.stageArms) expect(staged.next.slot).toBe(before)
+      await engine.arm({ attempt: 7, digest: target.digest })
+      if (machine.isSilent !== true) {
+        const { trial } = await status(machine)
+        expect(trial).toMatchObject({ attempt: 7, digest: target.digest, isBooted: false })
+      }
+      expect(await machine.boot()).toBe('v2')
+      expect(await status(machine)).toMatchObject({
+        booted: { digest: target.digest },
+        trial: { attempt: 7, isBooted: true },
+        fallback: null,
+      })
+      await (await machine.engine()).confirm(7)
+      expect(await status(machine)).toMatchObject({
+        trial: null,
+        fallback: null,
+        booted: { digest: target.digest },
+      })
+      for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
+    })
+
+    it('two upgrades, one after the other', async () => {
+      const machine = await machineOn()
+      for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
+        expect(await upgrade(machine, version, attempt)).toBe(version)
+        await (await machine.engine()).confirm(attempt)
+      }
+      expect(await status(machine)).toMatchObject({
+        booted: { digest: machine.target('v3').digest },
+        fallback: null,
+      })
+    })
+
+    it('what another slot has is had again without its file', async () => {
+      const machine = await machineOn()
+      const { declares } = await machine.engine()
+      for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
+        expect(await upgrade(machine, version, attempt)).toBe(version)
+        await (await machine.engine()).confirm(attempt)
+      }
+      const former = (await status(machine)).slots.find(
+        ({ digest }) => digest === machine.target('v2').digest,
+      )
+      const { digest } = machine.target('v2')
+      if (declares.stageArms || former === undefined) return
+      const slotted = { digest, version: null, path: null, size: null, ref: null }
+      await expect(
+        (await machine.engine()).stage({ ...slotted, digest: 'f'.repeat(64) }),
+      ).rejects.toMatchObject({
+        code: 'MUSTER_E_SLOT_NOT_STAGED',
+      })
+      await (await machine.engine()).stage(slotted)
+      expect((await status(machine)).booted.digest).toBe(machine.target('v3').digest)
+      await (await machine.engine()).arm({ attempt: 7, digest })
+      expect(await machine.boot()).toBe('v2')
+      expect(await status(machine)).toMatchObject({
+        booted: { digest },
+        trial: { attempt: 7, isBooted: true },
+        fallback: null,
+      })
+      await (await machine.engine()).confirm(7)
+      for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v2')
+    })
+
+    it('what ran before is gone back to also after the upgrade was confirmed, as long as it is there', async () => {
+      const machine = await machineOn()
+      expect((await status(machine)).reversible).toBeNull()
+      expect(await upgrade(machine, 'v2', 5)).toBe('v2')
+      expect((await status(machine)).reversible).toBeNull()
+      await (await machine.engine()).confirm(5)
+      expect((await status(machine)).reversible).toBe(5)
+      await (await machine.engine()).rollback(5, 'all machines went back')
+      // Until the reboot it can be undone.
+      const { declares } = await machine.engine()
+      if (!declares.rollbackReboots) expect((await status(machine)).reversible).toBe(5)
+      for (let i = 0; i < 2; i++) expect(await machine.boot()).toBe('v1')
+      const after = await status(machine)
+      expect(after.reversible).toBeNull()
+      expect(after.booted.slot).not.toBeNull()
+      expect(after.booted.digest).not.toBe(machine.target('v2').digest)
+      expect(await upgrade(machine, 'v2', 6)).toBe('v2')
+    })
+
+    it('what ran before is not gone back to once another image may have taken its place', async () => {
+      const machine = await machineOn()
+      await upgrade(machine, 'v2', 5)
+      await (await machine.engine()).confirm(5)
+      await (await machine.engine()).stage(machine.target('v3'))
+      expect((await status(machine)).reversible).toBeNull()
+    })
+
+    it('what is staged and not armed is not booted, or says so beforehand', async () => {
+      const machine = await machineOn()
+      const engine = await machine.engine()
+      await engine.stage(machine.target('v2'))
+      expect(await machine.boot()).toBe(engine.declares.stageArms ? 'v2' : 'v1')
+      expect((await status(machine)).fallback).toBeNull()
+    })
+
+    if (death !== null) {
+      it('an image that dies: falls back by itself, says so, and the next one is tried', async () => {
+        const machine = await machineOn()
+        expect(await upgrade(machine, 'dies', 1)).toBe('v1')
+        const { digest } = machine.target('dies')
+        const after = await status(machine)
+        expect(after.fallback).toMatchObject({ from: digest, attempt: 1, reason: death })
+        expect(after.trial).toBeNull()
+        await expect((await machine.engine()).confirm(1)).rejects.toMatchObject({
+          code: 'MUSTER_E_SLOT_NOT_BOOTED',
+        })
+        expect(await upgrade(machine, 'v2', 2)).toBe('v2')
+        expect((await status(machine)).fallback).toBeNull()
+      })
+
+      it('an image that was given up is not what the next one falls back to', async () => {
+        const machine = await machineOn()
+        expect(await upgrade(machine, 'v2', 1)).toBe('v2')
+        await (await machine.engine()).rollback(1, 'the till does not answer')
+        expect(await machine.boot()).toBe('v1')
+        expect(await upgrade(machine, 'dies', 2)).toBe('v1')
+      })
+    }
+
+    it('a rollback lasts, keeps its reason, and the next upgrade is tried again', async () => {
+      const machine = await machineOn()
+      await upgrade(machine, 'v2', 1)
+      await (await machine.engine()).rollback(1, 'the till does not answer')
+      for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v1')
+      const { fallback } = await status(machine)
+      expect(fallback).toMatchObject({ reason: 'unhealthy', evidence: 'the till does not answer' })
+      expect(await upgrade(machine, 'v3', 2)).toBe('v3')
+    })
+
+    it('a trial that was not booted can be taken back: what runs boots, and the next one is tried', async () => {
+      const machine = await machineOn()
+      const engine = await machine.engine()
+      if (engine.declares.rollbackReboots) return
+      // So that there is an older version, too.
+      await upgrade(machine, 'v2', 1)
+      await (await machine.engine()).confirm(1)
+      for (const attempt of [2, 3]) {
+        await (await machine.engine()).stage(machine.target('v3'))
+        await (await machine.engine()).arm({ attempt, digest: machine.target('v3').digest })
+        await (await machine.engine()).rollback(attempt, 'it may not go down')
+        expect(await status(machine)).toMatchObject({ trial: null, fallback: { attempt } })
+      }
+      expect(await machine.boot()).toBe('v2')
+      expect(await upgrade(machine, 'v3', 4)).toBe('v3')
+    })
+
+    it('what was staged and never armed is taken back where staging arms', async () => {
+      const machine = await machineOn()
+      const engine = await machine.engine()
+      if (!engine.declares.stageArms || engine.declares.rollbackReboots) return
+      await upgrade(machine, 'v2', 1)
+      await (await machine.engine()).confirm(1)
+      await (await machine.engine()).stage(machine.target('v3'))
+      await (await machine.engine()).unstage?.()
+      expect(await status(machine)).toMatchObject({ staged: null, trial: null })
+      expect(await machine.boot()).toBe('v2')
+      expect(await upgrade(machine, 'v3', 2)).toBe('v3')
+    })
+
+    it('what is armed and was not booted can be armed for another attempt', async () => {
+      const machine = await machineOn()
+      const target = machine.target('v2')
+      const engine = await machine.engine()
+      for (const attempt of [1, 2]) {
+        if (attempt === 1 || engine.declares.stageArms) await engine.stage(target)
+        await engine.arm({ attempt, digest: target.digest })
+        if (machine.isSilent === true) return
+        expect((await status(machine)).trial).toMatchObject({ attempt, isBooted: false })
+      }
+      expect(await machine.boot()).toBe('v2')
+      await (await machine.engine()).confirm(2)
+      for (let i = 0; i < 3; i++) expect(await machine.boot()).toBe('v2')
+    })
+
+    it('every verb may be asked for again', async () => {
+      const machine = await machineOn()
+      const target = machine.target('v2')
+      for (let i = 0; i < 2; i++) await (await machine.engine()).stage(target)
+      await twice(machine, async () => (await machine.engine()).arm({ attempt: 1, digest: target.digest }))
+      expect(await machine.boot()).toBe('v2')
+      for (let i = 0; i < 2; i++) await (await machine.engine()).confirm(1)
+      await twice(machine, async () => (await machine.engine()).rollback(1, 'the cluster goes back'))
+      expect(await machine.boot()).toBe('v1')
+    })
+
+    it('a rollback that the tool had done, and muster had not written, may be asked for again', async () => {
+      const machine = await machineOn()
+      const engine = await machine.engine()
+      if (machine.record === undefined || engine.declares.rollbackReboots) return
+      await upgrade(machine, 'v2', 1)
+      const before = readFileSync(machine.record)
+      await (await machine.engine()).rollback(1, 'sick')
+      writeFileSync(machine.record, before)
+      await (await machine.engine()).rollback(1, 'sick')
+      expect(await machine.boot()).toBe('v1')
+      expect((await status(machine)).fallback).toMatchObject({ attempt: 1, reason: 'unhealthy' })
+    })
+
+    it('an image is given up also where muster can note nothing, and the next boot knows of a fallback', async () => {
+      const machine = await machineOn()
+      if (machine.record === undefined) return
+      await upgrade(machine, 'v2', 1)
+      // Blocks the temporary file's path.
+      const full = `${machine.record}.new`
+      mkdirSync(full)
+      const engine = await machine.engine()
+      await twice(machine, () => engine.rollback(1, 'it fills the disk'))
+      if (machine.isSilent !== true) expect((await engine.status()).trial).toBeNull()
+      expect(await machine.boot()).toBe('v1')
+      expect((await status(machine)).fallback).toMatchObject({ attempt: 1 })
+      rmdirSync(full)
+      expect(await upgrade(machine, 'v3', 2)).toBe('v3')
+    })
+
+    it('refuses to arm what is not staged, to confirm what does not run, to stage under a trial', async () => {
+      const machine = await machineOn()
+      const { digest } = machine.target('v2')
+      const arm = (await machine.engine()).arm({ attempt: 1, digest })
+      await expect(arm).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_NOT_STAGED' })
+      await expect((await machine.engine()).confirm(1)).rejects.toMatchObject({
+        code: 'MUSTER_E_SLOT_NOT_BOOTED',
+      })
+      await expect((await machine.engine()).rollback(1, 'x')).rejects.toMatchObject({
+        code: 'MUSTER_E_SLOT_NOT_BOOTED',
+      })
+      await upgrade(machine, 'v2', 1)
+      const stage = (await machine.engine()).stage(machine.target('v3'))
+      await expect(stage).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_TRIAL' })
+    })
+  })
+}

@@ -1,0 +1,40 @@
+import { expect, it } from 'vitest'
+import type { Command } from '../../../../src/core/plan/commands.ts'
+import { architectureMismatch } from '../../../../src/host/os/sources/architecture-mismatch.ts'
+
+const upgrade = (...arches: (string | null)[]): Command => ({
+  verb: 'upgrade',
+  target: {
+    version: 'v2',
+    images: arches.map((arch) => ({
+      digest: 'a'.repeat(64),
+      arch,
+      size: null,
+      source: null,
+      signature: null,
+    })),
+  },
+  policy: {
+    canary: 0,
+    maxUnavailable: 1,
+    acceptDowntime: false,
+    snapshot: false,
+    healthDeadlineMs: 60_000,
+    window: null,
+  },
+  dryRun: true,
+})
+const self = (slot: string | null) => ({ os: { slot, version: null, digest: null } })
+
+it('an upgrade with images for other machines alone is refused, in a dry run too', () => {
+  expect(architectureMismatch(upgrade('arm64'), self('a'), 'amd64')).toMatchObject({
+    ok: false,
+    message: 'there is no image for amd64, which this machine needs, only for arm64',
+  })
+})
+
+it('one that has an image for this machine, or for any, is not; nor where this machine needs none', () => {
+  expect(architectureMismatch(upgrade('arm64', 'amd64'), self('a'), 'amd64')).toBeNull()
+  expect(architectureMismatch(upgrade(null), self('a'), 'amd64')).toBeNull()
+  expect(architectureMismatch(upgrade('arm64'), self(null), 'amd64')).toBeNull()
+})

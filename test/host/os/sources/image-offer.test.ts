@@ -1,0 +1,350 @@
+import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { PLAIN_REGISTRY, parseReference } from '../../../../src/host/os/images/registry/reference.ts'
+import type { SlotError } from '../../../../src/host/os/slot-engine.ts'
+import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
+import { fetchForSystem, fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
+import {
+  type OfferOptions,
+  type OfferRequest,
+  offerImage,
+  referenceFor,
+} from '../../../../src/host/os/sources/image-offer.ts'
+import { KeptImages } from '../../../../src/host/os/sources/kept-images.ts'
+import {
+  containerOf,
+  digestOf,
+  indexOf,
+  publish,
+  type Registry,
+  rootTree,
+  startRegistry,
+  tarOf,
+} from '../images/containers.ts'
+import { newSigner } from '../images/signer.ts'
+
+const SIGNER = newSigner()
+
+let shared: string
+let work: string
+let base: Buffer
+let registry: Registry
+/** As stored by content. */
+let files: Map<string, Buffer>
+
+beforeAll(async () => {
+  shared = await mkdtemp(join(tmpdir(), 'muster-offers-'))
+  base = tarOf(rootTree(join(shared, 'root')))
+})
+afterAll(() => rm(shared, { recursive: true, force: true }))
+beforeEach(async () => {
+  work = await mkdtemp(join(shared, 'work-'))
+  files = new Map()
+})
+
+const wanted = (source: string, more: Partial<OfferRequest> = {}): OfferRequest => ({
+  source,
+  architectures: [],
+  signature: null,
+  ...more,
+})
+
+const options = (more: Partial<OfferOptions> = {}): OfferOptions => ({
+  kind: 'kairos',
+  directory: work,
+  keys: [],
+  registries: new Map([[registry.host, { ...PLAIN_REGISTRY, caFile: registry.caFile }]]),
+  env: {},
+  content: {
+    adoptLocal: async (path) => {
+      const bytes = await readFile(path)
+      files.set(digestOf(bytes), bytes)
+      return { sha256: digestOf(bytes), size: bytes.length, url: null, name: 'image' }
+    },
+  },
+  signal: new AbortController().signal,
+  arch: 'x64',
+  backoffMs: 1,
+  ...more,
+})
+
+describe('a container image in a registry', () => {
+  const amd = () => containerOf([base])
+  const arm = () => containerOf([base], { architecture: 'arm64' })
+  const both = (tag = 'v1') =>
+    indexOf(
+      [
+        { built: amd(), architecture: 'amd64' },
+        { built: arm(), architecture: 'arm64' },
+      ],
+      tag,
+    )
+
+  beforeEach(async () => {
+    registry = await startRegistry(work, 'r.test')
+    publish(registry, arm(), 'arm')
+    publish(registry, amd(), 'v1', both())
+    return () => registry[Symbol.asyncDispose]()
+  })
+
+  it('becomes a file system whose digest everybody gets it by, from the image of this architecture', async () => {
+    const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
+    const [image] = offer.images
+    expect(offer).toEqual({
+      version: 'v1.2-container',
+      images: [
+        {
+          digest: [...files.keys()][0],
+          arch: null,
+          size: image?.size,
+          source: `docker://${registry.host}/os/test:v1@sha256:${digestOf(both())}`,
+          signature: null,
+        },
+      ],
+    })
+    // Another machine gets it from a peer, not from the registry.
+    registry.asked.length = 0
+    const there = join(work, 'there.img')
+    const path = await fetchImage(
+      { version: offer.version, images: offer.images },
+      {
+        directory: join(work, 'other'),
+        env: {},
+        keys: [],
+        arch: 'x64',
+        signal: new AbortController().signal,
+        ensure: async ({ sha256, url }) => {
+          expect(url).toBeNull()
+          await writeFile(there, files.get(sha256) ?? '')
+          return there
+        },
+      },
+    )
+    expect(path).toMatchObject({ digest: image?.digest, path: there })
+    expect(registry.asked).toEqual([])
+  })
+
+  it('is looked up once: what the tag names later does not matter', async () => {
+    const others = containerOf([base], { packing: 'plain' })
+    const resolved = indexOf([{ built: amd(), architecture: 'amd64' }], 'first')
+    publish(registry, amd(), 'moves', resolved)
+    const asking = offerImage(wanted(`oci:${registry.host}/os/test:moves`), options())
+    const offer = await asking
+    publish(registry, others, 'moves')
+    expect(offer.images[0]?.source).toMatch(new RegExp(`@sha256:${digestOf(resolved)}$`))
+    const tags = registry.asked.filter((line) => line.includes('/manifests/moves'))
+    expect(tags).toHaveLength(1)
+  })
+
+  it('keeps nothing of its own but what content has', async () => {
+    await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
+    const left = await readdir(join(work, 'offered'))
+    expect(left.filter((name) => name.endsWith('.img'))).toEqual([])
+  })
+
+  it.each<[SlotKind, (pinned: string) => string]>([
+    ['bootc', (pinned) => pinned],
+    ['rpm-ostree', (pinned) => `ostree-unverified-registry:${pinned}`],
+    ['kairos-agent', (pinned) => `oci:${pinned}`],
+    ['exec', (pinned) => pinned],
+  ])('is for %s a reference with the digest of each architecture’s image', async (kind, words) => {
+    const offer = await offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ kind }))
+    expect(offer.images.map(({ arch, digest }) => ({ arch, digest }))).toEqual([
+      { arch: 'amd64', digest: digestOf(amd().manifest) },
+      { arch: 'arm64', digest: digestOf(arm().manifest) },
+    ])
+    expect(files.size).toBe(0)
+    expect(registry.sent).toBe(0)
+    const [image] = offer.images
+    expect(referenceFor(kind, image?.source ?? '')).toBe(
+      words(`${registry.host}/os/test@sha256:${digestOf(amd().manifest)}`),
+    )
+  })
+
+  it('without an index says of which architecture it is', async () => {
+    const offer = await offerImage(
+      wanted(`docker://${registry.host}/os/test:arm`),
+      options({ kind: 'bootc' }),
+    )
+    expect(offer).toMatchObject({
+      version: 'v1.2-container',
+      images: [{ arch: 'arm64', digest: digestOf(arm().manifest) }],
+    })
+  })
+
+  it.each<[string, Partial<OfferRequest>, Partial<OfferOptions>, string, RegExp]>([
+    [
+      'for another kind of machine',
+      {},
+      { arch: 'arm' },
+      'MUSTER_E_SLOT_ARCHITECTURE',
+      /no image for linux\/arm/,
+    ],
+    [
+      'for one that a tool asks for in vain',
+      { architectures: ['riscv64'] },
+      { kind: 'bootc' },
+      'MUSTER_E_SLOT_ARCHITECTURE',
+      /no image for riscv64, only for amd64, arm64/,
+    ],
+    [
+      'for a system that takes bundles',
+      {},
+      { kind: 'rauc' },
+      'MUSTER_E_SLOT_UNSUPPORTED',
+      /\(rauc\) cannot use an image/,
+    ],
+    [
+      'for several kinds of machines under one signature',
+      { signature: SIGNER.sign('any') },
+      { kind: 'bootc', keys: [SIGNER.key] },
+      'MUSTER_E_SLOT_SIGNATURE',
+      /a signature is only for one image/,
+    ],
+    [
+      'that a tool gets, under a signature over another digest',
+      { architectures: ['amd64'], signature: SIGNER.sign(`sha256:${'0'.repeat(64)}\n`) },
+      { kind: 'bootc', keys: [SIGNER.key] },
+      'MUSTER_E_SLOT_SIGNATURE',
+      /does not match/,
+    ],
+  ])('is refused %s', async (_, want, more, code, message) => {
+    const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`, want), options(more))
+    await expect(asking).rejects.toMatchObject({ code, message: expect.stringMatching(message) })
+    expect(files.size).toBe(0)
+  })
+
+  it('that a tool gets is signed by the line with its digest, which every machine checks', async () => {
+    const source = `docker://${registry.host}/os/test:v1`
+    const keys = [SIGNER.key]
+    const asking = offerImage(wanted(source, { architectures: ['amd64'] }), options({ kind: 'bootc', keys }))
+    const line = `sha256:${digestOf(amd().manifest)}`
+    await expect(asking).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_SIGNATURE',
+      hint: expect.stringContaining(`echo ${line} >os.digest && minisign -S -m os.digest`),
+    })
+    const signature = SIGNER.sign(`${line}\n`)
+    const signed = wanted(source, { architectures: ['amd64'], signature })
+    const target = await offerImage(signed, options({ kind: 'bootc', keys }))
+    const there = (images: typeof target.images, by = SIGNER) =>
+      fetchForSystem({ ...target, images }, 'bootc', {
+        ...{ directory: work, env: {}, keys: [by.key], arch: 'x64', signal: new AbortController().signal },
+        ensure: () => Promise.reject(new Error('a reference is no file')),
+      })
+    expect(await there(target.images)).toMatchObject({ ref: `${registry.host}/os/test@${line}` })
+    const refusal = { code: 'MUSTER_E_SLOT_SIGNATURE' }
+    await expect(there(target.images, newSigner())).rejects.toMatchObject(refusal)
+    const elsewhere = target.images.map((image) => ({
+      ...image,
+      source: `docker://${registry.host}/evil:v1`,
+    }))
+    await expect(there(elsewhere)).rejects.toMatchObject(refusal)
+  })
+
+  it('that becomes a file system lies there to be signed, and is taken with the signature over that', async () => {
+    const keys = [SIGNER.key]
+    const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options({ keys }))
+    const refusal: unknown = await asking.catch((error: unknown) => error)
+    expect(refusal).toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
+    expect(files.size).toBe(0)
+    const [, path = ''] = /upgrade file:(\S+) --signature/.exec((refusal as SlotError).hint) ?? []
+    const signature = SIGNER.sign(await readFile(path))
+    const { images } = await offerImage(wanted(`file:${path}`, { signature }), options({ keys }))
+    expect(images).toMatchObject([{ digest: [...files.keys()][0], signature }])
+    const unsigned = offerImage(wanted(`file:${path}`), options({ keys }))
+    await expect(unsigned).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
+  })
+
+  it('that vanishes in the middle is refused with the reason, and gone on with later', async () => {
+    registry.breaks = { after: 100, times: 1, status: 503 }
+    const asking = (): Promise<unknown> =>
+      offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
+    await expect(asking()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
+    registry.breaks = null
+    registry.status = null
+    await asking()
+    expect(files.size).toBe(1)
+  })
+
+  it('whose bytes are others than its digest says is refused', async () => {
+    const [layer] = [...amd().blobs].find(([, bytes]) => bytes[0] !== 0x7b) ?? []
+    const bytes = Buffer.from(registry.blobs.get(layer ?? '') ?? '')
+    bytes.writeUInt8(bytes.readUInt8(40) ^ 1, 40)
+    registry.blobs.set(layer ?? '', bytes)
+    const asking = offerImage(wanted(`docker://${registry.host}/os/test:v1`), options())
+    await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_DIGEST' })
+  })
+})
+
+it('an address without a digest is refused', async () => {
+  registry = { host: 'none.test', caFile: '' } as Registry
+  await expect(offerImage(wanted('https://files.test/os.img'), options())).rejects.toMatchObject({
+    code: 'MUSTER_E_SLOT_DIGEST',
+  })
+})
+
+it('a container in a tool’s words always parses again, and nothing else gets there', () => {
+  fc.assert(
+    fc.property(
+      fc.constantFrom('docker.io/library/os', 'r.test:5000/a/b', 'quay.io/x/y'),
+      fc.constantFrom('', ':v1', ':1.2-rc_3'),
+      fc.constantFrom<SlotKind>('bootc', 'talos', 'exec'),
+      (name, tag, kind) => {
+        const sum = 'a'.repeat(64)
+        const given = referenceFor(kind, `docker://${name}${tag}@sha256:${sum}`)
+        expect(parseReference(given)).toMatchObject({ digest: `sha256:${sum}` })
+        expect(given.includes(`${tag}@`) && tag !== '').toBe(kind === 'talos' && tag !== '')
+        expect(() => referenceFor(kind, `${name}${tag}`)).toThrow('cannot use an image')
+      },
+    ),
+  )
+})
+
+describe('a container that came in a bundle', () => {
+  const file = {
+    path: 'os/os-v2.tar',
+    what: 'container',
+    name: 'os-v2.tar',
+    arch: null,
+    source: null,
+  } as const
+  const bundled = async () => ({ file: { ...file, sha256: 'a'.repeat(64), size: 5 }, path: '/x' }) as const
+  const offered = (kind: SlotKind) => offerImage(wanted('bundle:os-v2.tar'), options({ kind, bundled }))
+
+  it.each<SlotKind>(['bootc', 'rpm-ostree', 'kairos-agent'])(
+    'goes as it is to machines of %s',
+    async (kind) => {
+      expect((await offered(kind)).images).toEqual([
+        { digest: 'a'.repeat(64), arch: null, size: 5, source: null, signature: null },
+      ])
+    },
+  )
+
+  it('is refused where the tool takes none from a file', async () => {
+    await expect(offered('talos')).rejects.toThrow(/from a registry, not from a file/)
+  })
+})
+
+describe('images that this machine keeps for others', () => {
+  it('are those offered here and those of the latest order, also after a restart', async () => {
+    const told: string[][] = []
+    const start = (): KeptImages =>
+      new KeptImages(join(work, 'kept.json'), (sums) => void told.push([...sums]))
+    const kept = start()
+    expect(told).toEqual([[]])
+    await kept.offer(['a'])
+    await kept.order(['b'])
+    await kept.order(['c'])
+    await kept.order(['c'])
+    await kept.offer(['d', 'a'])
+    expect(told).toEqual([[], ['a'], ['a', 'b'], ['a', 'c'], ['d', 'a', 'c']])
+    start()
+    expect(told.at(-1)).toEqual(['d', 'a', 'c'])
+    await writeFile(join(work, 'kept.json'), '{"offered": 7')
+    start()
+    expect(told.at(-1)).toEqual([])
+  })
+})

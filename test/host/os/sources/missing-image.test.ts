@@ -1,0 +1,45 @@
+import { afterEach, beforeEach, expect, test, vi } from 'vitest'
+import { type ContentError, checksumMismatch, nobodyHas } from '../../../../src/host/downloads/errors.ts'
+import { delayMissingImage } from '../../../../src/host/os/sources/missing-image.ts'
+
+const image = { name: 'v2', sha256: 'a'.repeat(64) }
+const scarce = nobodyHas(image)
+const progress = (problem: ContentError | null) => ({
+  bytes: 5,
+  size: 9,
+  from: { origin: 0, peers: 0 },
+  problem,
+})
+
+beforeEach(() => {
+  vi.useFakeTimers()
+})
+afterEach(() => {
+  vi.useRealTimers()
+})
+
+test('that nobody has an image is said once it has lasted, and everything else at once', () => {
+  const said: (string | null)[] = []
+  using patient = delayMissingImage(({ problem }) => void said.push(problem))
+  patient.onProgress(progress(scarce))
+  vi.advanceTimersByTime(599_000)
+  expect(said).toEqual([null])
+  vi.advanceTimersByTime(1_000)
+  expect(said).toEqual([null, scarce.message])
+  const wrong = checksumMismatch(image, 'there', 'b'.repeat(64))
+  patient.onProgress(progress(wrong))
+  expect(said.at(-1)).toBe(wrong.message)
+})
+
+test('somebody who has it in between is patience anew, and an end is silence', () => {
+  const said: (string | null)[] = []
+  const patient = delayMissingImage(({ problem }) => void said.push(problem))
+  patient.onProgress(progress(scarce))
+  vi.advanceTimersByTime(500_000)
+  patient.onProgress(progress(null))
+  patient.onProgress(progress(scarce))
+  vi.advanceTimersByTime(500_000)
+  patient[Symbol.dispose]()
+  vi.advanceTimersByTime(500_000)
+  expect(said).toEqual([null, null, null])
+})

@@ -1,0 +1,228 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { type ImageOrigin, originIn, osReleaseSchema } from '../../../../src/core/plan/os.ts'
+import { pinBranch } from '../../../../src/host/os/engines/ostree.ts'
+import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
+import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
+import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/image-offer.ts'
+import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
+import { BootcDouble, OstreeDouble, RpmOstreeDouble } from '../engines/deployments.ts'
+import type { Double } from '../engines/double.ts'
+import {
+  K3osDouble,
+  KairosAgentDouble,
+  RosDouble,
+  SnapDouble,
+  SnapperDouble,
+  TalosDouble,
+} from '../engines/doubles.ts'
+import { FlatcarDouble } from '../engines/flatcar-double.ts'
+import { newSigner } from '../images/signer.ts'
+
+const offer = (source: string, kind: SlotKind, more: Partial<OfferOptions> = {}) =>
+  offerImage(
+    { source, architectures: [], signature: null },
+    {
+      ...{ kind, directory: '/nowhere', keys: [], registries: new Map(), env: {} },
+      content: { adoptLocal: () => Promise.reject(new Error('no file was made')) },
+      signal: new AbortController().signal,
+      ...more,
+    },
+  )
+
+const fetching = {
+  ...{ directory: '/nowhere', env: {}, keys: [], signal: new AbortController().signal, arch: 'x64' },
+  ensure: () => Promise.reject(new Error('no file is fetched')),
+}
+
+const SUM = 'a'.repeat(64)
+const COMMIT = Buffer.from('v2').toString('hex').padEnd(64, '0')
+
+describe('the tool of', () => {
+  it.each<[SlotKind, string, () => Double, string]>([
+    ['ostree', 'ref:debian:v2', () => new OstreeDouble(), 'ostree pull debian v2'],
+    [
+      'rpm-ostree',
+      'ref:fedora:v2',
+      () => new RpmOstreeDouble(),
+      'rpm-ostree rebase --bypass-driver fedora:v2',
+    ],
+    ['rpm-ostree', 'ref:41.2', () => new RpmOstreeDouble(), 'rpm-ostree deploy --bypass-driver 41.2'],
+    ['atomic', 'ref:v2', () => new RpmOstreeDouble(['atomic', 'host']), 'atomic host deploy v2'],
+    [
+      'flatcar',
+      'ref:4081.2.0',
+      () => new FlatcarDouble(),
+      'flatcar-update --to-version 4081.2.0 --disable-afterwards',
+    ],
+    [
+      'transactional-update',
+      'ref:dup',
+      () => new SnapperDouble(),
+      'transactional-update --non-interactive dup',
+    ],
+    ['snap', 'ref:pc-kernel=2', () => new SnapDouble(true), 'snap refresh --revision=2 pc-kernel'],
+    [
+      'k3os',
+      'ref:v0.21.5-k3s2r1',
+      () => new K3osDouble(),
+      'k3s ctr images pull docker.io/rancher/k3os:v0.21.5-k3s2r1',
+    ],
+  ])('%s is called for %s', async (kind, source, make, command) => {
+    const machine = make()
+    const target = osReleaseSchema.parse(await offer(source, kind))
+    const engine = await machine.engine()
+    await engine.stage(await fetchForSystem(target, kind, fetching))
+    await engine.arm({ attempt: 1, digest: target.images[0]?.digest ?? '' })
+    expect(machine.called).toContain(command)
+    await machine.boot()
+    const { booted } = await (await machine.engine()).status()
+    expect(booted.digest).toBe(target.images[0]?.digest)
+    await machine.remove()
+  })
+
+  const pinned = `r.test/os@sha256:${SUM}`
+  it.each<[SlotKind, () => Double, string]>([
+    ['bootc', () => new BootcDouble(), `bootc switch --retain ${pinned}`],
+    [
+      'rpm-ostree',
+      () => new RpmOstreeDouble(),
+      `rpm-ostree rebase --bypass-driver ostree-unverified-registry:${pinned}`,
+    ],
+    [
+      'transactional-update',
+      () => new SnapperDouble(),
+      `transactional-update --non-interactive apply-oci --image ${pinned}`,
+    ],
+    ['kairos-agent', () => new KairosAgentDouble(), `kairos-agent upgrade --source oci:${pinned}`],
+    ['talos', () => new TalosDouble(), `r.test/os:v2@sha256:${SUM} --no-reboot`],
+    ['ros', () => new RosDouble(), `ros os upgrade --image r.test/os:v2@sha256:${SUM}`],
+  ])('%s is called for a container, by its digest', async (kind, make, command) => {
+    const machine = make()
+    const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
+    // Of docker://r.test/os:v2, as in image-offer.test.ts.
+    const source = `docker://r.test/os:v2@sha256:${SUM}`
+    const target = { version: 'v2', images: [{ ...image, source }] }
+    await (await machine.engine()).stage(await fetchForSystem(target, kind, fetching))
+    expect(machine.called.join('\n')).toContain(command)
+    await machine.remove()
+  })
+})
+
+it('a branch of OSTree is for every machine what it was when the rollout began', async () => {
+  const machine = new OstreeDouble()
+  const pin = (words: string) => pinBranch(machine.shell, words)
+  const target = osReleaseSchema.parse(await offer('ref:debian:v2', 'ostree', { pin }))
+  expect(target.images).toMatchObject([{ digest: COMMIT, source: `ref:debian:v2@${COMMIT}` }])
+  machine.moved = 'v3'
+  const engine = await machine.engine()
+  await engine.stage(await fetchForSystem(target, 'ostree', fetching))
+  await engine.arm({ attempt: 1, digest: COMMIT })
+  expect(await machine.boot()).toBe('v2')
+  expect(await pin(`debian:v2@${COMMIT}`)).toBe(`debian:v2@${COMMIT}`)
+  await machine.remove()
+})
+
+it('a branch of rpm-ostree goes with its commit', async () => {
+  const machine = new RpmOstreeDouble()
+  const pin = async (words: string) => `${words}@${COMMIT}`
+  const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
+  expect(target.images).toMatchObject([{ digest: COMMIT, source: 'ref:fedora:stable' }])
+  const engine = await machine.engine()
+  await engine.stage(await fetchForSystem(target, 'rpm-ostree', fetching))
+  expect(machine.called).toContain(`rpm-ostree rebase --bypass-driver fedora:stable ${COMMIT}`)
+  await engine.arm({ attempt: 1, digest: COMMIT })
+  expect(await machine.boot()).toBe('v2')
+  await machine.remove()
+})
+
+it('machines that get whatever is newest tell whether they got the same', async () => {
+  const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
+  const originOn = async (
+    index: string,
+    changes: Partial<SnapperDouble> = {},
+  ): Promise<ImageOrigin | null> => {
+    const machine = Object.assign(new SnapperDouble(), changes)
+    machine.offer(index)
+    const engine = await machine.engine()
+    await engine.stage(await fetchForSystem(target, 'transactional-update', fetching))
+    await engine.arm({ attempt: 1, digest: target.images[0]?.digest ?? '' })
+    await machine.boot()
+    const { booted } = await (await machine.engine()).status()
+    await machine.remove()
+    return originIn(target, booted.version)
+  }
+  const first = await originOn('monday')
+  expect(first).toMatchObject({ offer: expect.stringMatching(/^[0-9a-f]{12}$/) })
+  expect(await originOn('monday')).toEqual(first)
+  expect(await originOn('monday', { own: 'dir:///srv/own' })).toEqual(first)
+  const later = await originOn('tuesday')
+  expect(later?.repositories).toBe(first?.repositories)
+  expect(later?.offer).not.toBe(first?.offer)
+  for (const other of [{ arch: 'arm64' }, { own: 'https://r.test/more' }])
+    expect((await originOn('monday', other))?.repositories).not.toBe(first?.repositories)
+})
+
+it('MicroOS that has the newest already is through without a reboot', async () => {
+  const machine = new SnapperDouble()
+  const { programs } = machine
+  Object.assign(programs, { 'transactional-update': () => 'zypper: nothing to update' })
+  const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
+  await (await machine.engine()).stage(await fetchForSystem(target, 'transactional-update', fetching))
+  const { booted, staged } = await (await machine.engine()).status()
+  expect({ digest: booted.digest, staged }).toEqual({ digest: target.images[0]?.digest, staged: null })
+  await machine.remove()
+})
+
+describe('words', () => {
+  it('that name the same for ever are the image’s name; others get another one each time', async () => {
+    const named = async (source: string, kind: SlotKind) => (await offer(source, kind)).images[0]?.digest
+    expect(await named('ref:pc-kernel=2', 'snap')).toBe('pc-kernel=2')
+    expect(await named(`ref:debian:stable@${COMMIT}`, 'ostree')).toBe(COMMIT)
+    expect(await named('ref:dup', 'transactional-update')).toMatch(/^dup \d{4}-\d\d-\d\dT/)
+    expect(await named('ref:debian:stable', 'ostree')).toMatch(/^debian:stable \d{4}/)
+  })
+
+  it.each<[SlotKind, string, string, RegExp]>([
+    ['rauc', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(rauc\) do not support ref:/],
+    ['none', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /\(none\) do not support ref:/],
+    ['snap', 'ref:dup', 'MUSTER_E_SLOT_SOURCE', /snap does not support ref:dup/],
+    ['ostree', `ref:a:${'b'.repeat(200)}`, 'MUSTER_E_SLOT_SOURCE', /ostree does not support ref:/],
+  ])('%s refuses %s before anything begins', async (kind, source, code, message) => {
+    await expect(offer(source, kind)).rejects.toMatchObject({ code, message: expect.stringMatching(message) })
+  })
+
+  it('can have no signature', async () => {
+    const asking = offer('ref:dup', 'transactional-update', { keys: [newSigner().key] })
+    await expect(asking).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SIGNATURE' })
+  })
+
+  it('are never an option of a tool, nor two arguments', () => {
+    const kinds: SlotKind[] = [
+      'ostree',
+      'rpm-ostree',
+      'flatcar',
+      'transactional-update',
+      'snap',
+      'k3os',
+      'exec',
+    ]
+    const characters = fc.constantFrom('-', ' ', '\n', 'a', 'v', '1', '.', '=', ':', '/', '@')
+    fc.assert(
+      fc.property(
+        fc.constantFrom(...kinds),
+        fc.string({ unit: characters, maxLength: 12 }),
+        (kind, words) => {
+          let taken: string
+          try {
+            taken = checkNativeReference(kind, words)
+          } catch {
+            return
+          }
+          expect(taken).toMatch(/^[^-\s]\S*$/)
+          expect(taken).not.toMatch(/:-/)
+        },
+      ),
+    )
+  })
+})

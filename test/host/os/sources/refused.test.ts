@@ -1,0 +1,179 @@
+/** With a real origin, real content, real checks, and Kairos slots in files. */
+import { execFileSync } from 'node:child_process'
+import { readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import type { OsFacts, OsRelease } from '../../../../src/core/plan/os.ts'
+import type { MinisignKey } from '../../../../src/host/os/images/minisign.ts'
+import { SlotController } from '../../../../src/host/os/slot-controller.ts'
+import { fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
+import { delayMissingImage } from '../../../../src/host/os/sources/missing-image.ts'
+import { eventually } from '../../../eventually.ts'
+import { type ContentNode, makeNodes, type Nodes, sha256, type TestOrigin } from '../../downloads/nodes.ts'
+import { imageOf, KairosTestMachine } from '../engines/kairos/machines.ts'
+import { bootableTree } from '../images/containers.ts'
+import { newSigner } from '../images/signer.ts'
+import { EASY } from '../two-slots.ts'
+
+const SIGNER = newSigner()
+const installed = await imageOf('v1')
+
+let nodes: Nodes
+let node: ContentNode
+let machine: KairosTestMachine
+let good: Buffer
+let withoutKernel: Buffer
+let origin: TestOrigin
+let slots: SlotController | null = null
+let facts: OsFacts | null
+
+beforeAll(async () => {
+  nodes = makeNodes()
+  node = await nodes.start()
+  const directory = await nodes.directory()
+  const make = (name: string, change: (root: string) => void = () => undefined): Buffer => {
+    const root = bootableTree(join(directory, name))
+    change(root)
+    const path = join(directory, `${name}.img`)
+    execFileSync('mke2fs', ['-q', '-t', 'ext2', '-d', root, path, '2M'])
+    return readFileSync(path)
+  }
+  good = make('good')
+  withoutKernel = make('without-kernel', (root) => rmSync(join(root, 'boot/vmlinuz-6.1')))
+  machine = await KairosTestMachine.installed('muster', installed, installed)
+})
+afterAll(async () => {
+  await machine.remove()
+  await nodes.end()
+})
+beforeEach(async () => {
+  origin = await nodes.origin(good)
+  machine.steps.length = 0
+  machine.free = null
+  facts = null
+})
+afterEach(async () => {
+  await slots?.stop()
+  await origin.kill()
+})
+
+type Image = OsRelease['images'][number]
+
+/** As the plan would order it. */
+async function stage(
+  image: Partial<Image>,
+  by: { readonly arch?: string; readonly keys?: readonly MinisignKey[] } = {},
+): Promise<void> {
+  const directory = await nodes.directory()
+  const engine = machine.engine()
+  slots = new SlotController({
+    ...EASY,
+    engine,
+    name: 'kairos',
+    directory,
+    drainer: { drain: async () => true, uncordon: async () => undefined },
+    prepare: async (target, signal, onProgress) => {
+      using patient = delayMissingImage(onProgress)
+      const { ensure } = node.content
+      const fetching = { directory, env: {}, keys: [], arch: 'x64', ensure, signal, ...by }
+      return await fetchImage(target, { ...fetching, progress: patient.onProgress })
+    },
+    reboot: () => Promise.reject(new Error('it was to go down')),
+    health: { failure: () => null, stop: async () => undefined },
+    isOpen: () => true,
+    onFacts: (told) => {
+      facts = told
+    },
+    log: () => undefined,
+    pollMs: 50,
+  })
+  await eventually(() => expect(facts).not.toBeNull())
+  const wanted: Image = {
+    ...{ digest: sha256(good), arch: null, size: null, source: origin.url, signature: null },
+    ...image,
+  }
+  const target = { version: 'v2', images: [wanted] }
+  slots.apply({ number: 1, target, window: null, step: { kind: 'stage' } })
+}
+
+const told = (wanted: Partial<OsFacts>) =>
+  vi.waitFor(() => expect(facts).toMatchObject(wanted), { timeout: 120_000, interval: 50 })
+
+describe('an image', () => {
+  it.each<[string, () => Parameters<typeof stage>, RegExp]>([
+    ['with another digest', () => [{ digest: 'a'.repeat(64) }], /a{8}/],
+    ['that nobody signed', () => [{}, { keys: [SIGNER.key] }], /not signed/],
+    [
+      'whose signature is over something else',
+      () => [{ signature: SIGNER.sign('another') }, { keys: [SIGNER.key] }],
+      /signature does not match the image/,
+    ],
+    [
+      'that the target has for other machines only',
+      () => [{ arch: 'arm64' }],
+      /no image for amd64, only for arm64/,
+    ],
+    [
+      'whose kernel is for another machine',
+      () => [{}, { arch: 'arm64' }],
+      /kernel is for x64, but this machine is arm64/,
+    ],
+  ])('%s is refused with the reason, and the slots are as they were', async (_, given, reason) => {
+    await stage(...given())
+    await told({ problem: expect.stringMatching(reason), staged: null })
+    expect(machine.steps).toEqual([])
+  })
+
+  it('that is larger than machines give each other is refused with the reason, by whoever says its size', async () => {
+    const size = 17 * 1024 ** 3
+    const problem = expect.stringMatching(/v2.* has 17\.0 GiB, but machines share only files of up to 16 GiB/)
+    await stage({ size })
+    await told({ problem, staged: null })
+    await slots?.stop()
+    origin.behaviour = (_request, response) => {
+      response.writeHead(200, { 'content-length': size })
+      response.write('x', () => response.destroy())
+      return true
+    }
+    await stage({ digest: 'c'.repeat(64) })
+    await told({ problem, staged: null })
+    expect(machine.steps).toEqual([])
+  })
+
+  it('for which the slots have no room is refused with the reason, and they are as they were', async () => {
+    machine.free = 1024 * 1024
+    await stage({})
+    await told({ problem: expect.stringMatching(/has 1 MiB free, the image needs \d+/), staged: null })
+    // Leftovers of an earlier try go first.
+    expect(machine.steps.filter((step) => step !== 'remove')).toEqual([])
+  })
+
+  it('without a kernel is refused with the reason, and the slots are as they were', async () => {
+    origin.content = withoutKernel
+    await stage({ digest: sha256(withoutKernel) })
+    await told({ problem: expect.stringMatching(/has no \/boot\/vmlinuz/), staged: null })
+    expect(machine.steps).toEqual([])
+  })
+
+  it('whose source vanishes midway is told of, and comes when that is back', async () => {
+    const bytes = Buffer.concat([good, Buffer.alloc(1)])
+    origin.content = bytes
+    const breakOff: TestOrigin['behaviour'] = (_request, response) => {
+      response.writeHead(200, { 'content-length': bytes.length })
+      response.write(bytes.subarray(0, 1024 * 1024), () => response.destroy())
+      return true
+    }
+    origin.behaviour = breakOff
+    await stage({ digest: 'b'.repeat(64) })
+    await told({ problem: expect.stringMatching(/the connection broke/), staged: null })
+    expect(machine.steps).toEqual([])
+    await slots?.stop()
+
+    origin.behaviour = (request, response) => {
+      origin.behaviour = null
+      return breakOff(request, response)
+    }
+    await stage({ digest: sha256(bytes) })
+    await told({ problem: null, staged: 1 })
+  })
+})

@@ -1,0 +1,160 @@
+/** With Kairos slots in files. */
+import { writeFileSync } from 'node:fs'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
+import { SlotController } from '../../../../src/host/os/slot-controller.ts'
+import { imageOf, KairosTestMachine } from '../engines/kairos/machines.ts'
+import { EASY } from '../two-slots.ts'
+
+const v1 = await imageOf('v1')
+const v2 = await imageOf('v2')
+
+/** Even with little CPU time. */
+const until = (said: () => void): Promise<void> => vi.waitFor(said, { timeout: 120_000 })
+
+let machine: KairosTestMachine
+let facts: OsFacts | null
+let slots: SlotController
+let restore: () => Promise<void>
+
+function start(): void {
+  facts = null
+  slots = new SlotController({
+    ...EASY,
+    engine: machine.engine(),
+    name: 'kairos',
+    directory: machine.root,
+    drainer: { drain: async () => true, uncordon: () => restore() },
+    prepare: async () => v2,
+    reboot: async () => undefined,
+    health: { failure: () => null, stop: async () => undefined },
+    isOpen: () => true,
+    onFacts: (told) => {
+      facts = told
+    },
+    log: () => undefined,
+    pollMs: 5,
+  })
+}
+
+async function order(step: OsOrder['step'], wanted: Partial<OsFacts>): Promise<void> {
+  const images = [{ digest: v2.digest, arch: null, size: v2.size, source: null, signature: null }]
+  slots.apply({ number: 1, target: { version: 'v2', images }, window: null, step })
+  await until(() => expect(facts).toMatchObject({ problem: null, ...wanted }))
+}
+
+async function reboot(): Promise<string> {
+  await slots.stop()
+  const { version } = await machine.boot()
+  start()
+  return version
+}
+
+beforeEach(async () => {
+  machine = await KairosTestMachine.installed('muster', v1, v1)
+  restore = async () => undefined
+  start()
+})
+afterEach(async () => {
+  await slots.stop()
+  await machine.remove()
+})
+
+it('has the image once more where it was given up', async () => {
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+  expect(await reboot()).toBe('v2')
+  await order({ kind: 'rollback', attempt: 1, reason: 'no mesh' }, { trial: 1 })
+  expect(await reboot()).toBe('v1')
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 2 }, { drained: 2 })
+  expect(await reboot()).toBe('v2')
+})
+
+it('has its turn once more where the power was cut while it was on trial, and only once', async () => {
+  // muster's GRUB allows two boots per trial, Kairos' one.
+  await slots.stop()
+  await machine.remove()
+  machine = await KairosTestMachine.installed('kairos', v1, v1)
+  start()
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+  expect(await reboot()).toBe('v2')
+  await order({ kind: 'wait' }, { trial: 1 })
+  expect(await reboot()).toBe('v1')
+  await order({ kind: 'wait' }, { trial: null, drained: null, fallback: null })
+  // Also after a restart of the daemon.
+  await slots.stop()
+  start()
+  await order({ kind: 'stage' }, { staged: 1, fallback: null })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1, fallback: null })
+  expect(await reboot()).toBe('v2')
+  await order({ kind: 'wait' }, { trial: 1 })
+  expect(await reboot()).toBe('v1')
+  const fallback = expect.objectContaining({ attempt: 1 })
+  await order({ kind: 'wait' }, { trial: null, fallback })
+  // The next attempt with the same image gets no second try.
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 2 }, { drained: 2 })
+  expect(await reboot()).toBe('v2')
+  await order({ kind: 'wait' }, { trial: 2 })
+  expect(await reboot()).toBe('v1')
+  await order({ kind: 'wait' }, { fallback: expect.objectContaining({ attempt: 2 }) })
+})
+
+it('is told that it lies there only where it can be armed, wherever the power was cut', async () => {
+  await slots.stop()
+  await machine.engine().stage(v2)
+  for (let step = 0; machine.running.version === 'v1'; step++) {
+    if ((await machine.engine().status()).staged === null) await machine.engine().stage(v2)
+    await machine.isCut(step, false, () => machine.engine().arm({ attempt: step, digest: v2.digest }))
+    await machine.boot()
+  }
+})
+
+it('has it armed anew where its hours were over before it went down', async () => {
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+  await order({ kind: 'stage' }, { staged: 1, drained: null })
+  await order({ kind: 'drain', attempt: 2 }, { drained: 2 })
+  expect(await reboot()).toBe('v2')
+})
+
+it.each(['rest', 'stage'] as const)(
+  'boots what it runs where its turn ended before it went down: %s',
+  async (kind) => {
+    await order({ kind: 'stage' }, { staged: 1 })
+    await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+    await order({ kind }, { drained: null, fallback: null })
+    expect(await reboot()).toBe('v1')
+    await order({ kind: 'stage' }, { staged: 1, fallback: null })
+    await order({ kind: 'drain', attempt: 2 }, { drained: 2 })
+    expect(await reboot()).toBe('v2')
+  },
+)
+
+it('boots what it runs where the image was taken back from all before it went down', async () => {
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+  slots.apply({ number: 2, target: null, window: null, step: { kind: 'rest' } })
+  await until(() => expect(facts).toMatchObject({ drained: null, fallback: null, problem: null }))
+  expect(await reboot()).toBe('v1')
+})
+
+it('does so also while no API server is there that would fill it again', async () => {
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+  restore = () => Promise.reject(new Error('the API server is away'))
+  slots.apply({ number: 2, target: null, window: null, step: { kind: 'rest' } })
+  await until(() => expect(facts).toMatchObject({ problem: 'the API server is away' }))
+  expect(await reboot()).toBe('v1')
+})
+
+it('is filled again also where that image cannot be taken back', async () => {
+  await order({ kind: 'stage' }, { staged: 1 })
+  await order({ kind: 'drain', attempt: 1 }, { drained: 1 })
+  writeFileSync(machine.layout.passive, 'broken')
+  slots.apply({ number: 2, target: null, window: null, step: { kind: 'rest' } })
+  const problem = expect.stringMatching(/passive slot is empty/)
+  await until(() => expect(facts).toMatchObject({ drained: null, problem }))
+})

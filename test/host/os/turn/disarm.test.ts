@@ -1,0 +1,109 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
+import { SlotController } from '../../../../src/host/os/slot-controller.ts'
+import { NO_TRAITS } from '../../../../src/host/os/slot-engine.ts'
+import { eventually } from '../../../eventually.ts'
+import { EASY, NEW, TwoSlotMachine } from '../two-slots.ts'
+
+const images = [{ digest: NEW, arch: null, size: 3, source: null, signature: null }]
+const order = (step: OsOrder['step']): OsOrder => ({
+  number: 1,
+  target: { version: 'v2', images },
+  window: null,
+  step,
+})
+
+let directory: string
+let machine: TwoSlotMachine
+let facts: OsFacts | null
+let slots: SlotController
+
+const start = (): void => {
+  slots = new SlotController({
+    ...EASY,
+    engine: machine,
+    name: 'test',
+    directory,
+    drainer: { drain: async () => false, uncordon: async () => undefined },
+    prepare: async () => ({ path: '/image', digest: NEW, size: 3, version: 'v2', ref: null }),
+    reboot: async () => {
+      machine.calls.push('reboot')
+    },
+    health: { failure: () => null, stop: async () => undefined },
+    isOpen: () => true,
+    onFacts: (told) => {
+      facts = told
+    },
+    log: () => undefined,
+    pollMs: 5,
+  })
+}
+const told = (wanted: Partial<OsFacts>) => eventually(() => expect(facts).toMatchObject(wanted))
+
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'slots-'))
+  machine = new TwoSlotMachine()
+  facts = null
+  start()
+})
+afterEach(async () => {
+  await slots.stop()
+  await rm(directory, { recursive: true })
+})
+
+test('an image that nobody went down for is only kept from being booted again', async () => {
+  machine.armed = { attempt: 7, digest: NEW }
+  await told({ armed: 7, trial: null })
+  machine.boot()
+  await told({ armed: null, trial: 7, isOrdered: false })
+  slots.apply(order({ kind: 'disown', attempt: 7, reason: 'given up' }))
+  await eventually(() => expect(machine.calls).toEqual(['rollback 7']))
+  await told({ trial: 7, isLeaving: true, fallback: null })
+  await slots.stop()
+  expect(machine.calls).toEqual(['rollback 7'])
+})
+
+test('an image that differs from the first machine’s is taken back, and its turn ends with the reason', async () => {
+  slots.apply(order({ kind: 'stage' }))
+  await told({ staged: 1 })
+  slots.apply(order({ kind: 'drain', attempt: 7 }))
+  await told({ armed: 7, drained: 7 })
+  slots.apply(order({ kind: 'refuse', attempt: 7, reason: 'another image' }))
+  await told({ armed: null, drained: null, fallback: { attempt: 7, reason: 'another image' } })
+  expect(machine.calls).toEqual(['stage b', 'arm 7', 'rollback 7'])
+})
+
+test('a system that arms by staging boots what it runs also where that was cut off, and its tool ended it', async () => {
+  machine.declares = { ...NO_TRAITS, stageArms: true }
+  const { status } = machine
+  let next = 'active'
+  machine.status = async () => ({ ...(await status()), next: { slot: next, once: false } })
+  machine.stage = async () => {
+    next = 'passive'
+    throw new Error('killed')
+  }
+  machine.unstage = async () => {
+    machine.calls.push('unstage')
+    next = 'active'
+  }
+  slots.apply(order({ kind: 'stage' }))
+  await told({ staged: 1 })
+  slots.apply(order({ kind: 'drain', attempt: 7 }))
+  await told({ armed: 7, problem: 'killed' })
+  await slots.stop()
+  start()
+  slots.apply(order({ kind: 'rest' }))
+  await told({ armed: null, problem: null })
+  expect(machine.calls).toEqual(['unstage'])
+})
+
+test('a system that takes nothing back without a reboot says what boots next', async () => {
+  machine.declares = { ...NO_TRAITS, stageArms: true, rollbackReboots: true }
+  machine.armed = { attempt: 7, digest: NEW }
+  slots.apply(order({ kind: 'rest' }))
+  await told({ armed: null, problem: expect.stringMatching(/boots next/) })
+  expect(machine.calls).toEqual([])
+})

@@ -1,0 +1,78 @@
+/**
+ * In the middle of a turn a machine is updated to this muster, or falls back from it to an earlier release.
+ */
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import type { OsFacts } from '../../../../src/core/plan/os.ts'
+import { SlotController } from '../../../../src/host/os/slot-controller.ts'
+import type { EngineTraits, SlotStatus } from '../../../../src/host/os/slot-engine.ts'
+import { eventually } from '../../../eventually.ts'
+import { EASY, TwoSlotMachine } from '../two-slots.ts'
+
+const FIXTURES = join(import.meta.dirname, '../../../fixtures/turns')
+
+interface Recorded {
+  readonly state: string
+  readonly declares: EngineTraits
+  readonly status: SlotStatus
+  /** As that release wrote them. */
+  readonly files: Readonly<Record<string, object>>
+  /** What it reported to the core after a restart. */
+  readonly told: Partial<OsFacts>
+}
+
+const recorded = readdirSync(FIXTURES)
+  .filter((name) => name.endsWith('.json'))
+  .map((name) => {
+    const { turns } = JSON.parse(readFileSync(join(FIXTURES, name), 'utf8')) as { turns: Recorded[] }
+    return { release: name.replace('.json', ''), turns }
+  })
+
+let directory: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'turns-'))
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+/** This muster starts on those files. @returns its first report */
+async function openedHere({ declares, status }: Recorded): Promise<OsFacts | null> {
+  let facts: OsFacts | null = null
+  const engine = Object.assign(new TwoSlotMachine(), { declares, status: async () => status })
+  const slots = new SlotController({
+    ...{ ...EASY, engine, name: 'kairos', directory },
+    drainer: { drain: async () => true, uncordon: async () => undefined },
+    prepare: () => Promise.reject(new Error('fetched')),
+    reboot: () => Promise.reject(new Error('it was to go down')),
+    health: { failure: () => null, stop: async () => undefined },
+    isOpen: () => true,
+    onFacts: (told) => {
+      facts = told
+    },
+    log: () => undefined,
+  })
+  await eventually(() => expect(facts).not.toBeNull())
+  await slots.stop()
+  return facts
+}
+
+/** All keys, as paths. */
+const keysOf = (value: unknown, path = ''): string[] =>
+  typeof value !== 'object' || value === null
+    ? []
+    : Object.entries(value).flatMap(([key, inner]) => [`${path}.${key}`, ...keysOf(inner, `${path}.${key}`)])
+
+describe.each(recorded)('what $release noted of a turn', ({ turns }) => {
+  const known = new Set(turns.flatMap(({ files }) => keysOf(files)))
+
+  it.each(turns)('is opened whole: $state', async (turn) => {
+    for (const [name, content] of Object.entries(turn.files))
+      writeFileSync(join(directory, name), JSON.stringify(content))
+    expect(await openedHere(turn)).toMatchObject(turn.told)
+    // Also after this muster has rewritten it, with no key that the release does not know.
+    expect(await openedHere(turn)).toMatchObject(turn.told)
+    const rollout = JSON.parse(readFileSync(join(directory, 'rollout.json'), 'utf8'))
+    expect(keysOf(rollout, '.rollout.json').filter((key) => !known.has(key))).toEqual([])
+  })
+})

@@ -1,0 +1,365 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { performance } from 'node:perf_hooks'
+import fc from 'fast-check'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { CLUSTER, NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { digest, type NodeId } from '../../../src/core/base/ids.ts'
+import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
+import type { NodeStart } from '../../../src/core/events.ts'
+import { DEFAULT_POLICY, type OsOrder } from '../../../src/core/plan/os.ts'
+import { decodeMessage } from '../../../src/core/protocol.ts'
+import type { Durable } from '../../../src/core/state.ts'
+import { createBugs } from '../../../src/host/base/bugs.ts'
+import {
+  type CoreDriver,
+  type CoreHost,
+  startCoreDriver,
+  startReadOnlyDriver,
+} from '../../../src/host/state/core-driver.ts'
+import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
+import { type Identity, loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
+import { openStateStore } from '../../../src/host/state/store.ts'
+import { StoreError } from '../../../src/host/state/store-errors.ts'
+import { leaderOf } from '../../core/cast.ts'
+import { slotted, upgrade } from '../../core/os-stage.ts'
+import { eventually } from '../../eventually.ts'
+
+async function makeIdentity(): Promise<Identity> {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-driver-'))
+  const store = await openStateStore(directory, { version: 1, parse: (value) => value })
+  try {
+    return await loadOrCreateIdentity(store)
+  } finally {
+    await store.close()
+    rmSync(directory, { recursive: true })
+  }
+}
+
+const own = await makeIdentity()
+const peer = (await makeIdentity()).id
+
+const given = (changes: Partial<NodeStart> = {}): NodeStart => ({
+  id: own.id,
+  settings: {
+    network: 'lab',
+    networkId: digest('1'.repeat(64)),
+    expect: 3,
+    pin: null,
+    settleMs: 3_000,
+    founders: null,
+    serverPreference: 'neutral',
+    allowEphemeral: false,
+    cluster: CLUSTER,
+  },
+  claim: {
+    name: 'node-1',
+    sealKey: own.sealKey.publicKey,
+    wireguardKey: own.wireguard.publicKey,
+    lanAddress: null,
+    serverPreference: 'neutral',
+    cpus: 2,
+    memoryMiB: 1_024,
+  },
+  version: 'test',
+  fingerprint: null,
+  ephemeral: null,
+  damaged: null,
+  boot: null,
+  entropy: new Uint8Array(32).fill(7),
+  wallMs: 1_700_000_000_000,
+  durable: null,
+  distribution: NO_DATASTORE,
+  ...changes,
+})
+
+/** All effects, in order. `disk` decides how a save ends. */
+class Notes implements CoreHost {
+  readonly done: string[] = []
+  readonly saved: Durable[] = []
+  readonly counts: string[] = []
+  readonly failures: unknown[] = []
+  disk: () => Promise<void> = async () => undefined
+
+  renewNetwork(): void {
+    this.done.push('network renewed')
+  }
+
+  async save(durable: Durable): Promise<void> {
+    await this.disk()
+    this.saved.push(durable)
+    this.done.push('saved')
+  }
+  send(to: NodeId, bytes: Uint8Array): void {
+    this.done.push(`sent ${decodeMessage(bytes).kind} to ${to === peer ? 'peer' : to}`)
+  }
+  dial = (): void => undefined
+  publish = (): void => undefined
+  lookup = async (): Promise<Uint8Array[]> => []
+  orderMesh = (): void => undefined
+  orderDistribution = (): void => undefined
+  orderManifests: CoreHost['orderManifests'] = () => undefined
+  orderAddress: CoreHost['orderAddress'] = () => undefined
+  orderOs: CoreHost['orderOs'] = () => undefined
+  orderErrand = (): void => undefined
+  watchErrand = (): void => undefined
+  keepSigns = (): void => undefined
+  keepSilence = (): void => undefined
+  shun = (): void => undefined
+  problems: CoreHost['problems'] = () => []
+  readonly logged: string[] = []
+  log = (_level: string, event: string): void => void this.logged.push(event)
+  readonly bugs = createBugs(this.log, (text) => text)
+  count(name: string): void {
+    this.counts.push(name)
+  }
+  failed(error: unknown): void {
+    this.failures.push(error)
+  }
+}
+
+describe('the driver', () => {
+  let machine: Notes
+  let driver: CoreDriver | null = null
+  beforeEach(() => {
+    machine = new Notes()
+  })
+  afterEach(async () => {
+    await driver?.stop()
+    driver = null
+  })
+
+  const run = (changes: Partial<NodeStart> = {}): CoreDriver => {
+    driver = startCoreDriver(createCrypto(own), machine, given(changes))
+    return driver
+  }
+  const sent = (): string[] => machine.done.filter((what) => what.startsWith('sent'))
+
+  it('says nothing before the state that it speaks of is on the disk', async () => {
+    const writing = Promise.withResolvers<void>()
+    machine.disk = () => writing.promise
+    const node = run()
+    node.handle({ kind: 'connected', peer })
+    await eventually(() => expect(node.status().self.stage).toBe('discovering'))
+    expect(sent()).toEqual([])
+    writing.resolve()
+    await eventually(() => expect(sent()).toContain('sent records to peer'))
+    expect(machine.done[0]).toBe('saved')
+  })
+
+  it('gives the answer to a command to who gave it', async () => {
+    const command = { verb: 'remove', node: 'node-2' } as const
+    const answer = await run().command(command, { who: 'root', why: null, operator: null })
+    expect(answer).toMatchObject({ ok: false, message: 'this node is not in a cluster yet' })
+  })
+
+  it('is silent while the disk refuses, says so in status, and goes on by itself afterwards', async () => {
+    machine.disk = async () => {
+      throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
+    }
+    const node = run()
+    node.handle({ kind: 'connected', peer })
+    await eventually(() => expect(node.status().problems.map(({ code }) => code)).toContain('store.failed'))
+    expect(node.status().problems.find(({ code }) => code === 'store.failed')).toMatchObject({
+      message: 'no space left',
+      hint: 'free some',
+    })
+    expect(sent()).toEqual([])
+    machine.disk = async () => undefined
+    await vi.waitFor(() => expect(sent()).toContain('sent records to peer'), { timeout: 60_000 })
+    expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed')
+  })
+
+  it('refuses commands while the disk refuses, and does not carry them out weeks later', async () => {
+    machine.disk = async () => {
+      throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
+    }
+    const node = run()
+    await eventually(() => expect(node.status().problems.map(({ code }) => code)).toContain('store.failed'))
+    const by = { who: 'root', why: null, operator: null }
+    expect(await node.command({ verb: 'remove', node: 'node-2' }, by)).toMatchObject({
+      ok: false,
+      message: expect.stringContaining('no space left'),
+      hint: expect.stringContaining('free some'),
+    })
+    expect(await node.survey(null, by)).toMatchObject({ refused: { hint: expect.stringContaining('free') } })
+  })
+
+  it('keeps of what the host tells meanwhile only the last', async () => {
+    machine.disk = async () => {
+      throw new Error('no space left')
+    }
+    const node = run()
+    await eventually(() => expect(node.status().problems.map(({ code }) => code)).toContain('store.failed'))
+    let asked = 0
+    const facts = { up: true, peers: [], problems: [] }
+    for (let i = 0; i < 1_000; i++) {
+      const get = (): typeof facts => {
+        asked += 1
+        return facts
+      }
+      node.handle(Object.defineProperty({ kind: 'mesh', facts } as const, 'facts', { get }))
+    }
+    machine.disk = async () => undefined
+    await vi.waitFor(() => expect(asked).toBeGreaterThan(0), { timeout: 60_000 })
+    await eventually(() =>
+      expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed'),
+    )
+    expect(asked).toBeLessThan(20)
+  })
+
+  it('gives an image on trial up although the disk refuses, and says nothing meanwhile', async () => {
+    const stage = await slotted({ count: 3 })
+    upgrade(stage, leaderOf(stage), 'good-1')
+    stage.workUntil(() => stage.boots.length === 1)
+    const [server] = stage.boots
+    const facts = server === undefined ? undefined : stage.slots.get(server)?.facts
+    if (server === undefined || facts === undefined) throw new Error('nobody booted')
+    machine.disk = () => Promise.reject(new Error('no space left'))
+    const ordered: OsOrder[] = []
+    machine.orderOs = (order) => void ordered.push(order)
+    const real = performance.now.bind(performance)
+    let passed = 0
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => real() + passed)
+    try {
+      const { id, disk: durable, settings } = server
+      driver = startCoreDriver(server.keys.crypto, machine, {
+        ...given(),
+        id,
+        settings,
+        durable,
+        boot: 'another',
+      })
+      driver.handle({ kind: 'os', facts: { ...facts, trialForMs: DEFAULT_POLICY.healthDeadlineMs } })
+      const codes = () => driver?.status().problems.map(({ code }) => code)
+      await eventually(() => expect(codes()).toContain('store.failed'))
+      expect(ordered).toEqual([])
+      passed = 2 * ISOLATED_MS
+      await eventually(() => expect(ordered[0]?.step.kind).toBe('rollback'))
+      expect(machine.done).toEqual([])
+    } finally {
+      clock.mockRestore()
+    }
+  })
+
+  it('dates the plan by the clock as it is by then, not as it was at the start', async () => {
+    const stage = await slotted({ count: 1 })
+    const { keys, id, disk: durable, settings } = leaderOf(stage)
+    driver = startCoreDriver(keys.crypto, machine, { ...given(), id, settings, durable })
+    const isDatedNow = ({ at }: { at: string | null }) => Date.parse(at ?? '') > Date.now() - 60_000
+    await eventually(() => expect(driver?.history().some(isDatedNow)).toBe(true))
+  })
+
+  it('writes once for events that came together', async () => {
+    const node = run()
+    for (let i = 0; i < 100; i++) {
+      node.handle({
+        kind: 'addresses',
+        addresses: [`/ip4/192.0.2.${i}/tcp/1`],
+        endpoints: [],
+        lanAddress: null,
+      })
+    }
+    node.handle({ kind: 'connected', peer })
+    await eventually(() => expect(sent()).toContain('sent records to peer'))
+    expect(machine.saved.length).toBeLessThanOrEqual(3)
+  })
+
+  it('refuses whatever is no message, counts it, and lives', async () => {
+    const node = run()
+    fc.assert(
+      fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
+        const before = machine.counts.length
+        node.receive(peer, bytes)
+        expect(machine.counts.slice(before)).toEqual(['message.refused'])
+      }),
+    )
+    expect(node.status().self.id).toBe(own.id)
+    expect(machine.failures).toEqual([])
+  })
+
+  it('hands a failure of the core to the daemon, which must end', async () => {
+    const node = run()
+    // No real host reports such facts.
+    node.handle(Object.freeze({ kind: 'mesh', facts: null }) as never)
+    await eventually(() => expect(machine.failures).toHaveLength(1))
+    node.handle({ kind: 'connected', peer })
+    await node.stop()
+    expect(sent()).toEqual([])
+  })
+
+  it('shows a bug in the making of a problem as a problem, logs it once, and goes on', async () => {
+    const { settings } = given()
+    let looks = 0
+    // Only the comparison of this machine's file with the plan asks whether the file names keys.
+    const cluster = { ...CLUSTER }
+    const node = run({ settings: { ...settings, expect: 1, settleMs: 0, cluster } })
+    await eventually(() => expect(node.status().cluster.leader).toBe(own.id))
+    Object.defineProperty(cluster, 'operators', {
+      get: () => {
+        looks += 1
+        throw new Error('planted')
+      },
+    })
+    // Nobody asks for the status meanwhile: the core's own look at its problems meets the bug.
+    await eventually(() => expect(looks).toBeGreaterThan(1))
+    const { problems, nodes, cluster: seen } = node.status()
+    expect(problems.map(({ code }) => code)).toContain('state.no-fingerprint')
+    expect(problems.at(-1)).toMatchObject({
+      code: 'bug.status.problems.config',
+      message: expect.stringMatching(/bug in muster.*planted/),
+    })
+    expect(nodes).toHaveLength(1)
+    expect(seen.state).toBe('formed')
+    expect(machine.logged.filter((event) => event === 'bug.found')).toHaveLength(1)
+    expect(machine.failures).toEqual([])
+  })
+
+  it('shows the core’s problems when those of the host cannot be made', () => {
+    machine.problems = () => {
+      throw new Error('planted')
+    }
+    const codes = run()
+      .status()
+      .problems.map(({ code }) => code)
+    expect(codes).toEqual(['state.no-fingerprint', 'bug.status.problems.machine'])
+  })
+
+  it('sends nothing after it was stopped', async () => {
+    const node = run()
+    await eventually(() => expect(machine.saved).not.toEqual([]))
+    await node.stop()
+    const before = machine.done.length
+    node.handle({ kind: 'connected', peer })
+    expect(machine.done.slice(before)).toEqual([])
+  })
+
+  it('remembers at the next start what it saved', async () => {
+    const node = run()
+    await eventually(() => expect(machine.saved).not.toEqual([]))
+    await node.stop()
+    const durable = machine.saved.at(-1)
+    if (durable === undefined) throw new Error('nothing saved')
+    machine = new Notes()
+    run({ durable })
+    driver?.handle({ kind: 'connected', peer })
+    await eventually(() => expect(machine.saved).not.toEqual([]))
+    expect(machine.saved[0]?.seq).toBeGreaterThan(durable.seq)
+  })
+})
+
+describe('a node that lost its state', () => {
+  it('is blocked, says what became of it, and writes nothing', async () => {
+    const damaged = { message: 'the state cannot be read', hint: 'reset' }
+    const node = startReadOnlyDriver(createCrypto(own), new Notes().bugs, given({ damaged }))
+    node.handle({ kind: 'connected', peer })
+    const status = node.status()
+    expect(status.self.stage).toBe('blocked')
+    expect(status.problems).toContainEqual(
+      expect.objectContaining({ code: 'state.damaged', severity: 'error', ...damaged }),
+    )
+    expect(status.waitingFor[0]).toMatch(/a person/)
+    await node.stop()
+  })
+})

@@ -1,0 +1,120 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { isOtherMachine, renewedHardwareIds } from '../../../../src/core/membership/hardware-ids.ts'
+import { machineFingerprint, machineSigns } from '../../../../src/host/state/identity/fingerprint.ts'
+
+const UUID = '4c4c4544-0042-3510-8052-b4c04f4b4d32'
+const MACHINE_ID = '8d2c1f0e9b7a46d5a3c2e1f009876543'
+
+describe('the fingerprint of a machine', () => {
+  let root: string
+  beforeEach(() => {
+    root = mkdtempSync(join(tmpdir(), 'fingerprint-'))
+  })
+  afterEach(() => rmSync(root, { recursive: true }))
+
+  const put = (path: string, text: string): void => {
+    mkdirSync(dirname(join(root, path)), { recursive: true })
+    writeFileSync(join(root, path), text)
+  }
+  const putUuid = (text: string): void => put('sys/class/dmi/id/product_uuid', text)
+
+  it('is the same at every start and in either spelling of the UUID', () => {
+    putUuid(`${UUID}\n`)
+    const first = machineFingerprint(root)
+    putUuid(`${UUID.toUpperCase()}\n`)
+    expect(first).toMatch(/^[0-9a-f]{64}$/)
+    expect(machineFingerprint(root)).toBe(first)
+  })
+
+  it('differs between machines that share a disk image, machine ID included', () => {
+    put('etc/machine-id', `${MACHINE_ID}\n`)
+    putUuid(UUID)
+    const first = machineFingerprint(root)
+    putUuid(UUID.replace('4c4c', '4c4d'))
+    expect(machineFingerprint(root)).not.toBe(first)
+  })
+
+  it('is the machine ID where there is no DMI', () => {
+    put('etc/machine-id', `${MACHINE_ID}\n`)
+    expect(machineFingerprint(root)).toMatch(/^[0-9a-f]{64}$/)
+  })
+
+  it.each([
+    '03000200-0400-0500-0006-000700080009',
+    '00000000-0000-0000-0000-000000000000',
+    'FFFFFFFF-FFFF-FFFF-FFFF-FFFFFFFFFFFF',
+  ])('is none where the vendor wrote %s into every board', (uuid) => {
+    put('etc/machine-id', `${MACHINE_ID}\n`)
+    putUuid(uuid)
+    expect(machineFingerprint(root)).toBeNull()
+  })
+
+  it.each(['', 'uninitialized', '0'.repeat(32), MACHINE_ID.slice(1)])(
+    'is none where the machine ID is %j',
+    (text) => {
+      put('etc/machine-id', text)
+      expect(machineFingerprint(root)).toBeNull()
+    },
+  )
+
+  it('does not show the ID that it was made from', () => {
+    put('etc/machine-id', MACHINE_ID)
+    expect(machineFingerprint(root)).not.toContain(MACHINE_ID)
+  })
+})
+
+describe('the signs of a machine without DMI', () => {
+  let root: string
+  beforeEach(() => {
+    root = mkdtempSync(join(tmpdir(), 'signs-'))
+  })
+  afterEach(() => rmSync(root, { recursive: true }))
+
+  /** A small board, as the kernel shows it. */
+  function board(parts: { serial?: string; mac?: string; card?: string }) {
+    rmSync(root, { recursive: true })
+    const put = (path: string, text: string): void => {
+      mkdirSync(dirname(join(root, path)), { recursive: true })
+      writeFileSync(join(root, path), text)
+    }
+    put('etc/machine-id', MACHINE_ID)
+    put('sys/class/net/lo/address', '00:00:00:00:00:00')
+    // Software interfaces have another address after every start.
+    put('sys/class/net/cni0/address', `0a:58:0a:2a:00:${parts.mac?.slice(-2) ?? '01'}`)
+    if (parts.serial !== undefined) put('sys/firmware/devicetree/base/serial-number', `${parts.serial}\0`)
+    if (parts.mac !== undefined) {
+      put('sys/class/net/eth0/address', parts.mac)
+      put('sys/class/net/eth0/device/uevent', '')
+    }
+    if (parts.card !== undefined) put('sys/block/mmcblk0/device/cid', parts.card)
+    return machineSigns(root)
+  }
+  const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
+  const [CARD, COPY] = ['035344534c33324780', '1b534d454231515430']
+
+  it('tell a copy by the number of its processor, whatever else was copied', () => {
+    const known = board({ serial: '100000003d1d1c36', mac: A, card: CARD })
+    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: CARD }))).toBe(true)
+    expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: COPY }))).toBe(false)
+  })
+
+  it('tell a copy by network card and disk together, where there is no such number', () => {
+    const known = board({ mac: A, card: CARD })
+    expect(isOtherMachine(known, board({ mac: B, card: COPY }))).toBe(true)
+  })
+
+  it.each([
+    ['another network card', { mac: B, card: CARD }],
+    ['another disk', { mac: A, card: COPY }],
+    ['no network card yet', { card: COPY }],
+    ['nothing that it can tell', {}],
+  ])('take a machine with %s for the same', (_what, parts) => {
+    const known = board({ mac: A, card: CARD })
+    const found = board(parts)
+    expect(isOtherMachine(known, found)).toBe(false)
+    expect(renewedHardwareIds(known, found).networks).toHaveLength(1)
+  })
+})

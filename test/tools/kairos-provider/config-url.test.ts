@@ -1,0 +1,90 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { readConfig } from '../../../src/config.ts'
+import { answerEvent, type PluginResponse } from '../../../src/tools/kairos-provider/provider.ts'
+import { muster, TOKEN } from '../../config/config-files.ts'
+
+let root: string
+let server: Server
+let url: string
+/** Content at that URL; null: no answer. */
+let there: string | null
+
+beforeEach(async () => {
+  root = mkdtempSync(join(tmpdir(), 'muster-elsewhere-'))
+  mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
+  there = null
+  server = createServer((request, response) => {
+    if (there === null) request.socket.destroy()
+    else response.end(there)
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/cluster`
+})
+afterEach(() => {
+  server.close()
+  rmSync(root, { recursive: true, force: true })
+})
+
+/** With an empty /run. @param fetched other parts of Kairos' configuration */
+async function boot(...fetched: string[]): Promise<PluginResponse> {
+  rmSync(join(root, 'run/muster.told'), { recursive: true, force: true })
+  const config = ['#cloud-config', `config_url: ${url}`, ...fetched].join('\n')
+  const data = JSON.stringify({ config })
+  return await answerEvent('agent.bootstrap', JSON.stringify({ name: 'agent.bootstrap', data }), {
+    root,
+    muster: '/usr/bin/muster',
+    version: '1.2.3',
+    patienceMs: 0,
+    run: async () => 0,
+  })
+}
+const write = (...lines: string[]): void => {
+  mkdirSync(join(root, 'oem'), { recursive: true })
+  writeFileSync(
+    join(root, 'oem/90_custom.yaml'),
+    ['#cloud-config', `config_url: ${url}`, ...lines].join('\n'),
+  )
+}
+const read = () => readConfig({ files: [], env: {}, flags: {}, root }).settings
+
+it('starts after a power cut with what Kairos said last, where the router is up later than the machine', async () => {
+  expect(await boot(muster())).toMatchObject({ state: 'success' })
+  expect(await boot()).toMatchObject({ state: 'success', error: '' })
+  expect(read().expect).toBe(3)
+})
+
+it('takes what the address says by now, where Kairos was too early', async () => {
+  there = `#cloud-config\n${muster()}`
+  expect(await boot()).toMatchObject({ state: 'success' })
+  expect(read().expect).toBe(3)
+})
+
+it.each([null, '<html>Please log in</html>'])('stays off where nothing was ever said: %j', async (page) => {
+  there = page
+  expect(await boot()).toMatchObject({ state: '', error: '' })
+})
+
+it('stays off, for good, where the address has no cluster any more', async () => {
+  expect(await boot(muster())).toMatchObject({ state: 'success' })
+  there = '#cloud-config\nusers: []\n'
+  expect(await boot('users: []')).toMatchObject({ state: '', error: '' })
+  there = null
+  expect(await boot()).toMatchObject({ state: '', error: '' })
+})
+
+it('keeps what only the address says, and nothing that a person has changed in a file', async () => {
+  write(muster())
+  expect(await boot(muster('max_nodes: 7'))).toMatchObject({ state: 'success' })
+  expect(await boot(muster())).toMatchObject({ state: 'success' })
+  expect(read().cluster.maxNodes).toBe(7)
+  const file = 'muster: {token_file: token, distribution: {kind: etcd}}'
+  writeFileSync(join(root, 'oem/token'), TOKEN)
+  write(file)
+  expect(await boot(file)).toMatchObject({ state: 'success' })
+  expect(read().cluster.maxNodes).toBe(7)
+})

@@ -1,0 +1,289 @@
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import fc from 'fast-check'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { parse } from 'yaml'
+import { readConfig } from '../../../src/config.ts'
+import { encodeToken, parseToken, pinToken } from '../../../src/core/base/token.ts'
+import {
+  answerEvent,
+  type PluginResponse,
+  type ProviderMachine,
+} from '../../../src/tools/kairos-provider/provider.ts'
+import { muster, TOKEN } from '../../config/config-files.ts'
+
+const WITH_TOKEN = '#cloud-config\np2p:\n  network_token: secret-token\n'
+let root: string
+let ran: string[]
+let exitCode: number
+
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-provider-'))
+  ran = []
+  exitCode = 0
+})
+afterEach(() => rmSync(root, { recursive: true, force: true }))
+
+const machine = (): ProviderMachine => ({
+  root,
+  muster: '/usr/bin/muster',
+  version: '1.2.3',
+  run: async (program, args) => {
+    ran.push([program, ...args].join(' '))
+    return exitCode
+  },
+})
+const make = (path: string, text = ''): void => {
+  mkdirSync(dirname(join(root, path)), { recursive: true })
+  writeFileSync(join(root, path), text)
+}
+/** Calls it like go-pluggable. */
+const ask = (name: string, data: unknown = null): Promise<PluginResponse> =>
+  answerEvent(
+    name,
+    JSON.stringify({ name, data: data === null ? '' : JSON.stringify(data), file: '' }),
+    machine(),
+  )
+const bootstrap = (config: string): Promise<PluginResponse> =>
+  ask('agent.bootstrap', { api: 'http://127.0.0.1:8080', config, logfile: '/tmp/log' })
+
+describe('agent.bootstrap', () => {
+  it.each([WITH_TOKEN, 'muster: {token: muster1abc}', 'muster: {token_file: /oem/token}'])(
+    'starts the service that the image brings, for %j',
+    async (config) => {
+      make('run/systemd/system/x')
+      make('usr/lib/systemd/system/muster.service')
+      expect(await bootstrap(config)).toMatchObject({ state: 'success', error: '' })
+      expect(ran).toEqual(['systemctl start --no-block muster.service'])
+      expect(existsSync(join(root, 'run/systemd/system/muster.service'))).toBe(false)
+    },
+  )
+
+  it('makes a unit for this boot alone where the image has none', async () => {
+    make('run/systemd/system/x')
+    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success' })
+    expect(ran).toEqual(['systemctl daemon-reload', 'systemctl start --no-block muster.service'])
+    const unit = readFileSync(join(root, 'run/systemd/system/muster.service'), 'utf8')
+    expect(unit).toContain('ExecStart=/usr/bin/muster up')
+    expect(unit).toContain('ConditionPathExists=!/run/cos/live_mode')
+    // Kairos binds /etc/systemd to the persistent partition, so files there would outlive the image.
+    expect(existsSync(join(root, 'etc'))).toBe(false)
+  })
+
+  it('tells the unit where the program is, for /usr/local of the image is not seen on Kairos', async () => {
+    make('run/systemd/system/x')
+    make('usr/lib/systemd/system/muster.service', '[Service]\nExecStart=/usr/local/bin/muster up\n')
+    const dropIn = join(root, 'run/systemd/system/muster.service.d/program.conf')
+    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success', error: '' })
+    expect(readFileSync(dropIn, 'utf8')).toBe('[Service]\nExecStart=\nExecStart=/usr/bin/muster up\n')
+    expect(ran).toEqual(['systemctl daemon-reload', 'systemctl start --no-block muster.service'])
+    rmSync(dropIn)
+    make('usr/local/bin/muster')
+    await bootstrap(WITH_TOKEN)
+    expect(existsSync(dropIn)).toBe(false)
+  })
+
+  it('leaves the service that muster brings as it is, for that finds the program by its name', async () => {
+    make('usr/bin/muster')
+    make('run/systemd/system/x')
+    make('usr/lib/systemd/system/muster.service', readFileSync('config/muster.service', 'utf8'))
+    await bootstrap(WITH_TOKEN)
+    expect(ran).toEqual(['systemctl start --no-block muster.service'])
+    rmSync(join(root, 'run/systemd'), { recursive: true })
+    make('run/openrc/softlevel')
+    make('usr/share/muster/muster.initd', readFileSync('config/muster.initd', 'utf8'))
+    await bootstrap(WITH_TOKEN)
+    expect(existsSync(join(root, 'etc/conf.d'))).toBe(false)
+  })
+
+  it('starts the service of OpenRC, which the image brings, or the tarball in it', async () => {
+    make('run/openrc/softlevel')
+    expect((await bootstrap(WITH_TOKEN)).error).toMatch(/etc\/init\.d\/muster/)
+    make('usr/share/muster/muster.initd', readFileSync('config/muster.initd', 'utf8'))
+    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success', error: '' })
+    expect(ran).toEqual(['rc-service muster start'])
+    expect(readFileSync(join(root, 'etc/conf.d/muster'), 'utf8')).toBe('MUSTER_COMMAND=/usr/bin/muster\n')
+    expect(readFileSync(join(root, 'etc/init.d/muster'), 'utf8')).toMatch(/^#!\/sbin\/openrc-run/)
+  })
+
+  it('renews that service after an update of the image, for Kairos keeps /etc/init.d; not a person’s own', async () => {
+    make('run/openrc/softlevel')
+    const service = readFileSync('config/muster.initd', 'utf8')
+    const there = (): string => readFileSync(join(root, 'etc/init.d/muster'), 'utf8')
+    make('usr/share/muster/muster.initd', service)
+    make('etc/init.d/muster', service.replace('respawn_delay=2', 'respawn_delay=60'))
+    await bootstrap(WITH_TOKEN)
+    expect(there()).toBe(service)
+    const own = '#!/sbin/openrc-run\ncommand="/usr/bin/muster"\n'
+    make('etc/init.d/muster', own)
+    await bootstrap(WITH_TOKEN)
+    expect(there()).toBe(own)
+  })
+
+  it.each([WITH_TOKEN, 'muster: {token: muster1abc}\nk3s: {enabled: true}\n'])(
+    'does not start beside Kairos’ own provider, which acts on the same file: %j',
+    async (config) => {
+      make('run/systemd/system/x')
+      make('system/providers/agent-provider-kairos')
+      const { error } = await bootstrap(config)
+      expect(error).toMatch(/\/system\/providers\/agent-provider-kairos.*use a \*core\* image/)
+      expect(ran).toEqual([])
+      expect(await bootstrap('muster: {token: muster1abc}\n')).toMatchObject({ state: 'success', error: '' })
+    },
+  )
+
+  it('does not start beside it either where the image enables muster’s own unit', () => {
+    const read = () => readConfig({ files: [], env: {}, flags: {}, root })
+    make('system/providers/agent-provider-kairos')
+    make('oem/90_custom.yaml', `#cloud-config\n${muster()}`)
+    expect(read().settings.expect).toBe(3)
+    make('oem/91_k3s.yaml', '#cloud-config\nk3s:\n  enabled: true\n')
+    expect(read).toThrow(/agent-provider-kairos.*use a \*core\* image/s)
+  })
+
+  it('does not let a newcomer join beside it either, whose token is pinned to a cluster', () => {
+    const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
+    make('system/providers/agent-provider-kairos')
+    make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
+    const { newcomerFaults } = readConfig({ files: [], env: {}, flags: {}, root, mayBeMember: true })
+    expect(newcomerFaults).toMatchObject([
+      { key: 'k3s', message: expect.stringContaining('agent-provider-kairos') },
+    ])
+  })
+
+  it('does not start beside the provider of another Kubernetes that would act on the file', async () => {
+    make('run/systemd/system/x')
+    make('usr/bin/agent-provider-rke2')
+    make('usr/bin/agent-provider-muster')
+    expect((await bootstrap(`${WITH_TOKEN}cluster: {role: init}\n`)).error).toContain(
+      '/usr/bin/agent-provider-rke2',
+    )
+    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success', error: '' })
+  })
+
+  it('hands on what Kairos fetched, for the daemon reads files', async () => {
+    make('run/systemd/system/x')
+    const fetched = `config_url: https://files.example.org/x\n${muster()}`
+    make('oem/90_custom.yaml', '#cloud-config\nconfig_url: https://files.example.org/x\n')
+    expect(await bootstrap(`#cloud-config\n\n${fetched}`)).toMatchObject({ state: 'success' })
+    const { settings, warnings } = readConfig({ files: [], env: {}, flags: {}, root })
+    expect(settings.expect).toBe(3)
+    expect(warnings).toEqual([])
+  })
+
+  it('hands on a path beside the file that Kairos had it from', async () => {
+    make('run/systemd/system/x')
+    const text = '#cloud-config\nconfig_url: https://files.example.org/x\nmuster: {token_file: token}\n'
+    make('oem/90_custom.yaml', text)
+    make('oem/token', TOKEN)
+    expect(await bootstrap(text)).toMatchObject({ state: 'success' })
+    expect(readConfig({ files: [], env: {}, flags: {}, root }).settings.expect).toBe(3)
+  })
+
+  it.each([
+    '',
+    '#cloud-config\nusers: []\n',
+    'p2p: {network_id: x}\n',
+    'p2p: {network_token: ""}\n',
+    'muster: {expect: 3}\n',
+  ])('does nothing where the configuration wants no cluster: %j', async (config) => {
+    expect(await bootstrap(config)).toMatchObject({ state: '', error: '' })
+    expect(ran).toEqual([])
+  })
+
+  it.each(['k3s', 'k3s-agent', 'k0s', 'k0s-worker'])(
+    'fails for %s without a token, which nobody would start, and says what to write',
+    async (name) => {
+      const { error } = await bootstrap(`${name}: {enabled: true}\n`)
+      expect(error).toContain(`\`${name}:\` is enabled`)
+      expect(error).toContain('muster token new --expect 1')
+      expect(ran).toEqual([])
+      expect(await bootstrap(`${name}: {enabled: false}\n`)).toMatchObject({ state: '', error: '' })
+      make('system/providers/agent-provider-kairos')
+      expect(await bootstrap(`${name}: {enabled: true}\n`)).toMatchObject({ state: '', error: '' })
+    },
+  )
+
+  it.each(['live_mode', 'uki_install_mode', 'autoreset_mode'])('stays off in %s', async (mode) => {
+    make(`run/cos/${mode}`)
+    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: '', error: '' })
+    expect(ran).toEqual([])
+  })
+
+  it('is not called in the recovery system under systemd, where the image starts muster by a stage of its own', () => {
+    const dockerfile = readFileSync('config/kairos/Dockerfile', 'utf8').replaceAll('\\\n', '')
+    const command = /^RUN (.*91_muster\.yaml)$/m.exec(dockerfile)?.[1] ?? ''
+    execFileSync('sh', ['-c', command.replaceAll('/system/', `${root}/system/`)])
+    expect(parse(readFileSync(join(root, 'system/oem/91_muster.yaml'), 'utf8'))).toEqual({
+      stages: {
+        boot: [
+          {
+            if: '[ -e /run/cos/recovery_mode ]',
+            only_service_manager: 'systemd',
+            commands: ['systemctl start --no-block muster'],
+          },
+        ],
+      },
+    })
+  })
+
+  it('starts it in the recovery system under OpenRC, where it reports', async () => {
+    make('run/cos/recovery_mode')
+    make('run/openrc/softlevel')
+    make('usr/share/muster/muster.initd', readFileSync('config/muster.initd', 'utf8'))
+    expect(await bootstrap(WITH_TOKEN)).toMatchObject({ state: 'success', error: '' })
+    expect(ran).toEqual(['rc-service muster start'])
+  })
+
+  it('says what went wrong, so that the agent tries again', async () => {
+    make('run/systemd/system/x')
+    exitCode = 5
+    expect((await bootstrap(WITH_TOKEN)).error).toMatch(/systemctl daemon-reload exited with code 5/)
+    expect((await bootstrap('p2p: [unclosed')).error).toMatch(/^muster: agent\.bootstrap/)
+  })
+
+  it('reads data that is too long for the pipe from the file that is named', async () => {
+    make('run/systemd/system/x')
+    make('data.json', JSON.stringify({ config: `${WITH_TOKEN}# ${'x'.repeat(10_000)}` }))
+    const text = JSON.stringify({ name: 'agent.bootstrap', data: '', file: join(root, 'data.json') })
+    expect(await answerEvent('agent.bootstrap', text, machine())).toMatchObject({ state: 'success' })
+  })
+})
+
+it('gives the token for a QR code, and refuses to pair', async () => {
+  expect((await ask('agent.install.challenge', { config: WITH_TOKEN })).data).toBe('secret-token')
+  expect((await ask('agent.install', { token: 'x', config: '' })).error).toMatch(/does not pair/)
+})
+
+it('while an image is built: is asked by its name alone', async () => {
+  expect((await ask('init.provider.install', { provider: 'k3s' })).state).toBe('non-applicable')
+  expect((await ask('init.provider.install', { provider: 'muster' })).state).toBe('success')
+  // The last provider's answer wins, and should name the image's k3s.
+  expect(await ask('init.provider.info')).toMatchObject({ state: 'non-applicable', data: '' })
+})
+
+it('answers every other event with empty texts, and anything at all with one document', async () => {
+  const empty = { state: '', data: '', error: '', log: '' }
+  for (const event of [
+    'agent.boot',
+    'agent.recovery',
+    'agent.reset.before',
+    'agent.available_releases',
+    'x',
+  ]) {
+    expect(await ask(event, { config: WITH_TOKEN })).toEqual(empty)
+  }
+  await fc.assert(
+    fc.asyncProperty(
+      fc.string(),
+      fc.constantFrom('agent.bootstrap', 'init.provider.install'),
+      async (text, event) => {
+        const answer = await answerEvent(event, text, machine())
+        expect(Object.keys(answer).sort()).toEqual(['data', 'error', 'log', 'state'])
+      },
+    ),
+  )
+  expect(ran).toEqual([])
+})

@@ -1,0 +1,214 @@
+/** The machines themselves are in test/boot. */
+import { createHash } from 'node:crypto'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { sharedAddressRemark } from '../../../src/tools/pxe/card.ts'
+import { dnsmasqArguments, rangeBeside, reader } from '../../../src/tools/pxe/dnsmasq.ts'
+import { needsIn } from '../../../src/tools/pxe/drivers.ts'
+import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
+import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
+import { piecesOf } from '../../../src/tools/pxe/pieces.ts'
+
+const MIB = 1024 * 1024
+const CARD = '52:54:00:00:00:07'
+
+let directory: string
+let path: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-pieces-'))
+  path = join(directory, 'disk.img')
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+/** All zeros but these mebibytes. */
+function disk(size: number, filled: readonly number[]): Buffer {
+  const bytes = Buffer.alloc(size * MIB)
+  for (const at of filled) bytes.fill(at + 1, at * MIB, (at + 1) * MIB)
+  writeFileSync(path, bytes)
+  return bytes
+}
+
+it('a disk is sent without its zeros, its two ends apart, which are written last', async () => {
+  const bytes = disk(50, [0, 1, 2, 40, 49])
+  const sumOf = (at: number, size: number): string =>
+    createHash('sha256')
+      .update(bytes.subarray(at * MIB, (at + size) * MIB))
+      .digest('hex')
+  expect(await piecesOf(path, 50, new AbortController().signal)).toEqual([
+    { at: 0, size: 1, sha256: sumOf(0, 1) },
+    { at: 1, size: 2, sha256: sumOf(1, 2) },
+    { at: 3, size: 37, sha256: null },
+    { at: 40, size: 1, sha256: sumOf(40, 1) },
+    { at: 41, size: 8, sha256: null },
+    { at: 49, size: 1, sha256: sumOf(49, 1) },
+  ])
+})
+
+it('a driver comes with what it wants to be loaded before it, softly too', () => {
+  const dep = [
+    'kernel/drivers/net/ethernet/r8169.ko.xz: kernel/drivers/net/libphy.ko.xz',
+    'kernel/drivers/net/phy/realtek-phy.ko.xz: kernel/drivers/net/libphy.ko.xz',
+    'kernel/drivers/net/libphy.ko.xz:',
+    '',
+  ].join('\n')
+  const needs = needsIn(dep, '# soft\nsoftdep r8169 pre: realtek_phy post: none\n', '')
+  expect(needs.get('kernel/drivers/net/ethernet/r8169.ko.xz')).toEqual([
+    'kernel/drivers/net/libphy.ko.xz',
+    'kernel/drivers/net/phy/realtek-phy.ko.xz',
+  ])
+  expect(needs.get('kernel/drivers/net/libphy.ko.xz')).toEqual([])
+})
+
+it('a driver comes with what its libraries want by an alias, in the form that every processor runs', () => {
+  const dep = 'net/bnx2x.ko: lib/libcrc32c.ko\nlib/libcrc32c.ko:\ncrc32c_generic.ko:\ncrc32c-intel.ko:\n'
+  const needs = needsIn(
+    dep,
+    'softdep libcrc32c pre: crc32c\n',
+    'alias crc32c crc32c_intel\nalias crc32c crc32c_generic\n',
+  )
+  expect(needs.get('net/bnx2x.ko')).toEqual(['lib/libcrc32c.ko', 'crc32c_generic.ko'])
+})
+
+it.each([
+  ['192.0.2.1', '255.255.255.0', ['192.0.2.2', '192.0.2.254']],
+  ['192.0.2.254', '255.255.255.0', ['192.0.2.1', '192.0.2.253']],
+  ['10.1.0.9', '255.255.0.0', ['10.1.0.10', '10.1.3.241']],
+])('a computer at %s gives out addresses beside its own', (address, netmask, range) => {
+  expect(rangeBeside(address, netmask)).toEqual(range)
+})
+
+it('no machine gets the address that the servers will share', () => {
+  const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
+  const options = { card, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
+  expect(dnsmasqArguments(options)).toContain('--dhcp-host=02:00:00:00:00:00,192.0.2.10')
+})
+
+it.each([
+  ['192.0.2.10', null],
+  ['2001:db8::10', null],
+  ['192.0.2.1', expect.stringContaining('is this computer’s own (eth0)')],
+  ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
+])('a person hears before the first machine is installed if %s cannot be shared there', (shared, remark) => {
+  const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
+  expect(sharedAddressRemark(shared, card)).toEqual(remark)
+})
+
+describe('a machine is followed', () => {
+  const follow = () => {
+    const said: Pick<Machine, 'state' | 'address' | 'percent'>[] = []
+    const machines = new Machines([0, 7, 9], ({ state, address, percent }) =>
+      said.push({ state, address, percent }),
+    )
+    const read = reader()
+    const hear = async (now: number, ...lines: readonly string[]): Promise<void> => {
+      for (const line of lines) {
+        const seen = read(line)
+        if (seen !== null) await machines.seen(seen, now)
+      }
+    }
+    return { said, machines, hear }
+  }
+  const asks = (kind: string): readonly string[] => [
+    `dnsmasq-dhcp[7]: 1365568864 vendor class: PXEClient:Arch:${kind}:UNDI:002001`,
+    `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${CARD} proxy`,
+  ]
+
+  it('from its first request until it is installed', async () => {
+    const { said, machines, hear } = follow()
+    await hear(0, ...asks('00000'))
+    await hear(
+      1,
+      'dnsmasq-dhcp[7]: 0 vendor class: PXEClient',
+      `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`,
+      'dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/bios.0 to 192.0.2.87',
+      'dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/vmlinuz to 192.0.2.87',
+    )
+    const report = { card: CARD, address: '192.0.2.87' }
+    machines.reported({ ...report, state: 'writing', text: 'Installing on vda' }, 2)
+    machines.reported({ ...report, state: 'writing', text: '42' }, 3)
+    machines.reported({ ...report, state: 'installed', text: 'Installed.' }, 4)
+    machines.reported({ ...report, state: 'sings', text: 'la' }, 5)
+    machines.look(1e9)
+    expect(said).toEqual([
+      { state: 'asked', address: null, percent: null },
+      { state: 'loading', address: '192.0.2.87', percent: null },
+      { state: 'writing', address: '192.0.2.87', percent: null },
+      { state: 'writing', address: '192.0.2.87', percent: 42 },
+      { state: 'installed', address: '192.0.2.87', percent: null },
+    ])
+  })
+
+  it('and named where it takes no offer, or is of another kind', async () => {
+    const { said, machines, hear } = follow()
+    await hear(0, ...asks('00007'))
+    machines.look(10_000)
+    expect(said.map(({ state }) => state)).toEqual(['asked'])
+    machines.look(60_000)
+    expect(said.at(-1)?.state).toBe('ignores')
+    await hear(70_000, ...asks('00011'))
+    expect(said.at(-1)?.state).toBe('unfit')
+  })
+
+  it('and named where GRUB finds another processor, or the installer never speaks', async () => {
+    const { said, machines, hear } = follow()
+    const loads = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
+    await hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`)
+    await hear(1_000, loads('processor.cfg'))
+    expect(said.at(-1)?.state).toBe('unfit')
+    await hear(2_000, loads('initrd'))
+    machines.look(100_000)
+    expect(said.at(-1)?.state).toBe('loading')
+    machines.look(400_000)
+    expect(said.at(-1)?.state).toBe('silent')
+  })
+
+  it('and other computers that ask for an address are not', async () => {
+    const { said, hear } = follow()
+    await hear(
+      0,
+      `dnsmasq-dhcp[7]: 99 DHCPDISCOVER(br0) ${CARD}`,
+      `dnsmasq-dhcp[7]: 99 DHCPACK(br0) 192.0.2.5 ${CARD}`,
+    )
+    expect(said).toEqual([])
+  })
+})
+
+it('machines get pieces of this image, and nothing else', async () => {
+  const bytes = disk(4, [1, 2])
+  const reports: unknown[] = []
+  const image = {
+    path,
+    size: 4,
+    id: 'ab'.repeat(16),
+    state: '',
+    begins: new Map(),
+    bootEntry: Buffer.alloc(0),
+  }
+  const server = await startImageServer({
+    ...{ address: '127.0.0.1', image, wipe: [CARD] },
+    onReport: (report) => void reports.push(report),
+  })
+  try {
+    const get = (at: string): Promise<Response> => fetch(`${server.url}/${at}`)
+    expect(await (await get('wipe')).text()).toBe(CARD)
+    const piece = await get(`image/${image.id}/1/2`)
+    expect(Buffer.from(await piece.arrayBuffer()).equals(bytes.subarray(MIB, 3 * MIB))).toBe(true)
+    for (const wrong of [
+      `image/${image.id}/3/2`,
+      `image/${image.id}/0/0`,
+      'image/other/0/1',
+      '../etc/passwd',
+      '',
+    ])
+      expect((await get(wrong)).status, wrong).toBe(404)
+    const report = (text: string) =>
+      fetch(`${server.url}/machines/${CARD}/writing`, { method: 'POST', body: text })
+    expect((await report('42')).ok).toBe(true)
+    await expect(report('x'.repeat(100_000))).rejects.toThrow()
+    expect(reports).toEqual([{ card: CARD, address: '127.0.0.1', state: 'writing', text: '42' }])
+  } finally {
+    await server.stop()
+  }
+})

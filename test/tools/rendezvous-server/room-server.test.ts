@@ -1,0 +1,174 @@
+import { randomBytes } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { afterEach, expect, it } from 'vitest'
+import { makeToken, type Token } from '../../../src/core/base/token.ts'
+import { pingWith, ticketIn } from '../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
+import { RELAYED_MAX } from '../../../src/host/net/p2p/relay/relay-budget.ts'
+import { testRendezvous } from '../../../src/host/net/rendezvous/dht-visit.ts'
+import { RelayQuotas } from '../../../src/tools/rendezvous-server/quotas.ts'
+import { eventually } from '../../eventually.ts'
+import { bytes, freePort, type TestPeer, text } from '../../host/net/p2p/peers.ts'
+import {
+  addressOf,
+  makePoints,
+  PROTOCOL,
+  type RendezvousMachine,
+} from '../../host/net/rendezvous/rendezvous-lab.ts'
+
+const points = makePoints()
+afterEach(points.end)
+
+const newToken = (): Token => makeToken(randomBytes(32), 3, 'shop-12', null)
+const heard = (peer: TestPeer): string[] => peer.received.map((each) => text(each.bytes))
+/** It listens nowhere. */
+const home = (token: Token, rendezvous: readonly string[]): Promise<RendezvousMachine> =>
+  points.machine(token, rendezvous, { listen: [] })
+
+it('machines that cannot reach each other are connected by the rendezvous, those with one token only', async () => {
+  const rendezvous = [addressOf(await points.open())]
+  const token = newToken()
+  const [a, b, c] = [
+    await home(token, rendezvous),
+    await home(token, rendezvous),
+    await home(token, rendezvous),
+  ]
+  const ours = [a, b, c]
+  // It knows the swarm's key: only the room keeps it out.
+  const stranger = await home(newToken(), rendezvous)
+  await eventually(() => {
+    for (const { id, network } of ours)
+      expect(network.connected().toSorted()).toEqual(
+        ours.flatMap((other) => (other.id === id ? [] : [other.id])).sort(),
+      )
+  })
+  await eventually(() => {
+    if (!heard(b).includes('hello')) a.network.send(b.id, bytes('hello'))
+    expect(heard(b)).toContain('hello')
+  })
+  expect(a.network.routeTo(b.id)?.via).toBe('rendezvous')
+  expect(stranger.network.connected()).toEqual([])
+})
+
+it('a rendezvous configured with several addresses relays if one of them works', async () => {
+  const good = addressOf(await points.open())
+  const dead = good.replace(/tcp\/\d+/, `tcp/${await freePort()}`)
+  expect(await testRendezvous([dead, good], PROTOCOL)).toMatchObject(
+    [dead, good].map((address) => ({ address, fault: null, relays: true })),
+  )
+  const token = newToken()
+  const [a, b] = [await home(token, [dead, good]), await home(token, [good, dead])]
+  await eventually(() => expect(a.network.connected()).toEqual([b.id]))
+})
+
+it('the room’s name without the token gets no connection', async () => {
+  const rendezvous = [addressOf(await points.open())]
+  const token = newToken()
+  const one = await home(token, rendezvous)
+  const liar = await points.machine(token, rendezvous, { listen: [], token: 8 })
+  await eventually(() =>
+    expect(one.count('network.stranger') + liar.count('network.stranger')).toBeGreaterThan(0),
+  )
+  expect([one, liar].map(({ network }) => network.connected())).toEqual([[], []])
+})
+
+it('a member takes the place of the rendezvous as soon as it is connected with both', async () => {
+  const rendezvous = [addressOf(await points.open())]
+  const token = newToken()
+  const member = await points.machine(token, [])
+  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  const ways = (): unknown[] => [a.network.routeTo(b.id)?.via, b.network.routeTo(a.id)?.via]
+  await eventually(() => expect(ways()).toEqual(['rendezvous', 'rendezvous']))
+  for (const { network } of [a, b])
+    network.dial(member.id, [`/ip4/127.0.0.1/tcp/${member.address.split(':')[1]}`])
+  await eventually(() => expect(ways()).toEqual([member.id, member.id]))
+})
+
+it('a token rotation disconnects nobody, and keeps out neither newcomers nor members that missed it', async () => {
+  const rendezvous = [addressOf(await points.open())]
+  const [former, newest] = [newToken(), newToken()]
+  let tokens: readonly [Token, ...Token[]] = [former]
+  const ended: string[] = []
+  const awake = (): Promise<RendezvousMachine> =>
+    points.machine(() => tokens, rendezvous, { listen: [], onDisconnected: (peer) => ended.push(peer) })
+  const [a, b] = [await awake(), await awake()]
+  await eventually(() => expect([a, b].map(({ network }) => network.connected())).toEqual([[b.id], [a.id]]))
+  tokens = [newest, former]
+  const [newcomer, sleeper] = [await home(newest, rendezvous), await home(former, rendezvous)]
+  await eventually(() => {
+    for (const { network } of [newcomer, sleeper])
+      expect(network.connected()).toEqual(expect.arrayContaining([a.id, b.id]))
+  })
+  expect(ended.filter((peer) => peer === a.id || peer === b.id)).toEqual([])
+})
+
+it('they find each other again when the rendezvous was away', async () => {
+  const place = [`127.0.0.1:${await freePort()}`, points.directory()] as const
+  const first = await points.open(...place)
+  const rendezvous = [addressOf(first)]
+  const token = newToken()
+  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  await eventually(() => expect(a.network.connected()).toEqual([b.id]))
+  await first.stop()
+  await eventually(() => expect(a.network.connected()).toEqual([]))
+  await points.open(...place)
+  await eventually(() => {
+    if (!heard(b).includes('again')) a.network.send(b.id, bytes('again'))
+    expect(heard(b)).toContain('again')
+  })
+})
+
+it('of several rendezvous, another one takes over when theirs is gone', async () => {
+  const [first, second] = [await points.open(), await points.open()]
+  const rendezvous = [first, second].map(addressOf)
+  const token = newToken()
+  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  await eventually(() => expect(a.network.connected()).toEqual([b.id]))
+  await first.stop()
+  await eventually(() => {
+    if (!heard(b).includes('still here')) a.network.send(b.id, bytes('still here'))
+    expect(heard(b)).toContain('still here')
+  })
+})
+
+it('datagrams pass the rendezvous by UDP beside a connection, and none without', async () => {
+  const rendezvous = [addressOf(await points.open())]
+  const token = newToken()
+  const [a, b] = [await home(token, rendezvous), await home(token, rendezvous)]
+  await eventually(() => expect([a.network.connected(), b.network.connected()]).toEqual([[b.id], [a.id]]))
+  const given = await Promise.all([a.network.relayTicket(b.id), b.network.relayTicket(a.id)])
+  const tickets = given.filter((ticket) => ticket !== null)
+  expect(tickets).toHaveLength(2)
+  const heard: string[] = []
+  const sockets = tickets.map(() => createSocket('udp4').on('message', (each) => heard.push(ticketIn(each))))
+  const stranger = createSocket('udp4').on('message', () => heard.push('stranger'))
+  await eventually(() => {
+    for (const [i, { host, port, ticket }] of tickets.entries()) {
+      sockets[i]?.send(pingWith(ticket), port, host)
+      stranger.send(pingWith(new Uint8Array(16)), port, host)
+    }
+    expect(new Set(heard)).toEqual(new Set(tickets.map(({ ticket }) => ticketIn(pingWith(ticket)))))
+  })
+  for (const socket of [...sockets, stranger]) socket.close()
+  expect(await a.network.relayTicket(a.id)).toBeNull()
+})
+
+it('one room leaves capacity for others', () => {
+  const tolls = new RelayQuotas()
+  const now = performance.now()
+  const takeAll = (names: readonly string[]): number => {
+    let count = 0
+    while (tolls.take(names, now) !== null) count += 1
+    return count
+  }
+  expect(takeAll(['greedy', '192.0.2.1'])).toBe(RELAYED_MAX / 2)
+  const own = tolls.take(['modest', '192.0.2.2'], now)
+  const greedy = new RelayQuotas()
+  const [first, second] = [
+    greedy.take(['greedy', '192.0.2.1'], now),
+    greedy.take(['greedy', '192.0.2.3'], now),
+  ]
+  for (let i = 0; i < 200; i++) first?.passed(64 * 1024)
+  expect(second?.passed(1024 * 1024)).toBe(false)
+  expect(own?.passed(64 * 1024)).toBe(true)
+  expect(takeAll(['greedy', '192.0.2.3'])).toBe(0)
+})
