@@ -1,16 +1,16 @@
 /** One server whose file names no version. The tests build on each other, and need doubles of chosen versions. */
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { type Cluster, historyOf, startAll, statusOf, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, machineOf, serversOf } from './clusters.ts'
 import { FIRST_VERSION, NEXT_VERSION, PATIENCE_MS } from './machines.ts'
-import { testedK3s } from './tested-program.ts'
+import { describeNeeds } from './tested-program.ts'
 
 const PATCH = FIRST_VERSION.replace('+k3s1', '+k3s2')
 
-describe.runIf(testedK3s.binary === null)('a server that was upgraded from a file', () => {
+describeNeeds(['double'], 'a server that was upgraded from a file', () => {
   let cluster: Cluster
   const muster = (...words: string[]) => cluster.host(1).muster([...words, '--yes', '--accept-downtime'])
   const until = (what: string, isSo: (status: StatusDocument) => boolean) =>
