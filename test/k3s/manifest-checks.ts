@@ -130,8 +130,10 @@ export function manifestChecks(of: () => ManifestCluster): void {
     await of().cluster.lab.powerOff(leader)
     await powerOn(leader, 3)
     expect(await uidOf(leader, 3)).toBe(uid)
-    const { stdout } = await other.muster(['rollout', 'rollback', '--settings', '--dry-run'])
-    expect(stdout).toContain('MOTTO')
-    expect(stdout).not.toContain('manifests')
+    await muster(other, 'rollout', 'rollback', '--settings', '--yes')
+    await other.untilStatus('it goes back', ({ rollout }) => rollout?.number === 2, PATIENCE_MS)
+    const { stdout } = await other.muster(['config', 'print', '--plan'])
+    expect(stdout).not.toContain('MOTTO')
+    expect(stdout).toContain(createHash('sha256').update(shop(3)).digest('hex'))
   })
 }
