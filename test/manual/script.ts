@@ -28,6 +28,7 @@ export const BLOCKS = {
   backUpAndRestore: block(BACKUPS, 'muster snapshot save'),
   allowKey: block(REMOTE, 'sudo muster operator add'),
   runRendezvous: block(NETWORK, 'systemctl enable --now muster-rendezvous'),
+  shrinkDatastore: block(TROUBLESHOOTING, 'etcdctl defrag'),
   remove: block(INSTALLING, 'muster node remove'),
 }
 

@@ -78,6 +78,16 @@ export class Shop {
     return this.#type(machine, command, variation, true)
   }
 
+  /** For a block whose lines need the directory and the variables of those before them. */
+  async typeInOneShell(machine: DebianMachine, block: readonly DocCommand[]): Promise<string> {
+    const [first] = block
+    if (first === undefined) throw new Error('the block is empty')
+    const text = ['set -e', ...block.map((command) => command.text)].join('\n')
+    const screen = await this.typeAsRoot(machine, { ...first, text })
+    for (const command of block) this.typed.add(command)
+    return screen
+  }
+
   /** What the pages say in words, or what only the test wants to know. @throws if it fails */
   async shell(machine: DebianMachine, script: string, input?: string): Promise<string> {
     const { exitCode, stdout, stderr } = await machine.run(['sh', '-ec', script], input)

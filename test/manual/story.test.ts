@@ -360,6 +360,13 @@ it('looks for what is wrong, and finds nothing', async () => {
   expect(await shop.shell(rack1, `tar -xOf ${HOME}/muster-support-*`)).not.toContain(token)
 })
 
+it('makes room in the datastore of a server', async () => {
+  expect(await shop.typeInOneShell(rack2, BLOCKS.shrinkDatastore)).toMatch(
+    /compacted revision \d+\nFinished defrag/,
+  )
+  await expectAllWell()
+})
+
 it('makes the fourth machine a server, and an agent again', async () => {
   await shop.typeAsRoot(rack1, COMMANDS.promote, { more: rack4.name })
   Object.assign(now, { servers: [rack1, rack2, rack3, rack4], agents: [] })
