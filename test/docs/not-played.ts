@@ -1,0 +1,73 @@
+/**
+ * The commands of the pages that the manual's story (test/manual) does not type, each with its reason. A command
+ * is named by its beginning, without `sudo`, and that covers it on every page.
+ */
+export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
+  // Other tests take these from the pages, too.
+  'test/lab/demo-modes.slow.test.ts plays it': ['npm run demo'],
+  'test/lab/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
+  'test/lab/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],
+  'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
+
+  // Other tests run the same verbs, with arguments of their own.
+  'it needs machines that boot images: test/boot/from-blank.test.ts': [
+    'muster image make',
+    'muster image serve',
+  ],
+  'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
+  'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
+    'muster upgrade',
+  ],
+  'it needs an origin with releases: test/k3s/offline.test.ts': ['muster bundle'],
+  'it needs an origin with releases: test/k3s/changes.test.ts sets such a version': [
+    'muster k3s upgrade v1.',
+  ],
+  'it needs a k3s that muster did not start: test/k3s/import.test.ts': [
+    'systemctl stop k3s',
+    'muster snapshot import',
+  ],
+  'it needs two of three servers gone for good: test/k3s/recover.test.ts': ['muster recover'],
+  'it restarts k3s everywhere once more: test/lab/rotation.slow.test.ts, test/k3s/changes.test.ts': [
+    'muster token rotate',
+  ],
+  'the story runs the weekly update in its place; test/lab/errand.slow.test.ts has other commands': [
+    'muster act run --all -- CMD',
+  ],
+  'it runs until Ctrl-C: test/lab/top.test.ts': ['muster top'],
+  'it runs until Ctrl-C: test/cli/page.test.ts': ['muster page'],
+  'it runs until Ctrl-C: test/cli/status.test.ts': ['muster status --watch'],
+  'test/lab/installed.slow.test.ts unpacks the tarball below other prefixes, and out of a bundle': [
+    'mkdir -p /opt',
+    'tar -C /opt',
+    'cd /media/stick',
+    'tar -xOf shop-12-',
+  ],
+
+  // No test runs these.
+  'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
+    'docker ',
+    'k3s=https://',
+    "printf 'FROM os",
+  ],
+  'it is for the volumes of an imported cluster whose nodes get other names': [
+    'kubectl patch pv',
+    'kubectl get pv',
+    'kubectl delete pv',
+    'kubectl create -f pv.yaml',
+  ],
+  'it writes a whole disk from a live system': ['dd if=shop-12.img'],
+  'it is for a machine with a k3s of its own, which no test has under systemd': [
+    'systemctl disable --now k3s &&',
+  ],
+  'no test has ufw or firewalld; test/lab/relayed-udp.slow.test.ts opens only the ports of the mesh': [
+    'ufw ',
+    'firewall-cmd ',
+  ],
+  'these are rules for a chain of the reader’s own nftables': ['tcp dport 7946', 'ip saddr 10.42.'],
+  'no test has the image of kube-vip': [
+    'muster config unset distribution.kubevip',
+    'kubectl -n kube-system delete daemonset',
+  ],
+  'the story sets the address by the README’s line': ['muster config set address 192.168.'],
+  'cron would run it on Sunday; the story types the same verb': ['0 3 * * 0'],
+}
