@@ -81,7 +81,7 @@ export function createStatusOracle(
       violate(5, `${id}'s status says that it has ${self.address}, and the plan ${own?.address}`)
     }
     checkHost(machine, status)
-    if (certified !== null && lacksKey(machine.settings.cluster, certified.plan.settings))
+    if (certified !== null && lacksKey(state.settings.cluster, certified.plan.settings))
       world().counters.add('statuses where the file lacks a key of the plan')
     const mute = problems.find(({ message, hint, since }) => !(message && hint && Date.parse(since) > 0))
     if (mute !== undefined) violate(11, `${id}'s status says ${mute.code} without words, time or hint`)

@@ -60,7 +60,11 @@ async function unknownIn(mention: string): Promise<string | null> {
     verbs.push(word)
   }
   const help = await helpOf(verbs)
-  const flags = words.flatMap((word) => /^--[a-z0-9-]+/.exec(word) ?? [])
+  // These take arguments of k3s as values.
+  const own = words.findIndex((word) => /^distribution\.(agent\.)?args$/.test(word))
+  const flags = (own < 0 ? words : words.toSpliced(own + 1, 1)).flatMap(
+    (word) => /^--[a-z0-9-]+/.exec(word) ?? [],
+  )
   return flags.find((flag) => !new RegExp(`(^|\\s)${flag}\\b(?!-)`, 'm').test(help)) ?? null
 }
 

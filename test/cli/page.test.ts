@@ -159,7 +159,7 @@ describe('muster page', () => {
       hint,
     } as const
     lab().daemon.current = { ...readyStatus(), problems: [problem] }
-    expect(await read(home)).toMatch(/--os` node approve rollout resume /)
+    expect(await read(home)).toMatch(/--os node approve rollout resume /)
     const page = await (await get(home)).text()
     expect(page).toContain('do/node-approve?node=rack-9&amp;server=on"')
     expect(page).toContain('do/rollout-resume?os=on"')
