@@ -78,7 +78,8 @@ async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string):
     })
   const settings = {
     'kubelet-arg+': ['fail-cgroupv1=false'],
-    ...(INGRESS === null ? {} : { 'disable+': ['traefik', 'metrics-server'] }),
+    // The last machine joins as an agent, which does not start with a flag of servers.
+    ...(INGRESS === null || rack === shop.racks.at(-1) ? {} : { 'disable+': ['traefik', 'metrics-server'] }),
   }
   const save = (path: string, text: string) =>
     shop.shell(rack, `mkdir -p ${dirname(path)} && cat >${path}`, text)
