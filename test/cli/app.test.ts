@@ -58,6 +58,14 @@ beforeEach(async () => {
 })
 
 describe('muster app apply', () => {
+  it('asks before it takes the name of a former app whose objects are still there, as after a restore', async () => {
+    lab().daemon.leftovers = ['shop']
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('objects of an earlier app named shop')])
+    expect(lab().daemon.manifestsTaken).toEqual([])
+    expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
+  })
+
   it('decodes what comes from an address as it does a file', async () => {
     const bytes = Buffer.from(`\uFEFF${HOURS.replaceAll('\n', '\r\n')}`, 'utf16le')
     const { stdout } = await app(['apply', await served(bytes), '--checksum', sumOf(bytes)])
@@ -152,7 +160,7 @@ describe('a change of the settings', () => {
       withManifest(old.name, old.sha256, distribution),
       withManifest(name, sumOf(HOURS), distribution),
       [{ name, sha256: sumOf(HOURS), text: HOURS }],
-      { apps: async () => [old] },
+      { apps: async () => [old], hasLeftovers: async () => false },
     )
 
   it('warns of objects that a new text lacks', async () => {

@@ -138,6 +138,7 @@ export function appChecks(of: () => AppCluster): void {
       .object({ apps: z.array(z.object({ name: z.string() })) })
       .parse(JSON.parse((await done(app('list', '--json'))).stdout))
     expect(apps.map(({ name }) => name)).not.toContain('till')
+    expect((await done(apply('till.yaml', map('till'), '--dry-run'))).stdout).not.toContain('earlier app')
   })
 
   it('a web page that came into the plan by its checksum is a problem', async () => {

@@ -35,6 +35,18 @@ afterAll(async () => {
 
 appChecks(() => apps)
 
+it('an app that takes the name of one whose objects k3s has kept says so first, on every machine', async () => {
+  const muster = (...words: string[]) => apps.server.muster(words, { timeoutMs: PATIENCE_MS })
+  expect((await muster('app', 'apply', apps.share('kept.yaml', map('kept')))).exitCode).toBe(0)
+  expect((await muster('config', 'remove', 'distribution.manifests', 'kept', '--yes')).exitCode).toBe(0)
+  const other = apps.share('other.yaml', map('other'))
+  for (const member of apps.members) {
+    const said = async () =>
+      (await member.muster(['app', 'apply', other, '--name', 'kept', '--dry-run'])).stdout
+    await expect.poll(said, { timeout: PATIENCE_MS, interval: 1_000 }).toContain('an earlier app named kept')
+  }
+})
+
 it('from a laptop an operator applies the standard input, and a reader only lists', async () => {
   const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
   const type = (words: string[], input = ''): Promise<ExecResult> =>

@@ -13,7 +13,7 @@ import {
   warnAndAsk,
   withAppOptions,
 } from './change-app.ts'
-import { deletionLines, inBoth, unknownDeletions, without } from './deletions.ts'
+import { deletionLines, inBoth, leftoverDeletions, unknownDeletions, without } from './deletions.ts'
 import { type GivenManifest, manifestFrom } from './manifest-source.ts'
 
 interface ApplyOptions extends AppOptions {
@@ -56,11 +56,13 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   const others = apps.filter((app) => app !== old)
   if (options.name === undefined) refuseMistakenName(name, given, old, others)
   const isSame = old?.sha256 === given.sha256
-  const before = old === undefined ? [] : isSame ? given.objects : old.objects
+  const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers(name))
+  const known = isSame ? given.objects : old?.objects
+  const before = hasLeftovers ? null : known === undefined ? [] : known
   const [added, deleted] =
     before === null ? [null, null] : [without(given.objects, before), without(before, given.objects)]
   const warnings = [
-    ...(deleted === null ? [unknownDeletions(name)] : []),
+    ...(deleted === null ? [hasLeftovers ? leftoverDeletions(name) : unknownDeletions(name)] : []),
     ...(deleted?.length ? [`The new text of ${name} lacks these objects. Kubernetes deletes them:`] : []),
     ...deletionLines(deleted ?? [], others),
     ...(isSame ? [] : others.flatMap((app) => sharedWith(app, given) ?? [])),

@@ -5,7 +5,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import type { AppObject } from '../../host/observe/apps/app-report.ts'
-import { deletionLines, inBoth, unknownDeletions, without } from './deletions.ts'
+import { deletionLines, inBoth, leftoverDeletions, unknownDeletions, without } from './deletions.ts'
 import { appObjectOf } from './manifest-source.ts'
 
 /** @param brought the texts of local files; those behind a `url` are not known here */
@@ -13,18 +13,18 @@ export async function manifestWarnings(
   current: ClusterSettings,
   wanted: ClusterSettings,
   brought: readonly LocalManifest[],
-  client: Pick<DaemonClient, 'apps'>,
+  client: Pick<DaemonClient, 'apps' | 'hasLeftovers'>,
 ): Promise<string[]> {
   const next = wanted.k3s?.manifests ?? []
   const changed = (current.k3s?.manifests ?? []).filter(
     ({ name, sha256 }) => !next.some((each) => each.name === name && each.sha256 === sha256),
   )
-  if (changed.length === 0) return []
-  const apps = await client.apps(true).catch((error: unknown) => {
-    // @until 14: that daemon has no such route.
-    if (error instanceof DaemonApiError) return []
-    throw error
-  })
+  const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
+  const leftovers: string[] = []
+  for (const { name } of added)
+    if (await client.hasLeftovers(name).catch(nullFromOlderDaemon)) leftovers.push(leftoverDeletions(name))
+  if (changed.length === 0) return leftovers
+  const apps = (await client.apps(true).catch(nullFromOlderDaemon)) ?? []
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
@@ -32,8 +32,7 @@ export async function manifestWarnings(
     return apps.find((app) => app.sha256 === sha256)?.objects ?? null
   }
   const staying = apps.filter(({ name }) => !changed.some((each) => each.name === name))
-  const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
-  return changed.flatMap(({ name, sha256 }) => {
+  const deletions = changed.flatMap(({ name, sha256 }) => {
     const before = objectsOf(sha256)
     const successor = next.find((each) => each.name === name)
     if (successor !== undefined) {
@@ -66,6 +65,13 @@ export async function manifestWarnings(
       ...keep,
     ]
   })
+  return [...leftovers, ...deletions]
+}
+
+/** That daemon has no such routes. @until 14 */
+function nullFromOlderDaemon(error: unknown): null {
+  if (error instanceof DaemonApiError) return null
+  throw error
 }
 
 const stemOf = (name: string): string => name.replace(/(-v?\d+)+$/, '')

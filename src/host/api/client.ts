@@ -13,7 +13,7 @@ import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import { textLines } from '../base/files/text-lines.ts'
 import type { LogEvent } from '../base/log/log.ts'
 import type { PeerTraffic } from '../net/mesh/wg.ts'
-import { type AppReport, appsSchema } from '../observe/apps/app-report.ts'
+import { type AppReport, appsSchema, leftoversSchema } from '../observe/apps/app-report.ts'
 import type { BundleAnswer, BundleFileAnswer, FileWanted } from '../os/bundles/loaded-bundles.ts'
 import type { CommandIssuer, ErrandBegin } from '../state/core-driver.ts'
 import {
@@ -64,6 +64,8 @@ export interface DaemonClient {
   /** Null from older releases, or if the key does not permit it. */
   health(signal?: AbortSignal): Promise<ClusterHealth | null>
   apps(withObjects: boolean, signal?: AbortSignal): Promise<readonly AppReport[]>
+  /** Whether Kubernetes has objects of an app of this name that is not in the plan. */
+  hasLeftovers(app: string): Promise<boolean>
   settings(): Promise<PlanSettings>
   networkToken(): Promise<CurrentNetworkToken>
   kubeconfig(address: string): Promise<Kubeconfig>
@@ -125,6 +127,10 @@ export function clientOver(way: DaemonTransport): DaemonClient {
     async apps(withObjects, signal) {
       const asked = { path: `/v1/apps${withObjects ? '?objects=1' : ''}`, expected: [200] }
       return parse(await exchange(way, asked, COMMAND_TIMEOUT_MS, signal), appsSchema).apps
+    },
+    async hasLeftovers(app) {
+      const asked = { path: `/v1/leftovers?app=${encodeURIComponent(app)}`, expected: [200] }
+      return parse(await exchange(way, asked, COMMAND_TIMEOUT_MS), leftoversSchema).hasLeftovers
     },
     networkToken: () => ask('/v1/token', networkTokenSchema),
     async kubeconfig(address) {

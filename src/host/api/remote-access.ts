@@ -39,6 +39,7 @@ export const PERMISSIONS: readonly Permission[] = [
       'GET /v1/traffic',
       'GET /v1/health',
       'GET /v1/apps',
+      'GET /v1/leftovers',
     ],
     ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'yes', page: 'no', token: 'no' },
   },

@@ -12,6 +12,7 @@
  *     GET  /v1/health           machines and apps (status/health.ts)
  *     GET  /v1/apps             {apiVersion, apps}: what became of each manifest (apps/app-report.ts);
  *                               with ?objects=1 also the kinds and names of its objects
+ *     GET  /v1/leftovers?app=   {apiVersion, hasLeftovers}: whether Kubernetes has objects of a former app
  *     GET  /v1/settings         {apiVersion, index, settings}: the plan's; 404 before there is one
  *     GET  /v1/token            {generation, token}, a secret; token is null before the first rotation
  *     GET  /v1/kubeconfig       {ok: true, kubeconfig}, a secret; ?address=lan|mesh|vip|NAME
@@ -38,8 +39,10 @@
  *
  * An answer with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
  */
+
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { type CommandAnswer, commandSchema, yes } from '../../core/plan/commands.ts'
+import { appNameSchema } from '../observe/apps/app-report.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { addBackupRoutes } from './backup-routes.ts'
@@ -110,6 +113,13 @@ export function allRoutes(options: RouteOptions, holder: KeyHolder | null = null
   routes.get('/v1/apps', async ({ req }) =>
     json({ apiVersion: 'muster/v1', apps: await view.apps(req.query('objects') === '1') }),
   )
+  routes.get('/v1/leftovers', async ({ req }) => {
+    const name = appNameSchema.safeParse(req.query('app'))
+    return json({
+      apiVersion: 'muster/v1',
+      hasLeftovers: name.success && (await view.hasLeftovers(name.data)),
+    })
+  })
   routes.get('/v1/settings', () => {
     const settings = view.settings()
     return settings === null ? errorResponse(404, noPlan) : json({ apiVersion: 'muster/v1', ...settings })

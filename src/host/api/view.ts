@@ -68,6 +68,7 @@ export interface DaemonView {
   readonly bundles: Pick<Bundles, 'load' | 'get'>
   health(): Promise<ClusterHealth>
   apps(withObjects: boolean): Promise<readonly AppReport[]>
+  hasLeftovers(app: string): Promise<boolean>
   takeFile(path: string): Promise<TakenFile>
   takeManifest(manifest: ManifestText): Promise<TakenFile>
   readonly backups: Pick<Backups, 'list' | 'save' | 'open'>

@@ -63,6 +63,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask: inquiry.ask }).look,
     apps: parts.apps,
+    hasLeftovers: parts.hasLeftovers,
     settings: remembered.known,
     networkToken: () => token.shown(),
     kubeconfig: (address) => kubeconfigOf(distribution, address),

@@ -25,7 +25,7 @@ interface Served extends MeshParts, FileParts, SystemParts {
   readonly driver: CoreDriver
 }
 
-export interface Services extends Pick<DaemonView, 'order' | 'image' | 'apps'> {
+export interface Services extends Pick<DaemonView, 'order' | 'image' | 'apps' | 'hasLeftovers'> {
   readonly inquiry: Inquiry
 }
 
@@ -87,6 +87,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     content: parts.content,
     give: (wish) => distribution.offerProgram(wish),
     manifests: apps.answer,
+    hasLeftovers: apps.answerLeftovers,
     paths: () => Object.fromEntries(mesh.routes()),
     health: localHealth({ ...own, directory: config.stateDirectory, backups }),
   })
@@ -94,5 +95,5 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   members.ask = inquiry.ask
   base.problems.push(inquiry.problems)
   network.onOpen(inquiry.join)
-  return { order, image, inquiry, apps: apps.list }
+  return { order, image, inquiry, apps: apps.list, hasLeftovers: apps.hasLeftovers }
 }

@@ -245,6 +245,12 @@ export class FakeDaemon implements DaemonView {
 
   appsNow: readonly AppReport[] = []
 
+  leftovers: readonly string[] = []
+
+  hasLeftovers(app: string): Promise<boolean> {
+    return Promise.resolve(this.leftovers.includes(app))
+  }
+
   apps(): Promise<readonly AppReport[]> {
     return Promise.resolve(this.appsNow)
   }

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import { isKubernetes } from '../../../core/base/settings.ts'
+import { isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
 import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
@@ -24,8 +24,12 @@ import {
   type AppState,
   appObjectSchema,
   appStateSchema,
+  leftoversSchema,
   REASON_MAX,
 } from './app-report.ts'
+import type { Requester } from './cluster-objects.ts'
+import { stackHasObjects } from './k0s-stacks.ts'
+import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
 
 export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'now'> {
@@ -39,6 +43,13 @@ export interface Apps {
   list(withObjects: boolean): Promise<AppReport[]>
   /** This server's answer to another member. @throws InquiryError if it cannot know */
   answer(withObjects: boolean): AsyncIterable<AppsItem>
+  /**
+   * Whether Kubernetes has objects of an app that is not in the plan, as after the restore of a backup without
+   * manifests. A new manifest of that name deletes those that it lacks. False if no server can tell.
+   */
+  hasLeftovers(name: string): Promise<boolean>
+  /** The same for another member. @throws InquiryError if this server cannot know */
+  answerLeftovers(name: string): Promise<boolean>
   problems(): HostProblem[]
   stop(): void
 }
@@ -59,6 +70,15 @@ const ANSWER_MS = { states: 8_000, objects: 100_000 } as const
 const LIST_WAIT_MS = 3_000
 const ITEMS_MAX = 50_000
 
+const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
+
+const noApiHere = (): InquiryError =>
+  new InquiryError(
+    'MUSTER_E_NO_KUBERNETES',
+    'it does not run the Kubernetes API',
+    'ask a server that is ready',
+  )
+
 export function startApps(options: AppsOptions): Apps {
   const { manifests, status } = options
   const readBack = new ReadBack({ ...options, now: () => performance.now() })
@@ -75,15 +95,24 @@ export function startApps(options: AppsOptions): Apps {
         },
     )
 
-  const readHere = async (): Promise<void> => {
+  const withApi = async <T>(use: (kind: KubernetesKind, api: Requester) => Promise<T>): Promise<T> => {
     const kind = options.distribution()?.kind ?? 'none'
-    if (!isKubernetes(kind)) return
+    if (!isKubernetes(kind) || !runsControlPlane(options)) throw noApiHere()
     const { server, credentials } = parseKubeconfig(await options.kubeconfig())
     const api = connectKubernetes(server, credentials)
     try {
-      await readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) })
+      return await use(kind, api)
     } finally {
       api.close()
+    }
+  }
+
+  const readHere = async (): Promise<void> => {
+    try {
+      await withApi((kind, api) =>
+        readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
+      )
+    } finally {
       known = readBack.states().map((app) => ({
         ...app,
         reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
@@ -91,13 +120,33 @@ export function startApps(options: AppsOptions): Apps {
     }
   }
 
-  /** Returns null if no server answers. */
-  const askServers = async (objects: boolean): Promise<AppReport[] | null> => {
+  const otherServers = (): string[] => {
     const { self, nodes, cluster } = status()
-    const servers = nodes
+    return nodes
       .filter(({ id, role, alive }) => role === 'server' && alive && id !== self.id)
       .sort((a, b) => Number(b.id === cluster.leader) - Number(a.id === cluster.leader))
-    for (const { id } of servers) {
+      .map(({ id }) => id)
+  }
+
+  const answerLeftovers = (name: string): Promise<boolean> =>
+    withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
+
+  const askLeftovers = async (name: string): Promise<boolean> => {
+    // The question for the list of apps may have used up this member's turn.
+    await sleep(ASK_AGAIN_MS)
+    for (const id of otherServers()) {
+      const said = await options
+        .ask(id, { about: 'leftovers', name }, AbortSignal.timeout(ANSWER_MS.states))
+        .then(async (items) => leftoversSchema.parse((await Array.fromAsync(items))[0]))
+        .catch(() => null)
+      if (said !== null) return said.hasLeftovers
+    }
+    return false
+  }
+
+  /** Returns null if no server answers. */
+  const askServers = async (objects: boolean): Promise<AppReport[] | null> => {
+    for (const id of otherServers()) {
       const signal = AbortSignal.timeout(objects ? ANSWER_MS.objects : ANSWER_MS.states)
       const said = await options
         .ask(id, { about: 'manifests', objects }, signal)
@@ -148,12 +197,7 @@ export function startApps(options: AppsOptions): Apps {
       }))
     },
     async *answer(withObjects) {
-      if (!withObjects && !runsControlPlane(options))
-        throw new InquiryError(
-          'MUSTER_E_NO_KUBERNETES',
-          'it does not run the Kubernetes API',
-          'ask a server that is ready',
-        )
+      if (!withObjects && !runsControlPlane(options)) throw noApiHere()
       if (runsControlPlane(options)) await lookBriefly()
       readBack.follow(manifests())
       for (const app of states()) {
@@ -162,6 +206,8 @@ export function startApps(options: AppsOptions): Apps {
         for (const object of objects ?? []) yield { object }
       }
     },
+    answerLeftovers,
+    hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
     problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),
     stop: pollEvery(POLL_MS, () => void look(false)),
   }

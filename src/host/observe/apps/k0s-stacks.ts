@@ -3,7 +3,7 @@
  * events, and gives up after ten tries. So muster asks Kubernetes for the reason, and has k0s try again.
  */
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
-import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
+import { ClusterObjects, type Requester, type StoredObject } from './cluster-objects.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
 import type { Finding } from './refusals.ts'
 
@@ -39,6 +39,9 @@ export async function readStack(look: Look): Promise<Finding> {
   if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await look.touch()
   return { kind: 'missing', reason: refusals.find((refusal) => refusal !== null) ?? null }
 }
+
+export const stackHasObjects = async (api: Requester, owner: string): Promise<boolean> =>
+  (await new ClusterObjects(api, null).anyLabelled(`${STACK}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {
   try {

@@ -102,3 +102,9 @@ export async function forgetAddon(api: Requester, owner: string, sha256: string)
   const { resourceVersion } = addon.metadata
   await api.request('PATCH', `${ADDONS}/${owner}`, { metadata: { resourceVersion }, spec: { checksum: '' } })
 }
+
+/** An Addon names the kinds of its objects, and none once `muster app remove` has deleted them. */
+export async function addonHasObjects(api: Requester, owner: string): Promise<boolean> {
+  const addon = await getOrNull(api, `${ADDONS}/${owner}`, addonSchema)
+  return (addon?.metadata.annotations[KINDS] ?? '') !== ''
+}

@@ -10,6 +10,7 @@ import { artefactSchema } from '../../../core/file-sources.ts'
 import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
 import type { RequestType } from '../../net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../net/p2p/streams/typed-stream.ts'
+import { appNameSchema } from '../apps/app-report.ts'
 import { LOG_LINES_MAX } from '../journal/journal.ts'
 
 const PROTOCOL = '/muster/inquiry/1'
@@ -35,8 +36,10 @@ export const questionSchema = z.discriminatedUnion('about', [
   /** How much of the machine is in use, and how old its newest backup is (host/health). */
   z.object({ about: z.literal('health') }),
   z.object({ about: z.literal('apps') }),
-  /** What Kubernetes made of the plan's manifests (host/apps). */
+  /** What Kubernetes made of the plan's manifests (observe/apps). */
   z.object({ about: z.literal('manifests'), objects: z.boolean() }),
+  /** Whether Kubernetes has objects of an app that is not in the plan. */
+  z.object({ about: z.literal('leftovers'), name: appNameSchema }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */
   z.object({ about: z.literal('program'), ...programRequestSchema.shape }),
   /** A server asks another to fetch and keep a manifest's text. One item says that it has. */

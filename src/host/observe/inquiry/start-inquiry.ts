@@ -36,6 +36,7 @@ export interface InquiryOptions {
       readonly origin: { readonly caFile: string | null }
     }
   readonly version: string
+  hasLeftovers(name: string): Promise<boolean>
   readonly log: Log
   readonly onBug: OnBug
   readonly driver: Pick<CoreDriver, 'status' | 'history' | 'settings' | 'isMember'>
@@ -107,6 +108,8 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
         return yield* new Redactor(await secrets()).redactAll(await health.apps())
       case 'manifests':
         return yield* parts.manifests(question.objects)
+      case 'leftovers':
+        return yield { hasLeftovers: await parts.hasLeftovers(question.name) }
       case 'program': {
         const given = await parts.give(question)
         if (given !== null) yield given
