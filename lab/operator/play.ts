@@ -26,6 +26,8 @@ const INTERRUPTED = 30
 /** At the end, without a change of the plan. */
 const STALLED = 60
 const PACE_LEAST_MS = 400
+/** One slow answer must not make the operator watch a page for minutes. */
+const PACE_MOST_MS = 2_000
 const TERMINALS = 4
 /** Of each cure. */
 const TRIES = 3
@@ -111,12 +113,16 @@ export class RandomOperator {
         if (step.how === 'power cut') await site.cutPower(host)
         else await (step.how === 'kill' ? host.kill9() : host.stop())
         return this.#start(host)
-      case 'join': {
-        const token = await this.#insist(['token', 'pin', LOCAL])
-        await site.write(host, OWN_FILE, stringify({ muster: { token } }))
-        return this.#start(host)
-      }
+      case 'join':
+        return this.#join(host)
     }
+  }
+
+  async #join(host: LabHost): Promise<void> {
+    const token = await this.#insist(['token', 'pin', LOCAL])
+    await this.#site.write(host, OWN_FILE, stringify({ muster: { token } }))
+    if (this.#started.delete(host)) await host.stop()
+    await this.#start(host)
   }
 
   async #type(
@@ -170,6 +176,10 @@ export class RandomOperator {
   async #tidy(): Promise<void> {
     const { hosts } = this.#site
     this.#note('tidying up')
+    // A rotation shuts out a machine that still waited for its admission. The status says to give it the new token.
+    const members = (await this.#until('the first machine answers', (view) => view.get(1) ?? false)).nodes
+    for (const host of hosts.slice(FOUNDERS))
+      if (!members.some(({ name, role }) => name === host.name && role !== 'pending')) await this.#join(host)
     const tried: string[] = []
     let plan = { index: -1, since: performance.now() }
     await this.#until('the cluster is ready', async (view) => {
@@ -197,7 +207,7 @@ export class RandomOperator {
     const host = this.#site.host(1)
     const began = performance.now()
     await this.#type(host, ['status', LOCAL], 'status')
-    this.#paceMs = Math.max(PACE_LEAST_MS, performance.now() - began)
+    this.#paceMs = Math.min(PACE_MOST_MS, Math.max(PACE_LEAST_MS, performance.now() - began))
     const address = (await host.status())?.self.address
     if (address != null)
       await host.exec(['curl', '--silent', '--max-time', '5', `http://${address}:${DEFAULTS.page.port}/`])
