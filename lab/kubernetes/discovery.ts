@@ -24,7 +24,7 @@ export async function discover(objects: Objects, path: string): Promise<object |
   return resources.length === 0 ? null : { kind: 'APIResourceList', resources }
 }
 
-/** Knows only selectors of the form `a=b,c=d`. */
+/** Knows only selectors of the form `a=b,c=d`, and a label's bare key, which asks that it exists. */
 export function selected(items: readonly Kube[], query: URLSearchParams): Kube[] {
   const pairsOf = (name: string): string[][] =>
     (query.get(name) ?? '').split(',').flatMap((pair) => (pair === '' ? [] : [pair.split('=')]))
@@ -32,7 +32,9 @@ export function selected(items: readonly Kube[], query: URLSearchParams): Kube[]
     path.split('.').reduce<unknown>((value, key) => Object(value)[key], item)
   return items.filter(
     (item) =>
-      pairsOf('labelSelector').every(([key = '', value]) => item.metadata.labels?.[key] === value) &&
+      pairsOf('labelSelector').every(([key = '', value]) =>
+        value === undefined ? key in (item.metadata.labels ?? {}) : item.metadata.labels?.[key] === value,
+      ) &&
       pairsOf('fieldSelector').every(([path = '', value]) => fieldOf(item, path) === value),
   )
 }
