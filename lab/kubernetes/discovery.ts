@@ -34,7 +34,6 @@ export function selected(items: readonly Kube[], query: URLSearchParams): Kube[]
     (item) =>
       pairsOf('labelSelector').every(([key = '', value]) =>
         value === undefined ? key in (item.metadata.labels ?? {}) : item.metadata.labels?.[key] === value,
-      ) &&
-      pairsOf('fieldSelector').every(([path = '', value]) => fieldOf(item, path) === value),
+      ) && pairsOf('fieldSelector').every(([path = '', value]) => fieldOf(item, path) === value),
   )
 }
