@@ -44,7 +44,10 @@ export interface PreparedAction {
 }
 
 const field = (name: string, label: string, kind: ActionField['kind'], isOptional = true): ActionField => ({
-  ...{ name, label, kind, isOptional },
+  name,
+  label,
+  kind,
+  isOptional,
 })
 
 const actionOf = ({

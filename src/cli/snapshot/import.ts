@@ -67,7 +67,11 @@ async function importK3s(named: string | undefined, options: Options, context: C
   const file = resolve(named ?? `${name}.backup`)
   if (existsSync(file)) throw new UsageError(`${file} already exists`, 'name another file')
   const made = await backUpExisting({
-    ...{ file, name, node, at, token },
+    file,
+    name,
+    node,
+    at,
+    token,
     data,
     program: options.k3s === undefined ? null : resolve(options.k3s),
     onCopy: () => remark('k3s converts a copy of its data to etcd, which may take some minutes'),

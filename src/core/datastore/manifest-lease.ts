@@ -88,7 +88,10 @@ function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
   lease.seen = (planned ?? []).map(
     (manifest) =>
       lease.seen.find(({ name, sha256 }) => name === manifest.name && sha256 === manifest.sha256) ?? {
-        ...{ ...manifest, at: now, index, isDue: false },
+        ...manifest,
+        at: now,
+        index,
+        isDue: false,
       },
   )
   return lease

@@ -50,7 +50,9 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'
   return {
-    ...{ number, target: isBack ? null : target, window: policy.window },
+    number,
+    target: isBack ? null : target,
+    window: policy.window,
     step: { kind: 'rollback', attempt: trial, reason },
   }
 }

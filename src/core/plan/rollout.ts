@@ -46,7 +46,14 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
       if (rollout === null || rollout.before === null) return null
       const { number, state, reason, acceptDowntime, maxUnavailable, moved } = rollout
       return {
-        ...{ kind, number, state, reason, acceptDowntime, maxUnavailable, ...NO_CANARY, moved },
+        kind,
+        number,
+        state,
+        reason,
+        acceptDowntime,
+        maxUnavailable,
+        ...NO_CANARY,
+        moved,
         left: [...serversLeft(plan), ...agentsLeft(plan)],
         holder: act?.kind === 'upgrade' ? act.node : null,
         under: rollout.under.map((node) => ({ node, attempt: 0 })),
@@ -58,17 +65,34 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
       const { number, state, reason, policy, isCanaryPassed, moved, under, failed } = os
       const { acceptDowntime, maxUnavailable, canary } = policy
       return {
-        ...{ kind, number, state, reason, acceptDowntime, maxUnavailable, canary, isCanaryPassed, moved },
+        kind,
+        number,
+        state,
+        reason,
+        acceptDowntime,
+        maxUnavailable,
+        canary,
+        isCanaryPassed,
+        moved,
         left: osLeft(plan, os),
         holder: act?.kind === 'reboot' ? act.node : null,
-        ...{ under, failed },
+        under,
+        failed,
       }
     }
     case 'command': {
       if (errand === undefined) return null
       const { number, state, reason, acceptDowntime, left, moved, attempt, failed } = errand
       return {
-        ...{ kind, number, state, reason, acceptDowntime, maxUnavailable: 1, ...NO_CANARY, left, moved },
+        kind,
+        number,
+        state,
+        reason,
+        acceptDowntime,
+        maxUnavailable: 1,
+        ...NO_CANARY,
+        left,
+        moved,
         holder: act?.kind === 'run' && act.attempt === attempt ? act.node : null,
         under: [],
         failed: failed === null ? [] : [{ node: failed, attempt: 0, reason: reason ?? '' }],

@@ -25,7 +25,12 @@ export function lastErrand({ history, members }: Plan): StatusRollout | null {
   }
   const command = redactedText(order.by?.why ?? '')
   return {
-    ...{ kind: 'os', number: order.index, reason: null, target: command, command, isBack: false },
+    kind: 'os',
+    number: order.index,
+    reason: null,
+    target: command,
+    command,
+    isBack: false,
     state: done >= 0 ? 'done' : 'aborted',
     nodes: sortedBy(members, ({ name }) => name).flatMap(({ id, name, role }) => {
       const machine = machineOf(id)

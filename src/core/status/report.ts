@@ -99,7 +99,13 @@ const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
   (plan?.members ?? [])
     .map(
       ({ id, name, address, role }): StatusNode => ({
-        ...{ id, name, address, role, stage: null, lastSeenMs: null, os: NO_OS },
+        id,
+        name,
+        address,
+        role,
+        stage: null,
+        lastSeenMs: null,
+        os: NO_OS,
         alive: id === state.id || state.links.has(id),
         path: id === state.id ? 'self' : 'none',
       }),

@@ -32,7 +32,15 @@ const timeOf = (at: number | null): string | null => (at === null ? null : new D
 function documentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
   const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = about
   return {
-    ...{ id, name, at: new Date(at).toISOString(), bytes, kind, version, cluster, network, node },
+    id,
+    name,
+    at: new Date(at).toISOString(),
+    bytes,
+    kind,
+    version,
+    cluster,
+    network,
+    node,
     revision: status?.revision ?? null,
     keys: status?.keys ?? null,
     scheduled,

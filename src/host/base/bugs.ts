@@ -4,7 +4,7 @@ import { redactedText } from '../../core/base/redact.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import type { StatusProblem } from '../../core/status/status.ts'
 import { stackOf } from './as-error.ts'
-import type { Log } from './log/log.ts'
+import type { WriteLog } from './log/log.ts'
 
 export interface Bugs {
   readonly note: OnBug
@@ -15,7 +15,7 @@ export interface Bugs {
 export const BUG_SHOWN_MS = 10 * 60_000
 const TEXT_MAX = 300
 
-export function createBugs(log: Log['write'], withoutSecrets: (text: string) => string): Bugs {
+export function createBugs(log: WriteLog, withoutSecrets: (text: string) => string): Bugs {
   const seen = new Map<string, { readonly problem: StatusProblem; lastAt: number }>()
   const forgetOld = (): void => {
     for (const [part, { lastAt }] of seen) if (performance.now() - lastAt >= BUG_SHOWN_MS) seen.delete(part)

@@ -6,7 +6,7 @@ import type { NodeStart } from '../../core/events.ts'
 import type { HostProblem } from '../../core/plan/orders.ts'
 import type { Durable } from '../../core/state.ts'
 import { type Bugs, createBugs } from '../base/bugs.ts'
-import type { Log } from '../base/log/log.ts'
+import type { Log, WriteLog } from '../base/log/log.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import { clusterInternalNow, type IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
@@ -31,7 +31,7 @@ export interface DaemonOptions {
 }
 
 export interface DaemonContext extends DaemonOptions {
-  readonly report: { readonly log: Log['write']; readonly count: Metrics['count'] }
+  readonly report: { readonly log: WriteLog; readonly count: Metrics['count'] }
   readonly store: StateStore<Durable>
   /** Null on a new machine, or if unreadable. */
   readonly durable: Durable | null

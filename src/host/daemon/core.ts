@@ -85,7 +85,11 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     guarded(bugs.note, 'status.problems.machine', problems, [])
   return {
     ...report,
-    ...{ send, dial, publish, lookup, shun },
+    send,
+    dial,
+    publish,
+    lookup,
+    shun,
     save: base.store.save,
     orderMesh: (order) => {
       mesh.apply(order)

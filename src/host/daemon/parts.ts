@@ -91,8 +91,10 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     return content.join({ ...joined, members, isMember, mayHaveManifests })
   })
   const manifests = new ManifestKeeper({
-    ...{ content, log: report.log },
-    ...{ expected: base.cluster.distribution, dataDirectory: config.k3s.dataDirectory },
+    content,
+    log: report.log,
+    expected: base.cluster.distribution,
+    dataDirectory: config.k3s.dataDirectory,
   })
   opened.defer(() => manifests.stop())
   base.problems.push(() => manifests.problems())
@@ -102,8 +104,11 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
       report.log('warn', 'manifest.not-stored', { name, message: stackOf(error) })
     })
   const bundles = startBundles({
-    ...{ log: report.log, stateDirectory: config.stateDirectory, content },
-    ...{ configured: config.settings.cluster, etcd: config.etcd },
+    log: report.log,
+    stateDirectory: config.stateDirectory,
+    content,
+    configured: config.settings.cluster,
+    etcd: config.etcd,
     planned: () => core.planned()?.settings ?? null,
   })
   return { content, bundles, manifests }

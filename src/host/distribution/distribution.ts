@@ -4,9 +4,9 @@
  */
 import { resolve } from 'node:path'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
-import type { LogFields } from '../../core/events.ts'
 import type { DistributionFacts, DistributionOrder } from '../../core/plan/orders.ts'
 import type { OnBug } from '../../core/status/guard.ts'
+import type { WriteLog } from '../base/log/log.ts'
 import { meshOnlyCluster } from './datastore-problems.ts'
 import { EtcdBackend } from './etcd/etcd.ts'
 import { type EtcdArchives, EtcdRelease } from './etcd/release.ts'
@@ -68,7 +68,7 @@ export interface DistributionOptions {
   }
   /** After changes, never from within `apply`. */
   onFacts(facts: DistributionFacts): void
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug
 }
@@ -194,7 +194,10 @@ class SwitchingDistribution implements Distribution {
         kubernetes
       const directory = directories[kind]
       const paths = {
-        ...{ directory, runDirectory, root: options.root, binDirectory },
+        directory,
+        runDirectory,
+        root: options.root,
+        binDirectory,
         dataDirectory: dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
       }
       const distro =
@@ -212,7 +215,10 @@ class SwitchingDistribution implements Distribution {
     const library = kubernetes?.content ?? null
     const release = (named && library && new EtcdRelease(directory, named, library)) ?? null
     const paths = {
-      ...{ directory, runDirectory, release, log },
+      directory,
+      runDirectory,
+      release,
+      log,
       etcdBinary: release?.binary ?? etcdBinary,
       clientPort: this.#options.clientPort ?? 2379,
       peerPort: this.#options.peerPort ?? 2380,

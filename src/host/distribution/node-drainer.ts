@@ -1,5 +1,5 @@
 /** What a machine must be drained of before it reboots. */
-import type { LogFields } from '../../core/events.ts'
+import type { WriteLog } from '../base/log/log.ts'
 
 export interface NodeDrainer {
   /**
@@ -27,10 +27,7 @@ export class DrainError extends Error {
 }
 
 /** etcd goes down with its machine: the plan has checked the quorum. */
-export function noDrainer(
-  why: string,
-  log: (level: 'info', event: string, fields: LogFields) => void,
-): NodeDrainer {
+export function noDrainer(why: string, log: WriteLog): NodeDrainer {
   return {
     drain: async () => {
       log('info', 'drain.nothing', { why })

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../core/base/ids.ts'
-import type { LogFields } from '../../core/events.ts'
+import type { WriteLog } from '../base/log/log.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import type { ContentError } from './errors.ts'
@@ -32,7 +32,7 @@ export interface Progress {
 }
 
 export interface LogAndCount {
-  log(level: 'debug' | 'info' | 'warn' | 'error', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void
 }
 

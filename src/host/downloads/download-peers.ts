@@ -95,7 +95,13 @@ export class DownloadPeers {
       const { bytes, isWhole, wants, asks, follows, failed, followers } = answer
       return [
         {
-          ...{ id, bytes, isWhole, wants, asks, follows, failed },
+          id,
+          bytes,
+          isWhole,
+          wants,
+          asks,
+          follows,
+          failed,
           followers: peer.restsUntil > now ? FOLLOWERS_MAX : followers,
           isFar: member.isFar === true,
           isSlow: peer.slowUntil > now,
@@ -169,8 +175,15 @@ export class DownloadPeers {
   #of(id: NodeId): DownloadPeer {
     const never = Number.NEGATIVE_INFINITY
     const peer = this.#all.get(id) ?? {
-      ...{ answer: null, movedAt: never, askedAt: never, isAsked: false, isOlder: false },
-      ...{ failures: 0, restsUntil: never, slowUntil: never, bannedUntil: never },
+      answer: null,
+      movedAt: never,
+      askedAt: never,
+      isAsked: false,
+      isOlder: false,
+      failures: 0,
+      restsUntil: never,
+      slowUntil: never,
+      bannedUntil: never,
     }
     this.#all.set(id, peer)
     return peer

@@ -349,7 +349,9 @@ export class Download {
     this.#problem = null
     const { name, sha256 } = this.artefact
     this.#ports.log('info', 'content.fetched', {
-      ...{ name, sha256, bytes: this.#ports.store.known(sha256)?.bytes ?? 0 },
+      name,
+      sha256,
+      bytes: this.#ports.store.known(sha256)?.bytes ?? 0,
       fromOrigin: this.#from.origin,
       fromPeers: this.#from.peers,
       tookMs: clock() - this.#begunAt,

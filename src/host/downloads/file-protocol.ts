@@ -56,7 +56,8 @@ const WORD_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
   form: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: WAITING_BYTES_MAX }),
-  ...{ question: questionSchema, answer: answerSchema },
+  question: questionSchema,
+  answer: answerSchema,
   streamsMax: STREAMS_MAX,
 }
 export const REQUEST_CODEC = cborCodec({ frameBytesMax: WORD_BYTES_MAX })

@@ -37,7 +37,10 @@ export interface ServedFile {
 }
 
 export const wholeFile = (source: ServedFile['source'], bytes: number): ServedFile => ({
-  ...{ source, bytes, isWhole: true, isGone: false },
+  source,
+  bytes,
+  isWhole: true,
+  isGone: false,
   watch: () => () => undefined,
 })
 

@@ -1,8 +1,8 @@
 /** Carries out the core's orders for this machine's operating system, and prepares images for rollouts. */
 import { join } from 'node:path'
-import type { LogFields } from '../../core/events.ts'
 import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
+import type { WriteLog } from '../base/log/log.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content } from '../downloads/content.ts'
 import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
@@ -41,7 +41,7 @@ export interface OsUpdaterOptions {
   /** Null if muster knows no slots here. */
   onFacts(facts: OsFacts | null): void
   readonly againMs?: number
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 export interface OsUpdater {
@@ -99,7 +99,12 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     if (fault !== null) throw fault
     const { registries } = os
     const offered = await offerImage(wanted, {
-      ...{ kind, directory, env, registries, content, signal },
+      kind,
+      directory,
+      env,
+      registries,
+      content,
+      signal,
       ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
       keys: keysOf(os),
       ...(BY_COMMIT.has(kind) ? { pin: (words) => pinBranch(shell, words) } : {}),

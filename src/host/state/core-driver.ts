@@ -18,7 +18,7 @@ import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts
 import { mayHaveManifests } from '../../core/datastore/manifest-access.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
-import type { Effect, Event, LogFields, NodeStart } from '../../core/events.ts'
+import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
@@ -50,6 +50,7 @@ import { guarded } from '../../core/status/guard.ts'
 import { type HostReport, historyOf, otherMembers, statusOf } from '../../core/status/report.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { Bugs } from '../base/bugs.ts'
+import type { WriteLog } from '../base/log/log.ts'
 import { runDuePolls } from '../base/shared-timer.ts'
 import { dropSuperseded, refusalWhileDiskFull, saveUntilDone } from './disk-full.ts'
 
@@ -80,7 +81,7 @@ export interface CoreHost {
   renewNetwork(made: Omit<NetworkSecret, 'kind'>): void
   /** Only those that the core does not see. */
   problems(): readonly HostProblem[]
-  log(level: 'debug' | 'info' | 'warn' | 'error', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void
   readonly bugs: Bugs
   /** A bug: the core's state cannot be trusted, so the process must exit. */

@@ -110,7 +110,9 @@ function listed(
   const muster = all.filter(({ what }) => what === 'muster')
   const files = all.filter(({ what }) => what !== 'muster')
   const parsed = manifestSchema.safeParse({
-    ...{ apiVersion: 'muster/v1', ...head, files },
+    apiVersion: 'muster/v1',
+    ...head,
+    files,
     ...(muster.length > 0 && { muster }),
   })
   if (parsed.success) return parsed.data

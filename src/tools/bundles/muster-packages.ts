@@ -44,7 +44,12 @@ export function musterParts({ version, architectures, folders, program }: Packag
     if (processor === undefined) continue
     const tarball = `muster-${version}-linux-${processor}.tar.gz`
     const part = (file: string, from: BundlePart['from']): BundlePart => ({
-      ...{ what: 'muster', name: file, arch, source: null, file, from },
+      what: 'muster',
+      name: file,
+      arch,
+      source: null,
+      file,
+      from,
     })
     const found = [tarball, `muster_${version}_${arch}.deb`].flatMap((file) => {
       const path = folders.map((folder) => join(folder, file)).find((each) => existsSync(each))

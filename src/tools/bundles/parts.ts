@@ -68,14 +68,21 @@ export function partsOf(
     ...programs.map(({ arch, sha256, url }): BundlePart => {
       const names = [...(url === null ? [] : [fileOf(url)]), kind, `${kind}-${arch}`]
       return {
-        ...{ what: 'program', name: `${kind} ${version ?? ''}`.trim(), arch, source: sourceOf(url) },
+        what: 'program',
+        name: `${kind} ${version ?? ''}`.trim(),
+        arch,
+        source: sourceOf(url),
         file: `${kind}-${arch}`,
         from: { kind: 'known', sha256, url, names },
       }
     }),
     ...images.map(
       ({ name, sha256, url }): BundlePart => ({
-        ...{ what: 'images', name, arch: null, source: sourceOf(url), file: name },
+        what: 'images',
+        name,
+        arch: null,
+        source: sourceOf(url),
+        file: name,
         from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileOf(url)])] },
       }),
     ),
@@ -85,7 +92,11 @@ export function partsOf(
         ? []
         : [
             {
-              ...{ what: 'manifest', name, arch: null, source: sourceOf(url), file: `${name}.yaml` },
+              what: 'manifest',
+              name,
+              arch: null,
+              source: sourceOf(url),
+              file: `${name}.yaml`,
               from: { kind: 'known', sha256, url, names: [fileOf(url)] },
             },
           ],
@@ -107,7 +118,11 @@ function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): Planne
     const named = url === null ? file : fileOf(url)
     const version = /v\d+\.\d+\.\d+/.exec(named)?.[0] ?? ''
     return {
-      ...{ what: 'program', name: `etcd ${version}`.trim(), arch, source: sourceOf(url), file },
+      what: 'program',
+      name: `etcd ${version}`.trim(),
+      arch,
+      source: sourceOf(url),
+      file,
       from: { kind: 'known', sha256, url, names: [named] },
     }
   })
@@ -138,7 +153,11 @@ export function systemPart(word: string, architectures: readonly string[]): Bund
     if (source.startsWith('file:')) return null
     const name = `${arch === null ? '' : `${arch}-`}${safe(fileOf(source))}`
     return {
-      ...{ what: 'os', name, arch, source: sourceOf(source), file: name },
+      what: 'os',
+      name,
+      arch,
+      source: sourceOf(source),
+      file: name,
       from: { kind: 'known', sha256, url: source, names: [fileOf(source)] },
     }
   }
@@ -148,7 +167,12 @@ export function systemPart(word: string, architectures: readonly string[]): Bund
     const { repository, target, digest } = reference
     const name = safe(`${posix.basename(repository)}-${digest === null ? target : digest.slice(7, 19)}.tar`)
     return {
-      ...{ what: 'container', name, arch: null, architectures: [...architectures], source: word, file: name },
+      what: 'container',
+      name,
+      arch: null,
+      architectures: [...architectures],
+      source: word,
+      file: name,
       from: { kind: 'registry', reference, architectures },
     }
   }

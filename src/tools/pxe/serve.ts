@@ -88,13 +88,18 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     await writeFile(join(tftp, 'machines.cfg'), `# Machines that boot what they have.\n${lines.join('')}`)
   }
   const server = await startImageServer({
-    ...{ address: card.address, image, wipe },
+    address: card.address,
+    image,
+    wipe,
     onReport: (report) => machines.reported(report, performance.now()),
   })
   ending.defer(() => server.stop())
   await writeBootFiles(tftp, programs, { image, card, url: server.url, wipe })
   const dnsmasq = startDnsmasq({
-    ...{ card, isDhcp, directory, reserved: address },
+    card,
+    isDhcp,
+    directory,
+    reserved: address,
     files: new Map(programs.flatMap(({ kinds, file }) => kinds.map((kind) => [kind, file] as const))),
     onSeen: (seen) => void machines.seen(seen, performance.now()),
   })

@@ -39,7 +39,12 @@ const isSame = (a: readonly string[], b: readonly string[]): boolean => commandT
 export const beginErrands = ({ members }: Plan, command: RunAll, number: number): ErrandRollout => {
   const { words, reboots, drains, timeoutMs, acceptDowntime } = command
   return {
-    ...{ words, reboots, drains, timeoutMs, acceptDowntime, number },
+    words,
+    reboots,
+    drains,
+    timeoutMs,
+    acceptDowntime,
+    number,
     state: 'running',
     reason: null,
     left: members.map(({ id }) => id),

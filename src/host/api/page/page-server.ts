@@ -6,10 +6,10 @@
 import type { Server } from 'node:http'
 import { isIP } from 'node:net'
 import { getConnInfo } from '@hono/node-server/conninfo'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
 import { publicHistory, publicStatus } from '../../../core/status/public-view.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits } from '../../base/rate-limit.ts'
 import type { ErrorDocument } from '../answer-schemas.ts'
 import { closeGently, httpServer } from '../http.ts'
@@ -26,7 +26,7 @@ export interface PageSettings {
 }
 
 export interface PageOptions extends RouteOptions, PageSettings {
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   readonly onBug?: OnBug
 }
 

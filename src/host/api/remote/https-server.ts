@@ -8,8 +8,8 @@ import { networkInterfaces } from 'node:os'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { authorizedKeysIn } from '../../../core/base/settings.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, rateLimitKey } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ErrorDocument } from '../answer-schemas.ts'
@@ -27,7 +27,7 @@ export interface RemoteSettings {
 
 export interface RemoteOptions extends RouteOptions, RemoteSettings {
   readonly credentials: KeyCredentials
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 export interface RemoteApi {

@@ -6,9 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { Command, CommandAnswer } from '../../../core/plan/commands.ts'
 import type { HistoryEntry } from '../../../core/status/status.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
@@ -37,7 +37,7 @@ export interface RolloutControllerOptions extends LocalControlPlane {
   history(): readonly HistoryEntry[]
   order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 /** Poll interval. `kubectl get -w` lags by this. */

@@ -9,6 +9,9 @@ import { fileBehind } from './output-log.ts'
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
 
+/** What a part of the host gets to log with. It never throws. */
+export type WriteLog = (level: LogLevel, event: string, fields: LogFields) => void
+
 export interface LogEvent {
   readonly at: string
   readonly level: LogLevel

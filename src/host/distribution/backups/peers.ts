@@ -59,7 +59,10 @@ export async function serveBackups(
     return wholeFile(text, text.length)
   }
   await serveFiles(streams, {
-    ...{ protocol: PROTOCOL, pace, mayHave, onBreach: () => undefined },
+    protocol: PROTOCOL,
+    pace,
+    mayHave,
+    onBreach: () => undefined,
     look: async ({ file, from }) => {
       if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
       let given = await (file === LIST ? list() : find(file))
@@ -74,7 +77,12 @@ export async function serveBackups(
 }
 
 const answer = (given: ServedFile | null) => ({
-  ...{ given, wants: false, asks: false, follows: false, failed: false, wrong: null },
+  given,
+  wants: false,
+  asks: false,
+  follows: false,
+  failed: false,
+  wrong: null,
 })
 
 export class BackupPeer implements BackupSource {

@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Digest } from '../../../core/base/ids.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { DistributionOrder, HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { asideOf, moveAside, replaceData } from '../data-directory.ts'
 import {
   DatastoreError,
@@ -48,7 +48,7 @@ export interface EtcdOptions {
   readonly release: EtcdRelease | null
   readonly clientPort: number
   readonly peerPort: number
-  log(level: 'info', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 type EtcdOrder = Extract<DistributionOrder, { kind: 'etcd' }>
@@ -344,7 +344,11 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { clientPort, peerPort, directory } = this.#options
     const keys = credentialPaths(this.#keyDirectory)
     return {
-      ...{ name, address, clientPort, peerPort, heartbeatMs },
+      name,
+      address,
+      clientPort,
+      peerPort,
+      heartbeatMs,
       dataDirectory: etcdDirectory(directory),
       credentials: keys,
     }

@@ -1,9 +1,9 @@
 /** The backend for k3s and k0s, which differ in their Distro. */
 
 import type { KubernetesKind } from '../../../core/base/settings.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { DistributionFacts, HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
 import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
@@ -63,7 +63,7 @@ export interface KubernetesOptions {
   isAway?(): boolean
   /** Makes a backup that people can restore, beside the snapshot of this name. It never fails. */
   backUp?(snapshot: string): Promise<void>
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(counter: string): void
 }
 

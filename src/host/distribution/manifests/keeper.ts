@@ -4,9 +4,9 @@
  */
 
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { HostProblem, ManifestsOrder } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../datastore-problems.ts'
@@ -28,7 +28,7 @@ export interface ManifestKeeperOptions {
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
   readonly content: Pick<Content, 'ensure' | 'find' | 'withhold'>
-  log(level: 'info', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 interface Fetch {

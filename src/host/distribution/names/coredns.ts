@@ -7,8 +7,8 @@
  */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
@@ -23,7 +23,7 @@ export interface PodNamesOptions extends LocalControlPlane {
   readonly isOn: boolean
   /** Null before they are known. An empty list removes ours. */
   names(): readonly MeshName[] | null
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 /** kubelet and CoreDNS take another minute. */

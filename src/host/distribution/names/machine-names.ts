@@ -1,9 +1,9 @@
 /** Keeps the machines' names in /etc/hosts, which cloud-init, for one, rewrites at each boot. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'
 
 const LOOK_MS = 60_000
@@ -11,7 +11,7 @@ const LOOK_MS = 60_000
 interface MachineNamesOptions {
   readonly path?: string
   readonly interfaceName: string
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 export interface MachineNames {

@@ -14,6 +14,7 @@ import type { LogFields } from '../../../core/events.ts'
 import { DATA_DAMAGED } from '../../../core/plan/damaged-data.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
+import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
 import type { Distribution } from '../distribution.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
@@ -32,7 +33,7 @@ export interface ReconcilerOptions {
   readonly directory: string
   readonly pollFastMs: number
   onFacts(facts: DistributionFacts): void
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug | undefined
 }
@@ -239,7 +240,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     this.#options.onFacts(facts)
   }
 
-  #note(event: string, fields: LogFields, level: 'info' | 'warn' = 'info'): void {
+  #note(event: string, fields: LogFields, level: LogLevel = 'info'): void {
     this.#options.count(event)
     this.#options.log(level, event, fields)
   }

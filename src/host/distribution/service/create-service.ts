@@ -22,7 +22,10 @@ export function createService(
       const { log, program } = paths
       const { kind, exitReason, withoutEtcd } = program
       const own = {
-        ...{ log, exitReason, withoutEtcd, graceMs: KUBERNETES_END_GRACE_MS },
+        log,
+        exitReason,
+        withoutEtcd,
+        graceMs: KUBERNETES_END_GRACE_MS,
         find: () => pidByOutput({ path: log }),
         unusable: async (binary: string, output: string) => unusableBinary(kind, binary, output),
       }

@@ -1,8 +1,8 @@
 /** What keeps k3s or k0s running: systemd, OpenRC, or muster itself. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import type { NodeRole } from '../kubernetes/paths.ts'
 import type { ExitReason } from './exit-reason.ts'
 
@@ -40,7 +40,7 @@ export interface Service {
 export interface ServiceOwner {
   /** The program exited, or may have. */
   onExit(): void
-  note(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly note: WriteLog
   /** Null where it is not worth showing yet. */
   exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null
 }

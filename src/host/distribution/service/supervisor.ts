@@ -1,6 +1,6 @@
 /** Keeps one detached process running, with a back-off. */
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { RESTART_MAX_MS, RESTART_MIN_MS, STABLE_MS } from '../timing.ts'
 import type { DetachedProcess, OnExit } from './detached.ts'
 
@@ -17,7 +17,7 @@ export interface SupervisedProgram {
   /** @param failures exits in a row */
   explainExit(ended: DetachedProcess, failures: number): ExitReport
   onExit(): void
-  note(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly note: WriteLog
 }
 
 export class Supervisor {

@@ -12,9 +12,9 @@ import { createSocket } from 'node:dgram'
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
-import type { LogFields } from '../../../core/events.ts'
 import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import type { MeshOrder } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { runTool, type ToolResult } from './run-tool.ts'
 
 /** Tailscale's rules begin at 5210. */
@@ -26,7 +26,7 @@ interface KernelRoutesOptions {
   readonly interfaceName: string
   services(): readonly string[]
   podsBypassMesh(): boolean
-  log(level: 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 export class KernelRoutes {

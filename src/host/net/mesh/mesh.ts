@@ -4,8 +4,8 @@
  */
 import { networkInterfaces } from 'node:os'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem, MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
@@ -89,7 +89,7 @@ export interface MeshOptions {
   /** Pods reach other machines without the mesh, as with k0s. */
   podsBypassMesh(): boolean
   onFacts(facts: MeshFacts): void
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(counter: string): void
 }
 
@@ -370,12 +370,11 @@ class MeshReconciler implements Mesh {
       return { path, step: path.next(seen, own, this.#ownKey < publicKey, now, wall) }
     })
     const wanted = steps.map(({ path: { peer }, step }) => ({
-      ...{
-        publicKey: peer.publicKey,
-        address: peer.address,
-        behind: this.#podRoutes.get(peer.address) ?? [],
-      },
-      ...{ endpoint: step.endpoint, isAnew: step.isAnew },
+      publicKey: peer.publicKey,
+      address: peer.address,
+      behind: this.#podRoutes.get(peer.address) ?? [],
+      endpoint: step.endpoint,
+      isAnew: step.isAnew,
     }))
     await this.#set({ publicKey: this.#ownKey, listenPort: this.#options.listenPort, peers: wanted }, dump)
 

@@ -2,7 +2,7 @@
  * Path MTU discovery per peer, with full packets through WireGuard. Some lines drop fragments: pings pass,
  * but a transfer stalls. Then a route with a lower MTU makes packets smaller.
  */
-import type { LogFields } from '../../../core/events.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
 import type { DatagramRoute } from './peer-path.ts'
@@ -31,7 +31,7 @@ export interface PathMtuOptions {
   readonly interfaceName: string
   routes(): string
   uplinks(): string
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 export class PathMtu {

@@ -7,8 +7,8 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { LogFields } from '../../../core/events.ts'
 import { type MeshFacts, type PathKind, RENDEZVOUS, type RelayFacts } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { addressesOn, isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 import type { RoundTrips } from '../p2p/latency/round-trips.ts'
 import { isUdpRefused } from '../reachability.ts'
@@ -68,7 +68,7 @@ export interface PeerPathOptions extends PathMtuOptions {
   setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void>
   endpoint(peer: NodeId): Promise<string | null>
   onNews(): void
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(counter: string): void
 }
 
@@ -186,7 +186,8 @@ export class PeerPath {
     // The connection may be relayed.
     if (kind === 'direct')
       return {
-        ...{ id, path: kind },
+        id,
+        path: kind,
         rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#way, performance.now()),
       }
     const udp = this.#line?.isByUdp ?? false
@@ -264,7 +265,9 @@ export class PeerPath {
     const { id } = this.peer
     const { wireguardPort, count, log, onNews } = this.#ports
     const tunnel: PeerTunnel = new PeerTunnel(id, {
-      ...{ network, wireguardPort, count },
+      network,
+      wireguardPort,
+      count,
       onWord: (word) => {
         const line = this.#line
         if (line === null) return

@@ -1,6 +1,6 @@
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { LogFields } from '../../../core/events.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 
 export interface NetworkCallbacks {
   onMessage(from: NodeId, bytes: Uint8Array): void
@@ -9,6 +9,6 @@ export interface NetworkCallbacks {
   onDisconnected(peer: NodeId): void
   /** Without the peer ID. */
   onAddresses(addresses: readonly Multiaddr[]): void
-  log(level: 'debug' | 'info' | 'warn' | 'error', event: string, fields: LogFields): void
+  readonly log: WriteLog
   count(name: string, labels?: Readonly<Record<string, string>>): void
 }

@@ -122,7 +122,10 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const store = new DhtStore()
   const former = (options.former ?? []).map(({ mdnsTag }) => mdnsTag)
   const swarm = await createSwarm({
-    ...{ ...options, gate, store, listen },
+    ...options,
+    gate,
+    store,
+    listen,
     rules: options.dht ? options.rules : null,
     multicast: options.mdns ? { tag: options.mdnsTag, former } : null,
   })
@@ -135,7 +138,8 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   parts.defer(revocation.stop)
   const roundTrips = new RoundTrips(pingConnection)
   const distances = watchFarPeers({
-    ...{ connections, roundTrips },
+    connections,
+    roundTrips,
     meshMs: (peer) => {
       const path = pathTo(peer)
       return path?.relay === undefined ? (path?.rttMs ?? null) : null
@@ -147,7 +151,10 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const dialling = startDialling(swarm, connections, options)
   parts.defer(dialling.stop)
   const messages = await startMessages({
-    ...{ node: swarm, connections, ports: options, wanted: dialling.want },
+    node: swarm,
+    connections,
+    ports: options,
+    wanted: dialling.want,
     ping: (connection) => void roundTrips.look(connection),
     shun: (peer, reason) => {
       dialling.postpone(peer, BLOCKED_MS)
@@ -157,7 +164,10 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   parts.defer(messages.stop)
   const peers = trackConnectedPeers(connections, roundTrips, options)
   const relay = await startRelay({
-    ...{ node: swarm, connections, targets: dialling.targets, count: options.count },
+    node: swarm,
+    connections,
+    targets: dialling.targets,
+    count: options.count,
     isBlocked: gate.isBlocked,
     isGreeting: gate.strangers.isGreeting,
     isOverTcp: (peer) => pathTo(peer)?.relay?.udp === false,
@@ -183,7 +193,10 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
     announcedAddresses(ownAddresses(swarm), isInside).map((address) => withoutPeerId(address))
   const { multicast = null, dht = null } = swarm.services
   const problems = watchNetworkProblems({
-    ...{ addresses, multicast, redial: dialling, onAddresses: options.onAddresses },
+    addresses,
+    multicast,
+    redial: dialling,
+    onAddresses: options.onAddresses,
     labels: () => interfaceLabels(isInside),
     cluster: {
       isMember: (peer) => options.isMember(nodeId(peer)),
@@ -205,14 +218,17 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   problems.look()
 
   return {
-    ...{ id: nodeId(self), addresses, ...peers },
-    ...{ dial: dialling.dial, dialStranger: dialling.dialStranger, known: dialling.known },
-    ...{
-      relayTicket: relay.relayTicket,
-      useRendezvous: relay.useRendezvous,
-      upgradeStream: relay.upgradeStream,
-    },
-    ...{ setRevoked: revocation.setRevoked, markTokenOutdated: revocation.markTokenOutdated },
+    id: nodeId(self),
+    addresses,
+    ...peers,
+    dial: dialling.dial,
+    dialStranger: dialling.dialStranger,
+    known: dialling.known,
+    relayTicket: relay.relayTicket,
+    useRendezvous: relay.useRendezvous,
+    upgradeStream: relay.upgradeStream,
+    setRevoked: revocation.setRevoked,
+    markTokenOutdated: revocation.markTokenOutdated,
     renew: async (psk, mdnsTag) => {
       revocation.renew(psk)
       await multicast?.retag(mdnsTag)

@@ -11,7 +11,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { NEVER } from '../../../core/base/step.ts'
 import type { AddressFacts, AddressOrder, HostProblem } from '../../../core/plan/orders.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import type { Log } from '../../base/log/log.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import {
   type AddressPlace,
@@ -55,7 +55,7 @@ interface Parts {
   readonly stateDirectory: string
   /** By the plan on disk, or null. */
   readonly expected: string | null
-  readonly log: Log['write']
+  readonly log: WriteLog
   readonly onFacts: (facts: AddressFacts) => void
 }
 
@@ -196,7 +196,10 @@ export function startSharedAddress({ stateDirectory, expected, log, onFacts }: P
     // Renewals are no news.
     const done = wanted === 'no' ? number : (told?.done ?? 0)
     report({
-      ...{ address, canHold, isSet: set !== null && isOn(address), done },
+      address,
+      canHold,
+      isSet: set !== null && isOn(address),
+      done,
       problems: [...problems, ...contest],
       ...(isDhcp ? { isLeased: true } : {}),
     })

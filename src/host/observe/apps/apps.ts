@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
@@ -36,7 +36,7 @@ export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'n
   manifests(): readonly PlannedManifest[]
   readonly ask: InquiryRouter['ask']
   withoutSecrets(text: string): string
-  log(level: 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 export interface Apps {
@@ -91,7 +91,10 @@ export function startApps(options: AppsOptions): Apps {
     manifests().map(
       ({ name, sha256 }) =>
         known.find((each) => each.name === name && each.sha256 === sha256) ?? {
-          ...{ name, sha256, state: 'pending', reason: null },
+          name,
+          sha256,
+          state: 'pending',
+          reason: null,
         },
     )
 

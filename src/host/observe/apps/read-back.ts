@@ -76,14 +76,15 @@ export class ReadBack {
     this.#tracked = manifests.map(
       ({ name, sha256 }) =>
         this.#tracked.find((each) => each.name === name && each.sha256 === sha256) ?? {
-          ...{ name, sha256, verdict: { state: 'pending', reason: null }, dueAt: Number.NEGATIVE_INFINITY },
-          ...{
-            missingSince: null,
-            stalled: null,
-            touchedAt: Number.NEGATIVE_INFINITY,
-            content: null,
-            objects: null,
-          },
+          name,
+          sha256,
+          verdict: { state: 'pending', reason: null },
+          dueAt: Number.NEGATIVE_INFINITY,
+          missingSince: null,
+          stalled: null,
+          touchedAt: Number.NEGATIVE_INFINITY,
+          content: null,
+          objects: null,
         },
     )
     return this.#gone.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.now())
@@ -144,7 +145,11 @@ export class ReadBack {
       })
     }
     const found = await APPLIERS[kind]({
-      ...{ ...server, owner, sha256, content, writtenAt: (await stat(path)).mtimeMs },
+      ...server,
+      owner,
+      sha256,
+      content,
+      writtenAt: (await stat(path)).mtimeMs,
       stalledMs: (stage) => {
         if (app.stalled?.stage !== stage) app.stalled = { stage, since: now() }
         return now() - app.stalled.since

@@ -3,6 +3,7 @@ import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, RateLimit } from '../../base/rate-limit.ts'
 import { closedByPeer, TypedStream } from '../../net/p2p/streams/typed-stream.ts'
 import {
@@ -36,7 +37,7 @@ const LOOK_MS = 1_000
 export interface InquiryServerOptions {
   isMember(peer: NodeId): boolean
   readonly answer: AnswerInquiry
-  log(level: 'info' | 'warn', event: string, fields: Readonly<Record<string, string>>): void
+  readonly log: WriteLog
   readonly answerMs?: number
 }
 

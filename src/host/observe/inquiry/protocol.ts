@@ -64,7 +64,8 @@ export type InquiryReply = z.infer<typeof replySchema>
 export const INQUIRY: RequestType<InquiryQuestion, InquiryReply> = {
   protocol: PROTOCOL,
   form: jsonCodec({ frameBytesMax: ANSWER_BYTES_MAX }),
-  ...{ question: questionSchema, answer: replySchema },
+  question: questionSchema,
+  answer: replySchema,
   streamsMax: STREAMS_MAX,
   answerMs: BEGIN_MS,
 }

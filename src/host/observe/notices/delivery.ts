@@ -10,6 +10,7 @@ import type { HostProblem } from '../../../core/plan/orders.ts'
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
 import { endOf, idsOfSame, type Notice, noticesOf } from '../../../core/status/notices.ts'
 import type { HistoryEntry, StatusDocument } from '../../../core/status/status.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import { type OutboxEntry, openNoticeOutbox } from './outbox.ts'
 import { postEvent, receiverHost, refusalOfWebhook, type Webhook } from './webhook.ts'
@@ -50,11 +51,7 @@ export interface NoticesOptions {
   readonly history: () => readonly HistoryEntry[]
   readonly webhook: Webhook | null
   readonly deliveredByOthers: (ids: readonly string[], signal: AbortSignal) => Promise<ReadonlySet<string>>
-  readonly log: (
-    level: 'info' | 'warn',
-    event: string,
-    fields: Readonly<Record<string, string | number>>,
-  ) => void
+  readonly log: WriteLog
   readonly onBug?: OnBug
   readonly patience?: Partial<DeliveryTimings>
 }
@@ -192,7 +189,11 @@ export function startNotices(options: NoticesOptions): Notices {
       const { name } = status().self
       const now = new Date().toISOString()
       const event = documentOf({
-        ...{ id: `${status().self.id}:test:${now}`, at: now, event: 'test', severity: 'info', hint: '' },
+        id: `${status().self.id}:test:${now}`,
+        at: now,
+        event: 'test',
+        severity: 'info',
+        hint: '',
         message: `this is a test: ${name} can send you its events`,
       })
       const receiver = receiverHost(webhook)

@@ -5,9 +5,9 @@
 
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import { ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
@@ -55,7 +55,7 @@ export interface PreflightOptions {
   readonly planned: () => ClusterSettings | null
   readonly traffic: () => Promise<readonly PeerTraffic[]>
   readonly onFindings: (codes: readonly string[]) => void
-  readonly log: (level: 'warn', event: string, fields: LogFields) => void
+  readonly log: WriteLog
   readonly routes?: () => string
 }
 

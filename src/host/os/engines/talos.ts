@@ -24,7 +24,9 @@ export class TalosTool implements SlotTool {
     this.#shell = shell
     this.#node = node
     this.declares = {
-      ...{ ...NO_TRAITS, confirmsItself: true, rollbackReboots: true },
+      ...NO_TRAITS,
+      confirmsItself: true,
+      rollbackReboots: true,
       ...(isSudden ? { armReboots: true } : { stageArms: true }),
     }
   }

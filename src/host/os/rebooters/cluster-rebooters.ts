@@ -1,7 +1,7 @@
 /** Finds operators in Kubernetes that reboot machines, such as kured, without regard to muster's quorum. */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { LogFields } from '../../../core/events.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
@@ -83,7 +83,7 @@ const LOOK_MS = 10_000
 const AGAIN_MS = 10 * 60_000
 
 export function watchClusterRebooters(
-  options: LocalControlPlane & { log(level: 'warn', event: string, fields: LogFields): void },
+  options: LocalControlPlane & { readonly log: WriteLog },
 ): ClusterRebooters {
   const stopping = new AbortController()
   const { signal } = stopping

@@ -4,8 +4,8 @@
  * os.only_muster_reboots.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { LogFields } from '../../../core/events.ts'
 import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import type { LocalControlPlane } from '../../distribution/control-plane.ts'
 import type { Shell } from '../shell.ts'
 import { SlotError } from '../slot-engine.ts'
@@ -185,7 +185,7 @@ export interface RebooterWatch {
 export interface RebooterWatchOptions {
   readonly shell: Shell
   readonly isAllowed: boolean
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   readonly againMs?: number
 }
 

@@ -212,7 +212,11 @@ async function unsigned({ source, architectures }: OfferRequest, options: OfferO
   const { path } = await prepareImage(
     { source, digest: null, signature: null, version: null },
     {
-      ...{ directory: join(options.directory, 'to-sign'), keys: [], registries, env, signal },
+      directory: join(options.directory, 'to-sign'),
+      keys: [],
+      registries,
+      env,
+      signal,
       arch: nodeArchitecture(architecture),
       ensure: () => Promise.reject(new RangeError('an offer is not fetched from peers')),
       ...(backoffMs === undefined ? {} : { backoffMs }),

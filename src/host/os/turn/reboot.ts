@@ -1,5 +1,5 @@
 /** Reboots this machine, through the system's own tool or its service manager. */
-import type { LogFields } from '../../../core/events.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { serviceManager } from '../../distribution/service/service.ts'
 import { runOrThrow, type Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
@@ -14,7 +14,7 @@ export async function rebootMachine(engine: SlotEngine, shell: Shell, root: stri
 
 interface GoingDownOptions {
   reboot(): Promise<void>
-  log(level: 'info', event: string, fields: LogFields): void
+  readonly log: WriteLog
   readonly downMs?: number
 }
 

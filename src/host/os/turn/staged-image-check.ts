@@ -10,7 +10,7 @@
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { LogFields } from '../../../core/events.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { namesInUki } from '../images/uki.ts'
 import { runOrThrow, type Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
@@ -109,7 +109,7 @@ export interface StagedImageCheckOptions {
   readonly shell: Shell
   /** In memory. */
   readonly point: string
-  log(level: 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
 }
 
 /** Null if muster would judge the trial, or the image cannot be inspected. */

@@ -2,8 +2,8 @@
  * Carries out one step of the core's order. It may be interrupted anywhere, and is ordered again until the
  * facts show that it is done.
  */
-import type { LogFields } from '../../../core/events.ts'
 import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import { RebootRequest } from './reboot.ts'
@@ -17,7 +17,7 @@ export interface TurnStepsOptions {
   reboot(): Promise<void>
   /** Null if muster would judge the staged image, or nobody can tell. */
   stagedImageFault(): Promise<SlotError | null>
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   readonly downMs?: number
 }
 

@@ -17,7 +17,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
-import type { LogFields } from '../../../core/events.ts'
+import type { WriteLog } from '../../base/log/log.ts'
 import type { Fallback, SlotStatus } from '../slot-engine.ts'
 import { readTurn, writeTurn } from './turn-file.ts'
 
@@ -93,20 +93,18 @@ export interface TurnMemory {
  */
 const LASTING: ReadonlySet<Turn['kind']> = new Set(['staging', 'ready', 'down', 'again', 'refused'])
 
-type Log = (level: 'warn', event: string, fields: LogFields) => void
-
 export class TurnRecord {
   readonly #directory: string
-  readonly #log: Log
+  readonly #log: WriteLog
   #known: TurnMemory
 
-  private constructor(directory: string, known: TurnMemory, log: Log) {
+  private constructor(directory: string, known: TurnMemory, log: WriteLog) {
     this.#directory = directory
     this.#known = known
     this.#log = log
   }
 
-  static async open(directory: string, log: Log): Promise<TurnRecord> {
+  static async open(directory: string, log: WriteLog): Promise<TurnRecord> {
     return new TurnRecord(directory, await readTurn(directory), log)
   }
 

@@ -10,8 +10,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { LogFields } from '../../../../core/events.ts'
 import type { DistributionOrder } from '../../../../core/plan/orders.ts'
+import type { WriteLog } from '../../../base/log/log.ts'
 import { ownCommandLine } from '../../../base/own-command-line.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
@@ -38,7 +38,7 @@ export interface RenewalOptions {
   readonly socketPath: string
   order(): DistributionOrder | null
   dataOf(kind: KubernetesKind): string
-  log(level: 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   readonly run?: (command: readonly string[]) => Promise<boolean>
 }
 

@@ -6,8 +6,8 @@
  * authorizer, NodeRestriction).
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { LogFields } from '../../../../core/events.ts'
 import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { WriteLog } from '../../../base/log/log.ts'
 import { DrainError, type NodeDrainer } from '../../node-drainer.ts'
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode } from '../api.ts'
 import type { Distro } from '../distro.ts'
@@ -21,7 +21,7 @@ export interface DrainOptions {
   name(): string | null
   /** With 0 no pod is evicted. */
   readonly timeoutMs: number
-  log(level: 'debug' | 'info' | 'warn', event: string, fields: LogFields): void
+  readonly log: WriteLog
   readonly pauseMs?: number
 }
 

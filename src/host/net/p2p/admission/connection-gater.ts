@@ -47,7 +47,12 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
   const hasFormerToken = (peer: string, connection: Handshake): boolean =>
     keyring.isFormer(connection) && !options.isMember(nodeId(peer))
   return {
-    ...{ keyring, blocked, formerToken, strangers, isBlocked, hasFormerToken },
+    keyring,
+    blocked,
+    formerToken,
+    strangers,
+    isBlocked,
+    hasFormerToken,
     protector: strangers.watch(encryptWithToken(keyring)),
     isDenied: (peer, connection) => {
       const hasFormer = hasFormerToken(peer, connection)

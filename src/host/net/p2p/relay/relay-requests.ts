@@ -13,7 +13,10 @@ export const textSchema = z.string()
 export const peerIdSchema = z.string().transform((text) => peerIdFromString(text).toString())
 
 export const relayRequest = (protocol: string): RequestType<string, string> => ({
-  ...{ protocol, form: RELAY_CODEC, question: textSchema, answer: textSchema },
+  protocol,
+  form: RELAY_CODEC,
+  question: textSchema,
+  answer: textSchema,
   streamsMax: 8,
   answerMs: ANSWER_MS,
 })
