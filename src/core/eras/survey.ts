@@ -1,40 +1,45 @@
 /** What a person sees before a new era. */
-import type { Digest } from '../base/ids.ts'
+import * as z from 'zod'
+import type { Inferred } from '../base/inferred.ts'
+import { digestSchema } from '../base/record.ts'
 
-export interface SurveyNode {
-  readonly id: string
-  readonly name: string
-  readonly role: 'server' | 'agent'
-  readonly answers: boolean
-  readonly plan: { readonly term: number; readonly index: number } | null
+const positionSchema = z.object({ term: z.number(), index: z.number() })
+
+const nodeSchema = z.object({
+  id: z.string(),
+  name: z.string(),
+  role: z.enum(['server', 'agent']),
+  answers: z.boolean(),
+  plan: positionSchema.nullable(),
   /** Code of what keeps it from voting; null if it votes. */
-  readonly blocked: string | null
-  readonly datastore: {
-    readonly epoch: number
-    readonly healthy: boolean
-    /** Last log entry. */
-    readonly logIndex: number | null
-  } | null
-}
+  blocked: z.string().nullable(),
+  /** `logIndex` is that of the last log entry. */
+  datastore: z
+    .object({ epoch: z.number(), healthy: z.boolean(), logIndex: z.number().nullable() })
+    .nullable(),
+})
+export type SurveyNode = Inferred<typeof nodeSchema>
 
-export interface EraProposal {
-  readonly id: Digest
+const proposalSchema = z.object({
+  id: digestSchema,
   /** new: begins here. confirm: another survivor proposes it. follow: it began without this node. */
-  readonly kind: 'new' | 'confirm' | 'follow'
-  readonly survivors: readonly string[]
-  readonly dropped: readonly string[]
+  kind: z.enum(['new', 'confirm', 'follow']),
+  survivors: z.array(z.string()),
+  dropped: z.array(z.string()),
   /** Whose data the datastore continues from. */
-  readonly source: string | null
+  source: z.string().nullable(),
   /** Last plan before the new era. */
-  readonly plan: { readonly term: number; readonly index: number }
+  plan: positionSchema,
   /** Including this one. An operator's signature replaces them. */
-  readonly waitsFor: readonly string[]
-  readonly consequences: readonly string[]
-}
+  waitsFor: z.array(z.string()),
+  consequences: z.array(z.string()),
+})
+export type EraProposal = Inferred<typeof proposalSchema>
 
-export interface RecoverySurvey {
-  readonly era: Digest | null
-  readonly nodes: readonly SurveyNode[]
-  readonly proposal: EraProposal | null
-  readonly refused: { readonly message: string; readonly hint: string } | null
-}
+export const surveySchema = z.object({
+  era: digestSchema.nullable(),
+  nodes: z.array(nodeSchema),
+  proposal: proposalSchema.nullable(),
+  refused: z.object({ message: z.string(), hint: z.string() }).nullable(),
+})
+export type RecoverySurvey = Inferred<typeof surveySchema>

@@ -109,12 +109,13 @@ export interface IdempotencyKey {
   readonly index: number
 }
 
-export interface CommandAnswer {
-  readonly ok: boolean
-  readonly message: string
-  readonly hint: string | null
-  readonly later: boolean
-}
+export const commandAnswerSchema = z.object({
+  ok: z.boolean(),
+  message: z.string(),
+  hint: z.string().nullable(),
+  later: z.boolean(),
+})
+export type CommandAnswer = Readonly<z.infer<typeof commandAnswerSchema>>
 
 export const yes = (message: string, hint: string | null = null): CommandAnswer => ({
   ok: true,

@@ -2,43 +2,50 @@
  * Not in the plan: members ask each other while a person is looking (host/health). Null never counts as
  * trouble.
  */
+import * as z from 'zod'
+import type { Inferred } from '../base/inferred.ts'
 import { joinNames } from '../base/join-names.ts'
 import type { StatusDocument } from './status.ts'
 
-export interface DiskHealth {
+const diskSchema = z.object({
   /** Mount point. */
-  readonly path: string
+  path: z.string(),
   /** Share of space or inodes, whichever is higher. */
-  readonly used: number
-}
+  used: z.number(),
+})
+export type DiskHealth = Inferred<typeof diskSchema>
 
-export interface MachineHealth {
+const machineSchema = z.object({
+  id: z.string(),
   /** Load average of a minute per core. */
-  readonly load: number
-  readonly memory: number
-  readonly disks: readonly DiskHealth[]
-}
+  load: z.number(),
+  memory: z.number(),
+  disks: z.array(diskSchema),
+})
+export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
-export interface AppHealth {
-  readonly kind: 'Deployment' | 'StatefulSet' | 'DaemonSet'
-  readonly namespace: string
-  readonly name: string
-  readonly ready: number
+const appSchema = z.object({
+  kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet']),
+  namespace: z.string(),
+  name: z.string(),
+  ready: z.number(),
   /** 0: scaled down on purpose. */
-  readonly wanted: number
-  readonly why: string | null
-}
+  wanted: z.number(),
+  why: z.string().nullable(),
+})
+export type AppHealth = Inferred<typeof appSchema>
 
 /** `GET /v1/health`. */
-export interface ClusterHealth {
-  readonly apiVersion: 'muster/v1'
+export const healthSchema = z.object({
+  apiVersion: z.literal('muster/v1'),
   /** Older releases do not answer. */
-  readonly machines: readonly ({ readonly id: string } & MachineHealth)[]
+  machines: z.array(machineSchema),
   /** Null: no server answers, or no Kubernetes. */
-  readonly apps: readonly AppHealth[] | null
+  apps: z.array(appSchema).nullable(),
   /** `at` is null before the first. */
-  readonly backup: { readonly at: string | null } | null
-}
+  backup: z.object({ at: z.string().nullable() }).nullable(),
+})
+export type ClusterHealth = Inferred<typeof healthSchema>
 
 /** The kubelet evicts pods at less than a tenth free. */
 const DISK_NEARLY_FULL = 0.9

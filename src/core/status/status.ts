@@ -1,69 +1,81 @@
 /** The status document, `muster/v1`. Users and scripts depend on it: only add fields. */
-import type * as z from 'zod'
-import type { PathKind, RelayFacts } from '../plan/orders.ts'
-import type { stageSchema } from '../plan/plan.ts'
+import * as z from 'zod'
+import type { Inferred } from '../base/inferred.ts'
+import { stageSchema } from '../plan/plan.ts'
 
 export type NodeStage = z.infer<typeof stageSchema>
 
-export interface StatusProblem {
-  readonly code: string
-  readonly severity: 'info' | 'warning' | 'error'
+const roleSchema = z.enum(['server', 'agent', 'pending'])
+
+const problemSchema = z.object({
+  /** Any text, because another release has other codes. */
+  code: z.string(),
+  severity: z.enum(['info', 'warning', 'error']),
   /** RFC 3339, by this machine's clock. */
-  readonly since: string
-  readonly message: string
-  readonly hint: string
-}
+  since: z.string(),
+  message: z.string(),
+  hint: z.string(),
+})
+export type StatusProblem = Inferred<typeof problemSchema>
 
 /** Why a path is not direct. */
-export interface StatusRelay {
+const relaySchema = z.object({
   /** A name, or `a rendezvous`; null: the two machines have a TCP connection of their own. */
-  readonly via: string | null
-  readonly udp?: boolean | undefined
-  readonly rttMs: number | null
-  /** See {@link RelayFacts}. Null during the first hole punching. */
-  readonly obstacle: RelayFacts['obstacle']
-}
+  via: z.string().nullable(),
+  udp: z.boolean().optional(),
+  rttMs: z.number().nullable(),
+  /** See `RelayFacts`. It is null during the first hole punching, and for what only a later release knows. */
+  obstacle: z
+    .enum(['blocked', 'ip-version', 'routers', 'rendezvous', 'one-way', 'symmetric-nat'])
+    .nullable()
+    .catch(null),
+})
+export type StatusRelay = Inferred<typeof relaySchema>
 
-export interface StatusNode {
-  readonly id: string
-  readonly name: string
-  readonly address: string | null
-  readonly role: 'server' | 'agent' | 'pending'
-  readonly stage: NodeStage | null
-  readonly alive: boolean
+const nodeSchema = z.object({
+  id: z.string(),
+  name: z.string(),
+  address: z.string().nullable(),
+  role: roleSchema,
+  stage: stageSchema.nullable(),
+  alive: z.boolean(),
   /** Null: none since this daemon started. */
-  readonly lastSeenMs: number | null
-  readonly path: PathKind | 'self'
+  lastSeenMs: z.number().nullable(),
+  path: z.enum(['direct', 'relayed', 'none', 'self']),
   /** At least 1; absent until measured. */
-  readonly rttMs?: number | undefined
-  readonly relay?: StatusRelay | undefined
+  rttMs: z.number().optional(),
+  relay: relaySchema.optional(),
   /** Of muster there, as 0.2.0+1a2b3c4d. Absent until this daemon has heard of the machine. */
-  readonly version?: string | undefined
-  readonly os: {
-    readonly slot: string | null
-    readonly version: string | null
-    readonly digest: string | null
-  }
-}
+  version: z.string().optional(),
+  os: z.object({
+    slot: z.string().nullable(),
+    version: z.string().nullable(),
+    digest: z.string().nullable(),
+  }),
+})
+export type StatusNode = Inferred<typeof nodeSchema>
 
-export interface StatusRollout {
-  readonly kind: 'distribution' | 'os'
-  readonly number: number
-  readonly state: 'running' | 'paused' | 'halted' | 'aborted' | 'done'
-  readonly reason: string | null
+const rolloutSchema = z.object({
+  kind: z.enum(['distribution', 'os']),
+  number: z.number(),
+  state: z.enum(['running', 'paused', 'halted', 'aborted', 'done']),
+  reason: z.string().nullable(),
   /** Version; null if only settings change. */
-  readonly target: string | null
+  target: z.string().nullable(),
   /** For all machines (`kind` is `os` then). */
-  readonly command?: string | undefined
-  readonly isBack: boolean
-  readonly nodes: readonly {
-    readonly name: string
-    readonly role: 'server' | 'agent'
-    /** Skipped: no A/B slots, and no other machine waits for it. */
-    readonly state: 'waiting' | 'changing' | 'done' | 'failed' | 'skipped'
-    readonly detail: string | null
-  }[]
-}
+  command: z.string().optional(),
+  isBack: z.boolean(),
+  nodes: z.array(
+    z.object({
+      name: z.string(),
+      role: z.enum(['server', 'agent']),
+      /** Skipped: no A/B slots, and no other machine waits for it. */
+      state: z.enum(['waiting', 'changing', 'done', 'failed', 'skipped']),
+      detail: z.string().nullable(),
+    }),
+  ),
+})
+export type StatusRollout = Inferred<typeof rolloutSchema>
 
 /** Released programs would not read a new `kind` in the document. */
 export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['kind'] | 'command' =>
@@ -75,64 +87,67 @@ export function countDone({ nodes }: StatusRollout): { readonly done: number; re
   return { done: count('done'), all: nodes.length - count('skipped') }
 }
 
-export interface StatusAct {
-  readonly kind: string
-  readonly node: string
-  readonly attempt: number
-  readonly ageMs: number
+const actSchema = z.object({
+  kind: z.string(),
+  node: z.string(),
+  attempt: z.number(),
+  ageMs: z.number(),
   /** Null if no person asked for it. */
-  readonly by: { readonly who: string; readonly why: string | null } | null
-}
+  by: z.object({ who: z.string(), why: z.string().nullable() }).nullable(),
+})
+export type StatusAct = Inferred<typeof actSchema>
 
-export interface StatusDocument {
-  readonly apiVersion: 'muster/v1'
-  readonly self: {
-    readonly id: string
-    readonly name: string
-    readonly stage: NodeStage
-    readonly address: string | null
-    readonly role: 'server' | 'agent' | 'pending'
-  }
-  readonly cluster: {
-    readonly id: string | null
-    readonly network: string
-    readonly state: 'discovering' | 'founding' | 'formed' | 'degraded' | 'conflict'
-    readonly expect: number
-    readonly era: string | null
-    readonly term: number
-    readonly leader: string | null
-    readonly planIndex: number | null
-    readonly address?: { readonly address: string; readonly holder: string | null } | undefined
-  }
+export const statusSchema = z.object({
+  apiVersion: z.literal('muster/v1'),
+  self: z.object({
+    id: z.string(),
+    name: z.string(),
+    stage: stageSchema,
+    address: z.string().nullable(),
+    role: roleSchema,
+  }),
+  cluster: z.object({
+    id: z.string().nullable(),
+    network: z.string(),
+    state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
+    expect: z.number(),
+    era: z.string().nullable(),
+    term: z.number(),
+    leader: z.string().nullable(),
+    planIndex: z.number().nullable(),
+    address: z.object({ address: z.string(), holder: z.string().nullable() }).optional(),
+  }),
   /** By name, then ID; self included. */
-  readonly nodes: readonly StatusNode[]
-  readonly distribution: {
-    readonly kind: string
-    readonly version: string | null
-    readonly healthy: boolean
-    readonly members: readonly { readonly name: string; readonly voter: boolean; readonly healthy: boolean }[]
-  }
-  readonly act: StatusAct | null
+  nodes: z.array(nodeSchema),
+  distribution: z.object({
+    kind: z.string(),
+    version: z.string().nullable(),
+    healthy: z.boolean(),
+    members: z.array(z.object({ name: z.string(), voter: z.boolean(), healthy: z.boolean() })),
+  }),
+  act: actSchema.nullable(),
   /** Agents changing to another image. People end these turns like acts. */
-  readonly turns: readonly StatusAct[]
+  turns: z.array(actSchema),
   /** Current or last; null before the first. */
-  readonly rollout: StatusRollout | null
+  rollout: rolloutSchema.nullable(),
   /** An image's, while `rollout` shows settings or a command. */
-  readonly beside: StatusRollout | null
+  beside: rolloutSchema.nullable(),
   /** Only while the datastore is being restored: the servers that do not have the restored one yet. */
-  readonly restore?: { readonly waitsFor: readonly string[] } | undefined
-  readonly waitingFor: readonly string[]
-  readonly problems: readonly StatusProblem[]
-}
+  restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
+  waitingFor: z.array(z.string()),
+  problems: z.array(problemSchema),
+})
+export type StatusDocument = Inferred<typeof statusSchema>
 
-export interface HistoryEntry {
-  readonly index: number
-  readonly term: number
+export const historyEntrySchema = z.object({
+  index: z.number(),
+  term: z.number(),
   /** RFC 3339, by the leader's clock; null for the founding. */
-  readonly at: string | null
+  at: z.string().nullable(),
   /** Stable: `founded`, `admitted`, `initialise`, `initialised`, `joined`, … */
-  readonly cause: string
-  readonly node: string | null
-  readonly text: string
-  readonly by: { readonly who: string; readonly where: string; readonly why: string | null } | null
-}
+  cause: z.string(),
+  node: z.string().nullable(),
+  text: z.string(),
+  by: z.object({ who: z.string(), where: z.string(), why: z.string().nullable() }).nullable(),
+})
+export type HistoryEntry = Inferred<typeof historyEntrySchema>

@@ -6,10 +6,10 @@ import { request as httpRequest, type IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import type { Digest } from '../../core/base/ids.ts'
 import type { Era } from '../../core/eras/era.ts'
-import type { RecoverySurvey } from '../../core/eras/survey.ts'
-import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
-import type { ClusterHealth } from '../../core/status/health.ts'
-import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
+import { type RecoverySurvey, surveySchema } from '../../core/eras/survey.ts'
+import { type Command, type CommandAnswer, commandAnswerSchema } from '../../core/plan/commands.ts'
+import { type ClusterHealth, healthSchema } from '../../core/status/health.ts'
+import { type HistoryEntry, type StatusDocument, statusSchema } from '../../core/status/status.ts'
 import { textLines } from '../base/files/text-lines.ts'
 import type { LogEvent } from '../base/log/log.ts'
 import type { PeerTraffic } from '../net/mesh/wg.ts'
@@ -22,18 +22,14 @@ import {
   backupAnswerSchema,
   backupListSchema,
   bundleAnswerSchema,
-  commandAnswerSchema,
   errorSchema,
   eventSchema,
   fileAnswerSchema,
-  healthSchema,
   historySchema,
   imageAnswerSchema,
   kubeconfigSchema,
   networkTokenSchema,
   settingsSchema,
-  statusSchema,
-  surveySchema,
   takenFileSchema,
   trafficSchema,
 } from './answer-schemas.ts'
