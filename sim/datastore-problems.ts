@@ -1,5 +1,5 @@
 /** Problems that the simulated host reports, with the texts of the real one. */
-import type { HostProblem } from '../src/core/plan/orders.ts'
+import type { HostProblem } from '../src/core/base/problem.ts'
 
 export const NO_DATA: HostProblem = {
   code: 'datastore.no-data',

@@ -4,8 +4,9 @@
  */
 
 import type { Digest, NodeId } from '../src/core/base/ids.ts'
+import type { HostProblem } from '../src/core/base/problem.ts'
 import type { Effect } from '../src/core/events.ts'
-import type { DistributionFacts, DistributionOrder, HostProblem } from '../src/core/plan/orders.ts'
+import type { DistributionFacts, DistributionOrder } from '../src/core/plan/orders.ts'
 import { KEEPS_FAILING, MEMBER_REMOVED, NO_DATA, NO_SNAPSHOT, STALE_MEMBER } from './datastore-problems.ts'
 import { quorumsOf } from './datastore-quorums.ts'
 import { createK3s, type K3s, type K3sCopy, k3sWord } from './k3s.ts'

@@ -2,8 +2,10 @@
  * A model of k3s on top of the datastore: restarts, tokens, node names, snapshots. Settings with the argument
  * `crash` never start, and no file has a checksum of nines.
  */
+
+import type { HostProblem } from '../src/core/base/problem.ts'
 import { k3sVersion } from '../src/core/kubernetes/settings.ts'
-import type { DistributionFacts, HostProblem, KubernetesOrder } from '../src/core/plan/orders.ts'
+import type { DistributionFacts, KubernetesOrder } from '../src/core/plan/orders.ts'
 import type { Datastore } from './datastore.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'

@@ -1,6 +1,8 @@
 /** What carries out a machine's orders. Here is the mesh: an interface, and paths to peers. */
+
+import type { HostProblem } from '../src/core/base/problem.ts'
 import type { Effect } from '../src/core/events.ts'
-import type { HostProblem, MeshFacts, MeshOrder } from '../src/core/plan/orders.ts'
+import type { MeshFacts, MeshOrder } from '../src/core/plan/orders.ts'
 import type { Machine } from './machine.ts'
 import type { World } from './world.ts'
 

@@ -22,9 +22,9 @@ import { forOtherProvider, oldToken, remoteConfig } from './config/overlooked.ts
 import { lookalike, stray } from './config/pasted-text.ts'
 import { readSettings } from './config/settings.ts'
 import { unsetSettings } from './config/unset-settings.ts'
+import type { HostProblem } from './core/base/problem.ts'
 import type { Settings } from './core/base/settings.ts'
 import { deriveKeys, type Token } from './core/base/token.ts'
-import type { HostProblem } from './core/plan/orders.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigFault } from './config/config-error.ts'

@@ -1,5 +1,6 @@
 /** Checks arguments and environment of k3s and k0s: the driver would refuse them only after the founding. */
 
+import type { HostProblem } from '../core/base/problem.ts'
 import type { KubernetesKind } from '../core/base/settings.ts'
 import {
   parseFlags,
@@ -11,7 +12,6 @@ import {
   reservedVariable,
 } from '../core/kubernetes/reserved-flags.ts'
 import type { K3sArguments } from '../core/kubernetes/settings.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { type ConfigFault, type ConfigLocation, locationText, shown } from './config-error.ts'
 import { withoutSecrets } from './secrecy.ts'
 

@@ -1,5 +1,5 @@
 /** Forms of cloud-init's user data that only cloud-init can read. muster reads the file as it is. */
-import type { HostProblem } from '../core/plan/orders.ts'
+import type { HostProblem } from '../core/base/problem.ts'
 import { type ConfigFault, locationText } from './config-error.ts'
 import type { ConfigDocument } from './document.ts'
 

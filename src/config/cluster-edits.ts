@@ -1,9 +1,9 @@
 /** Changes single settings of a running cluster, with all checks of a configuration. */
 import { resolve } from 'node:path'
 import { isMap, parseDocument, stringify } from 'yaml'
+import type { HostProblem } from '../core/base/problem.ts'
 import { CLUSTER_KEYS } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { clusterKeys } from './cluster-keys.ts'
 import { checkTopKeys } from './config-documents.ts'
 import { ConfigError, type ConfigFault, keyText, NOWHERE } from './config-error.ts'

@@ -1,5 +1,5 @@
+import type { HostProblem } from '../core/base/problem.ts'
 import { Secret } from '../core/base/secret.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { EVENT_FORMATS, type EventFormat } from '../host/observe/notices/webhook-payload.ts'
 import type { ConfigFault } from './config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'

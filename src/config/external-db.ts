@@ -1,6 +1,7 @@
 /** The address of an external k3s datastore. It contains a password, so no message quotes it. */
+
+import type { HostProblem } from '../core/base/problem.ts'
 import { Secret } from '../core/base/secret.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { type ConfigFault, type ConfigLocation, locationText } from './config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 import type { ConfigDocument } from './document.ts'

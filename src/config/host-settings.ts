@@ -1,8 +1,8 @@
 /** Settings of this machine alone, from flags, else environment, files, defaults. */
 import { resolve } from 'node:path'
+import type { HostProblem } from '../core/base/problem.ts'
 import { Secret } from '../core/base/secret.ts'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { listenFault } from './addresses.ts'
 import { type BackupConfig, readBackups } from './backups.ts'
 import { type ConfigFault, locationText, NOWHERE, shown } from './config-error.ts'

@@ -1,5 +1,6 @@
 /** Reads k3s' settings for the plan from `muster.distribution:`, or else from Kairos' blocks. */
 import ipaddr from 'ipaddr.js'
+import type { HostProblem } from '../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../core/base/settings.ts'
 import { releasesWith } from '../core/kubernetes/releases.ts'
 import {
@@ -9,7 +10,6 @@ import {
   kubernetesSettingsSchema,
   plainKubernetes,
 } from '../core/kubernetes/settings.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { parseAddress, portOf } from '../host/net/p2p/addresses/addresses.ts'
 import { listenFault } from './addresses.ts'
 import { type ArgumentLocations, flagValue, secretWarnings, startFaults } from './argument-checks.ts'

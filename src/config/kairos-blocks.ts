@@ -1,5 +1,5 @@
 /** Merges Kairos' blocks of all files as it does: maps by key, lists joined, else the later file wins. */
-import type { HostProblem } from '../core/plan/orders.ts'
+import type { HostProblem } from '../core/base/problem.ts'
 import {
   type ConfigFault,
   type ConfigLocation,

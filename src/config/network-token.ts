@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
+import type { HostProblem } from '../core/base/problem.ts'
 import { foreignToken, parseToken, type Token, TokenError } from '../core/base/token.ts'
-import type { HostProblem } from '../core/plan/orders.ts'
 import { type ConfigFault, type ConfigLocation, locationText } from './config-error.ts'
 import { besideFile, readConfigFile, TOKEN_BYTES_MAX } from './config-files.ts'
 import type { ConfigDocument } from './document.ts'

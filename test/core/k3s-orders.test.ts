@@ -1,8 +1,9 @@
 import { describe, expect, test } from 'vitest'
+import type { HostProblem } from '../../src/core/base/problem.ts'
 import { K3S_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../src/core/base/timing.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
-import type { DistributionFacts, HostProblem } from '../../src/core/plan/orders.ts'
+import type { DistributionFacts } from '../../src/core/plan/orders.ts'
 import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './cast.ts'
 import { agentsOf, CLUSTER_ID, factsOf, orderOf, running, serversOf, work, workUntil } from './k3s-stage.ts'
 

@@ -2,8 +2,8 @@ import { ConfigError, type ConfigFault, type ConfigLocation, NOWHERE } from '../
 import { readToken, readTokenFile } from '../../config/network-token.ts'
 import { withoutComments } from '../../config/pasted-text.ts'
 import { readConfig } from '../../config.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { Token } from '../../core/base/token.ts'
-import type { HostProblem } from '../../core/plan/orders.ts'
 import type { Context } from '../framework/context.ts'
 import { readAll, readLine } from '../terminal/stdin.ts'
 

@@ -2,9 +2,9 @@
 
 import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { MANIFESTS_AT_ONCE_SINCE, RELEASE } from '../base/record.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { settingsUnderWay } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'

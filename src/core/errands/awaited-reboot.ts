@@ -3,9 +3,9 @@
  * know, and it tells the others as its trouble (status/troubles.ts). Nothing is decided by it.
  */
 import type { Millis, NodeId } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { TROUBLE_GONE_MS } from '../base/timing.ts'
 import { ownAct } from '../locks/permits.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 

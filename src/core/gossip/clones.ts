@@ -5,10 +5,10 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
 import type { SignedRecord } from '../base/record.ts'
 import { type Deadline, log, type Step, send } from '../base/step.ts'
 import { CLONE_GONE_MS, CLONE_SOUGHT_MS } from '../base/timing.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { nameOf } from '../plan/plan.ts'
 import type { Blocked, NodeState } from '../state.ts'
 

@@ -4,8 +4,8 @@
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { RELEASE } from '../base/record.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import type { Message } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { presentRecords, recordOf } from './gossip.ts'

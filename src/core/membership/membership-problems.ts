@@ -1,8 +1,8 @@
 import type { Millis, NodeId } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { ACT_LONG_MS, HOLDER_SILENT_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import {
   type Act,
   actWord,

@@ -2,8 +2,9 @@
  * A server whose datastore crashes at every start, as after a power cut, reports itself as the only member,
  * without a vote: no running datastore looks like that, and older releases read it as "not healthy".
  */
+
+import type { HostProblem } from '../base/problem.ts'
 import type { DatastoreView } from '../protocol.ts'
-import type { HostProblem } from './orders.ts'
 
 export const DATA_DAMAGED = 'datastore.damaged'
 

@@ -1,15 +1,8 @@
 /** An order is the whole wanted state, and idempotent. */
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../base/settings.ts'
 import type { KubernetesSettings, Manifest } from '../kubernetes/settings.ts'
-
-export interface HostProblem {
-  /** Stable: `mesh.no-wireguard`. */
-  readonly code: string
-  readonly severity: 'info' | 'warning' | 'error'
-  readonly message: string
-  readonly hint: string
-}
 
 export interface MeshPeer {
   readonly id: NodeId

@@ -1,8 +1,8 @@
 import type { Millis } from '../base/ids.ts'
 import { ipv4ToNumber } from '../base/ipv4.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { planOf } from '../consensus/voters.ts'
 import { presentRecords } from '../gossip/gossip.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { isServer } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 

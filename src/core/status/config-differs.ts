@@ -1,9 +1,10 @@
 /** Compares what this machine's own files say with the cluster's settings, which count. */
+
+import type { HostProblem } from '../base/problem.ts'
 import { CLUSTER_KEYS } from '../base/setting-keys.ts'
 import type { Settings } from '../base/settings.ts'
 import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
 import { k3sDifferences } from '../kubernetes/settings.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
 
 export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): HostProblem[] {

@@ -1,9 +1,9 @@
 import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
+import type { HostProblem } from '../base/problem.ts'
 import type { NodeRecord } from '../base/record.ts'
 import { SERVER_LATENCY_MAX_MS } from '../base/timing.ts'
 import { isAnyNodeFar, type LatencyBetween, latenciesFrom, longestLatency } from '../consensus/latencies.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 

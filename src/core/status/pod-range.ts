@@ -1,9 +1,9 @@
 /** Kubernetes gives each machine 256 pod addresses. Machines beyond the range never become ready. */
 
+import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { foundingValue, POD_RANGE } from '../kubernetes/founding-flags.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
 
 const LENGTH_OF_MACHINE = 24

@@ -1,5 +1,6 @@
 import { sortedBy } from '../base/codec.ts'
 import { type Millis, millis } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { after, type Deadline, log, type Step } from '../base/step.ts'
 import {
   DISCOVERY_MS,
@@ -28,7 +29,6 @@ import { membershipProblems } from '../membership/membership-problems.ts'
 import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'
 import { foundingQuorum } from '../plan/genesis.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import { addressProblems } from '../shared-address/problems.ts'

@@ -2,12 +2,12 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
 import { after, type Step, sendAll } from '../base/step.ts'
 import { TROUBLE_GONE_MS, TROUBLE_REPEAT_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { awaitedReboot } from '../errands/awaited-reboot.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import type { HostProblem } from '../plan/orders.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'

@@ -1,9 +1,9 @@
 /** What every part of the daemon is built with. */
 import { asFounded, ConfigError, type NodeConfig } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { NodeStart } from '../../core/events.ts'
-import type { HostProblem } from '../../core/plan/orders.ts'
 import type { Durable } from '../../core/state.ts'
 import { type Bugs, createBugs } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'

@@ -1,9 +1,9 @@
 /** Problems of the datastore on this machine, each with cause and cure. */
 
 import { errorCode, errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import { DATA_DAMAGED } from '../../core/plan/damaged-data.ts'
-import type { HostProblem } from '../../core/plan/orders.ts'
 import { SPACE_ALARM } from '../../core/plan/space-alarm.ts'
 import type { CredentialPaths } from './etcd/credentials.ts'
 import type { Marker } from './marker.ts'

@@ -1,7 +1,7 @@
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
-import type { HostProblem } from '../../core/plan/orders.ts'
 
 export type ContentErrorCode =
   | 'MUSTER_E_CONTENT_CHECKSUM'

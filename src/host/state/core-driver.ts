@@ -6,6 +6,7 @@
 import { performance } from 'node:perf_hooks'
 import type { Crypto } from '../../core/base/crypto.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from '../../core/base/ids.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { PROBLEMS_MS } from '../../core/base/timing.ts'
 import {
@@ -34,13 +35,7 @@ import {
   type SignedCommand,
 } from '../../core/plan/commands.ts'
 import type { ErrandOrder } from '../../core/plan/errand-rollout.ts'
-import type {
-  AddressOrder,
-  DistributionOrder,
-  HostProblem,
-  ManifestsOrder,
-  MeshOrder,
-} from '../../core/plan/orders.ts'
+import type { AddressOrder, DistributionOrder, ManifestsOrder, MeshOrder } from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
 import { type EraRoot, memberOf } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'

@@ -5,8 +5,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import type { Event } from '../../core/events.ts'
-import type { HostProblem } from '../../core/plan/orders.ts'
 
 /** A person frees a full disk in minutes. */
 const SAVE_RETRY_MS = 1_000

@@ -6,7 +6,7 @@
 import type { Server } from 'node:http'
 import { isIP } from 'node:net'
 import { getConnInfo } from '@hono/node-server/conninfo'
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
 import { publicHistory, publicStatus } from '../../../core/status/public-view.ts'
 import type { WriteLog } from '../../base/log/log.ts'

@@ -1,5 +1,5 @@
 /** Problems in the status: no recent backup, or destinations that lack some. */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { BackupError } from './backup-errors.ts'
 
 /** For clusters older than daily backups. */

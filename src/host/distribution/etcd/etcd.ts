@@ -2,7 +2,8 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Digest } from '../../../core/base/ids.ts'
-import type { DistributionOrder, HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { DistributionOrder } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { asideOf, moveAside, replaceData } from '../data-directory.ts'
 import {

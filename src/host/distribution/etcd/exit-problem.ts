@@ -1,5 +1,5 @@
 /** Why etcd exited, from its last output. */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import {
   addressMissing,
   damagedData,

@@ -3,8 +3,8 @@
  * `registries.yaml` lists as mirrors.
  */
 import { isAlias, isMap, parseDocument, stringify } from 'yaml'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import { readIfExists, removeManagedFile, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { noMirrors } from '../kubernetes/problems/warnings.ts'
 import { HEADER, sharesImages } from './arguments.ts'

@@ -1,6 +1,7 @@
 import { join } from 'node:path'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
-import type { HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { expiryWarnings } from '../kubernetes/certificates/expiry.ts'
 import { movedFileWarnings } from '../kubernetes/managed-files.ts'
 import { tooOld } from '../kubernetes/problems/warnings.ts'

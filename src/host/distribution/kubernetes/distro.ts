@@ -1,5 +1,6 @@
 /** What differs between k3s and k0s. It keeps no state but its open connections. */
-import type { HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import type { DataState } from '../marker.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
 import type { ReconcilerHandle } from '../reconciler/backend.ts'

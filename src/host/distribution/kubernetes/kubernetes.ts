@@ -1,7 +1,8 @@
 /** The backend for k3s and k0s, which differ in their Distro. */
 
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
-import type { DistributionFacts, HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { DistributionFacts, KubernetesOrder } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'

@@ -2,8 +2,8 @@
 import { readFile, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { fileMovedAside } from './problems/kubernetes-problems.ts'
 

@@ -1,5 +1,6 @@
 /** When k3s or k0s counts as healthy and ready, and what is missing until then. */
-import type { HostProblem, KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { noQuorum, spaceAlarm } from '../datastore-problems.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
 import { API_PORT } from './paths.ts'

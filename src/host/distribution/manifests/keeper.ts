@@ -3,9 +3,10 @@
  * (core/datastore/manifest-lease.ts). It works beside the reconciler, whose pass may take minutes.
  */
 
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
-import type { HostProblem, ManifestsOrder } from '../../../core/plan/orders.ts'
+import type { ManifestsOrder } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import type { Content } from '../../downloads/content.ts'

@@ -1,8 +1,8 @@
 /** Keeps the machines' names in /etc/hosts, which cloud-init, for one, rewrites at each boot. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'
 

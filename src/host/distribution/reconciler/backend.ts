@@ -1,6 +1,8 @@
 /** What the reconciler keeps running: etcd alone, k3s or k0s. It decides when, a backend knows how. */
+
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { LogFields } from '../../../core/events.ts'
-import type { DistributionFacts, DistributionOrder, HostProblem } from '../../../core/plan/orders.ts'
+import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
 import type { DataState } from '../marker.ts'

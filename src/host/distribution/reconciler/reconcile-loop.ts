@@ -1,7 +1,8 @@
 /** Calls `reconcile` again and again. A new order cuts a pass off before its next irreversible step. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { DistributionOrder, HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { DistributionOrder } from '../../../core/plan/orders.ts'
 import { problemOf } from '../datastore-problems.ts'
 import { FAST_PHASE_MS, POLL_BLOCKED_MS, POLL_UNHEALTHY_MS } from '../timing.ts'
 import { isTransient } from './transient-problems.ts'

@@ -1,6 +1,7 @@
 /** Turns the observation of one pass into facts, and tells whether they changed. */
 import { isDeepStrictEqual } from 'node:util'
-import type { DistributionFacts, HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { DistributionFacts } from '../../../core/plan/orders.ts'
 import { guarded, rethrow } from '../../../core/status/guard.ts'
 import { movedAside } from '../datastore-problems.ts'
 import type { DatastoreBackend, MemberOrder } from './backend.ts'

@@ -1,5 +1,5 @@
 /** Holds problems back until they last: most of those during a start vanish by themselves. */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { ANSWER_PATIENCE_MS, LEADER_PATIENCE_MS, PATIENCE_MS } from '../timing.ts'
 
 const OF_KUBERNETES: Readonly<Record<string, number>> = {

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { moveForeignAside, readIfExists, writeIfChanged } from '../kubernetes/managed-files.ts'
 import type { NodeRole } from '../kubernetes/paths.ts'

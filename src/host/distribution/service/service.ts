@@ -1,7 +1,7 @@
 /** What keeps k3s or k0s running: systemd, OpenRC, or muster itself. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { NodeRole } from '../kubernetes/paths.ts'
 import type { ExitReason } from './exit-reason.ts'

@@ -1,5 +1,5 @@
 /** Keeps one detached process running, with a back-off. */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { RESTART_MAX_MS, RESTART_MIN_MS, STABLE_MS } from '../timing.ts'
 import type { DetachedProcess, OnExit } from './detached.ts'

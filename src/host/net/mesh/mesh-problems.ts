@@ -1,5 +1,5 @@
 import { errorText } from '../../../core/base/error-text.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { IpRoute } from './network-survey.ts'
 
 export class MeshError extends Error {

@@ -4,7 +4,8 @@
  */
 import { networkInterfaces } from 'node:os'
 import type { NodeId } from '../../../core/base/ids.ts'
-import type { HostProblem, MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'

@@ -1,6 +1,6 @@
 import { hostname, networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import { ipOf } from './addresses/addresses.ts'
 import { addressesOn, isVirtualInterface } from './addresses/interfaces.ts'

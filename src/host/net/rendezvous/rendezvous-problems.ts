@@ -1,5 +1,5 @@
 /** Tells a person what the last visit to the DHT means. */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { RendezvousStatus, VisitResult } from './dht-visit.ts'
 import { groupByRendezvous } from './rendezvous-addresses.ts'
 

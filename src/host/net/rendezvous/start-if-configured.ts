@@ -1,5 +1,5 @@
 /** Loads the rendezvous code on demand, as few daemons need it. */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { RendezvousOptions } from './rendezvous.ts'
 
 export interface Rendezvous {

@@ -1,4 +1,4 @@
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 
 const OTHER = 'choose another free address with `muster config set address IP`'
 const KUBE_VIP =

@@ -5,8 +5,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import {

@@ -1,8 +1,9 @@
 /** What a daemon tells people beyond its status: any machine's logs, events and support archives. */
+
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { Token } from '../../../core/base/token.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import type { Notice } from '../../../core/status/notices.ts'
 import type { Log } from '../../base/log/log.ts'

@@ -2,7 +2,7 @@
  * Redacts secrets in facts and problems: failing programs' output goes into the plan, onto the page, to
  * webhooks.
  */
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { OsFacts } from '../../../core/plan/os.ts'
 import { Redactor } from './redactor.ts'
 

@@ -5,8 +5,8 @@
  */
 
 import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { type CommandAnswer, no, yes } from '../../../core/plan/commands.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
 import { endOf, idsOfSame, type Notice, noticesOf } from '../../../core/status/notices.ts'
 import type { HistoryEntry, StatusDocument } from '../../../core/status/status.ts'

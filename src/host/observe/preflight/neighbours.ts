@@ -1,4 +1,4 @@
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
 
 /** Beyond it, fresh certificates are not yet valid elsewhere. */

@@ -4,8 +4,8 @@
  */
 
 import type { NodeId } from '../../../core/base/ids.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
-import type { HostProblem } from '../../../core/plan/orders.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'

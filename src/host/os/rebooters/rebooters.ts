@@ -4,7 +4,7 @@
  * os.only_muster_reboots.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { HostProblem } from '../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { LocalControlPlane } from '../../distribution/control-plane.ts'
 import type { Shell } from '../shell.ts'

@@ -2,7 +2,7 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
-import type { HostProblem } from '../../../../src/core/plan/orders.ts'
+import type { HostProblem } from '../../../../src/core/base/problem.ts'
 import type { AgentStart, NetworkCommand } from './agent.ts'
 import { newKey } from './peers.ts'
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { HostProblem } from '../../../../src/core/plan/orders.ts'
+import type { HostProblem } from '../../../../src/core/base/problem.ts'
 import type { OsFacts } from '../../../../src/core/plan/os.ts'
 import { FactRedactor } from '../../../../src/host/observe/journal/fact-redactor.ts'
 import { encodingsOfText } from '../../../../src/host/observe/journal/known-secrets.ts'

@@ -3,8 +3,9 @@
  * one day.
  */
 import { X509Certificate } from 'node:crypto'
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { HostProblem, KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'
 import type { KubernetesPaths } from '../paths.ts'

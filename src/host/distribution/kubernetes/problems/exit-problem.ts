@@ -1,5 +1,6 @@
 import { assertNever } from '../../../../core/base/ids.ts'
-import type { HostProblem, KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../../core/base/problem.ts'
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { damagedData, noSpace, unwritable } from '../../datastore-problems.ts'
 import { type ExitReason, flagIn } from '../../service/exit-reason.ts'
 import { FAILURES_SHOWN } from '../../timing.ts'

@@ -1,5 +1,6 @@
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { HostProblem, KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import { DatastoreError, howToRejoin, RESTORE_HINT } from '../../datastore-problems.ts'
 import type { CidrOverlap } from '../machine/cidr-overlap.ts'

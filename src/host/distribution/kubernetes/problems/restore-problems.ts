@@ -1,5 +1,5 @@
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
-import type { HostProblem } from '../../../../core/plan/orders.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import { failure } from './kubernetes-problems.ts'
 

@@ -1,8 +1,8 @@
 /** Gets large files from their URL, another machine or a bundle. */
 import { stat } from 'node:fs/promises'
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { Artefact } from '../../../../core/file-sources.ts'
-import type { HostProblem } from '../../../../core/plan/orders.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
 import type { Content } from '../../../downloads/content.ts'
 import { notFetched } from '../problems/kubernetes-problems.ts'

@@ -1,8 +1,8 @@
 /** Downloads program and images while the old version runs, and offers them to other nodes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
-import type { HostProblem } from '../../../../core/plan/orders.ts'
 import { problemOf } from '../../datastore-problems.ts'
 import { POLL_BLOCKED_MS, UNPACK_AFTER_MS } from '../../timing.ts'
 import { artefactsOf } from './artefacts.ts'

@@ -1,5 +1,5 @@
 /** Closes connections of peers that broke the protocol, were revoked, or lack the new token. */
-import type { HostProblem } from '../../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { Connections } from '../connections/connections.ts'
 import type { Network } from '../network.ts'
 import type { Swarm } from '../swarm.ts'

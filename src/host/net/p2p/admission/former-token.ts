@@ -1,6 +1,6 @@
 /** Detects machines that missed a token rotation: a person must give them the new one. */
 import { setBounded } from '../../../../core/base/bounded-map.ts'
-import type { HostProblem } from '../../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../../core/base/problem.ts'
 
 /** A rejected machine keeps dialling. */
 const REMEMBERED_MS = 60_000

@@ -1,6 +1,6 @@
 /** Explains why mDNS can find nobody. */
 import { networkInterfaces } from 'node:os'
-import type { HostProblem } from '../../../../core/plan/orders.ts'
+import type { HostProblem } from '../../../../core/base/problem.ts'
 import { isLinkLocal, isLoopback } from '../addresses/addresses.ts'
 import { type Interfaces, isVirtualInterface } from '../addresses/interfaces.ts'
 import { MDNS_PORT } from './mdns-ipv6.ts'
