@@ -73,8 +73,8 @@ async function main(args: readonly string[]): Promise<number> {
   const options = parseOptions(args, randomInt(1, 1_000_000))
   const narrator = new Narrator(options.json ? process.stderr : process.stdout)
   cleanStale('nemesis')
-  const obstacle = whyNoNamespaces()
-  if (obstacle !== null) throw new Error(`the nemesis needs machines, and none can be made here: ${obstacle}`)
+  const reason = whyNoNamespaces()
+  if (reason !== null) throw new Error(`the nemesis needs machines, and none can be made here: ${reason}`)
   await installMissing('lab', (line) => narrator.say(line))
   // Without libfaketime only the clock fault is left out.
   await installMissing('nemesis', (line) => narrator.say(line)).catch((error: unknown) =>

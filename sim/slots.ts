@@ -171,7 +171,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       isOrdered: trial() === disk.rebooted,
       isLeaving: false,
       trialForMs: trial() === null ? 0 : world.now - bootedAt,
-      ailment: isOf(booted, 'sick') ? `${booted} is sick` : null,
+      failedCheck: isOf(booted, 'sick') ? `${booted} is sick` : null,
       fallback: disk.fallback,
       problem:
         isOf(wanted, 'missing') && order?.step.kind === 'stage' ? `${wanted} is nowhere to be had` : null,

@@ -113,7 +113,7 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'clone':
       return `meets its own key at ${event.address}`
     case 'addresses':
-    case 'findings':
+    case 'preflight':
     case 'adopt':
       return null
     default:

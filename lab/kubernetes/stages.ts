@@ -13,7 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { Fatal, log } from './log.ts'
 
-const Trouble = z.object({
+const Fault = z.object({
   do: z.enum(['crash', 'exit', 'hang', 'wait']),
   ms: z.number().nonnegative().default(0),
   words: z.string().default('told to fail'),
@@ -25,7 +25,7 @@ const Orders = z.object({
   promotes: z.boolean().default(true),
   /** The leader's controllers clean up after deleted nodes. */
   finishes: z.boolean().default(true),
-  stages: z.record(z.string(), Trouble).default({}),
+  stages: z.record(z.string(), Fault).default({}),
   api: z
     .object({ slowMs: z.number().nonnegative().default(0), refuse: z.array(z.string()).default([]) })
     .default({ slowMs: 0, refuse: [] }),
@@ -48,21 +48,21 @@ export class StartStages<Stage extends string = string> {
   }
 
   async pass(stage: Stage): Promise<void> {
-    const trouble = this.orders.stages[stage]
-    if (trouble === undefined || !this.#count(stage, trouble.times)) return
-    log('warning', `double: told to ${trouble.do} at ${stage}`)
-    switch (trouble.do) {
+    const fault = this.orders.stages[stage]
+    if (fault === undefined || !this.#count(stage, fault.times)) return
+    log('warning', `double: told to ${fault.do} at ${stage}`)
+    switch (fault.do) {
       case 'crash':
         process.kill(process.pid, 'SIGKILL')
         return
       case 'exit':
-        throw new Fatal(trouble.words)
+        throw new Fatal(fault.words)
       case 'hang':
         // The timer keeps the process alive.
         await new Promise(() => setInterval(() => undefined, 60_000))
         return
       case 'wait':
-        await sleep(trouble.ms)
+        await sleep(fault.ms)
     }
   }
 

@@ -89,7 +89,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'founding: founds beside a genesis in sight',
-    file: 'founding/obstacles.ts',
+    file: 'founding/refusal.ts',
     from: 'if (!(isFormed || isOrphan) || !isFresh(state, known, now)) continue',
     to: 'continue',
   },

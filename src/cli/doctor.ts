@@ -13,11 +13,7 @@ import {
   type CheckName,
   runCheck,
 } from '../host/observe/preflight/checks.ts'
-import {
-  checkEnvironment,
-  checkRendezvous,
-  type DoctorFinding,
-} from '../host/observe/preflight/environment.ts'
+import { type CheckResult, checkEnvironment, checkRendezvous } from '../host/observe/preflight/environment.ts'
 import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import {
@@ -104,7 +100,7 @@ function configuration(
   files: readonly string[],
   mayBeMember: boolean,
   env: Readonly<Record<string, string | undefined>>,
-): { readonly config: NodeConfig | null; readonly checked: readonly DoctorFinding[] } {
+): { readonly config: NodeConfig | null; readonly checked: readonly CheckResult[] } {
   const name = 'configuration'
   try {
     const config = readConfig({ files, env, flags: {}, mayBeMember })
@@ -121,7 +117,7 @@ function configuration(
 }
 
 /** The socket is as old as the daemon's reading of its files. */
-function changedFilesCheck({ sources, socketPath }: NodeConfig): DoctorFinding[] {
+function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
   const changedAt = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
   const startedAt = changedAt(socketPath)
   const later = sources.filter((file) => startedAt > 0 && changedAt(file) > startedAt)
@@ -138,7 +134,7 @@ function changedFilesCheck({ sources, socketPath }: NodeConfig): DoctorFinding[]
 const isOfToken = (code: string): boolean => code.includes('token')
 
 /** Never the token itself. */
-function tokenCheck({ token, settings, warnings }: NodeConfig): DoctorFinding {
+function tokenCheck({ token, settings, warnings }: NodeConfig): CheckResult {
   const { network, expect } = settings
   const pin = token.pin === null ? '' : `, pinned to cluster ${token.pin.slice(0, 12)}`
   return {
@@ -148,7 +144,7 @@ function tokenCheck({ token, settings, warnings }: NodeConfig): DoctorFinding {
   }
 }
 
-const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise<DoctorFinding[]> =>
+const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise<CheckResult[]> =>
   Promise.all(
     names.map(async (name) => {
       const { cluster, serverPreference } = config.settings
@@ -158,9 +154,9 @@ const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise
   )
 
 /** Problems of the path to one machine go under that machine, the rest under the cluster. */
-function clusterChecks({ nodes, cluster, problems }: StatusDocument): DoctorFinding[] {
+function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResult[] {
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
-  const ways = others.map((node): DoctorFinding => {
+  const ways = others.map((node): CheckResult => {
     const { name, path, alive } = node
     const isIts = ({ code, message }: HostProblem): boolean =>
       code.endsWith(`.${name}`) || (/^(firewall|mesh)\./.test(code) && wordsOf(message).includes(name))
@@ -180,7 +176,7 @@ const WAYS: Readonly<Record<StatusDocument['nodes'][number]['path'], string>> = 
   none: 'only TCP, no path in the mesh',
 }
 
-function linesOf({ name, about, problems }: DoctorFinding, terminal: Terminal): string[] {
+function linesOf({ name, about, problems }: CheckResult, terminal: Terminal): string[] {
   const isWell = !problems.some(({ severity }) => severity === 'error')
   const head = `${isWell ? terminal.good('ok') : terminal.bad('no')}  ${name}`
   return [

@@ -48,7 +48,7 @@ export interface NodeStart {
   readonly durable: Durable | null
   readonly distribution: DistributionFacts
   /** From a check before the start, so that a founding may begin at once. */
-  readonly findings?: readonly string[]
+  readonly preflight?: readonly string[]
 }
 
 export type Event =
@@ -81,7 +81,7 @@ export type Event =
   /** Null: this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: OsFacts | null }
   /** What would keep a cluster from forming on this machine. */
-  | { readonly kind: 'findings'; readonly codes: readonly string[] }
+  | { readonly kind: 'preflight'; readonly codes: readonly string[] }
   /** From the DHT, with unchecked signatures. */
   | { readonly kind: 'leader-records'; readonly records: readonly LeaderRecord[] }
   | {

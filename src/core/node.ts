@@ -58,7 +58,7 @@ import type { Effect, Event, NodeStart } from './events.ts'
 import { adoptMachine, blockIfForeign, tickClone } from './foreign-state.ts'
 import { foundingDeadlines, startFounding, tickFounding } from './founding/founding.ts'
 import { startJoining } from './founding/joining.ts'
-import { blocksFounding } from './founding/obstacles.ts'
+import { blocksFounding } from './founding/refusal.ts'
 import { tickServerLatency } from './founding/server-latency.ts'
 import { cloneFound, startClones } from './gossip/clones.ts'
 import {
@@ -96,7 +96,7 @@ import { startTurnTimes } from './rollouts/turns.ts'
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'
 import { problemDeadlines, tickProblems } from './status/problems.ts'
-import { startTroubles } from './status/troubles.ts'
+import { startSharedProblems } from './status/shared-problems.ts'
 
 export function start(
   crypto: Crypto,
@@ -131,7 +131,7 @@ export function start(
     latencies: new Map(),
     heard: new Map(),
     gossip: startGossip(now, durable.seq),
-    founding: { ...startFounding(now), obstacles: (given.findings ?? []).filter(blocksFounding) },
+    founding: { ...startFounding(now), problems: (given.preflight ?? []).filter(blocksFounding) },
     recover: startRecover(),
     joining: startJoining(now),
     membership: startMembership(now),
@@ -140,7 +140,7 @@ export function start(
     errand: startErrand(),
     errands: new Map(),
     clones: startClones(),
-    troubles: startTroubles(now),
+    sharedProblems: startSharedProblems(now),
     secrets: startSecrets(now),
     rollouts: { settings: startTurnTimes(), image: startTurnTimes(), command: startTurnTimes() },
     heartbeatChange: null,
@@ -249,8 +249,8 @@ function handleEvent(step: Step, event: Event): void {
     case 'os':
       takeOsFacts(step, event.facts)
       return
-    case 'findings':
-      state.founding.obstacles = event.codes.filter(blocksFounding)
+    case 'preflight':
+      state.founding.problems = event.codes.filter(blocksFounding)
       return
     case 'leader-records':
       handleLeaderRecords(step, event.records)

@@ -386,7 +386,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     hint: z.string().max(512).nullable(),
     later: z.boolean(),
   }),
-  // troubles.ts
+  // shared-problems.ts
   z.strictObject({
     kind: z.literal('trouble'),
     /** Null: the problem is gone. */

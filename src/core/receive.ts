@@ -30,7 +30,7 @@ import { handleJoin, handleJoinAnswer } from './membership/admission.ts'
 import { handleSecret, handleSecretAsk } from './membership/secrets.ts'
 import type { Message, MessageOf, NodeFacts } from './protocol.ts'
 import { handleAddressAnswer, handleAddressAsk, handleAddressRelease } from './shared-address/lease.ts'
-import { handleTrouble } from './status/troubles.ts'
+import { handleSharedProblem } from './status/shared-problems.ts'
 
 /** When the list is full, strangers are dropped first: anyone with the token can invent IDs. */
 export function noteAlive(step: Step, from: NodeId): void {
@@ -163,7 +163,7 @@ export function handleMessage(
       handleCommandAnswer(step, from, message)
       return
     case 'trouble':
-      handleTrouble(step, from, message)
+      handleSharedProblem(step, from, message)
       return
     case 'leave':
       handleLeave(step, from, message)

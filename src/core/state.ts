@@ -39,7 +39,7 @@ import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
 import type { TurnTimes } from './rollouts/turns.ts'
 import type { AddressState } from './shared-address/lease.ts'
-import type { TroubleState } from './status/troubles.ts'
+import type { SharedProblemsState } from './status/shared-problems.ts'
 
 /** Written whole, and fsynced before any message that depends on it is sent. */
 export const durableSchema = z.strictObject({
@@ -197,7 +197,7 @@ export interface NodeState extends StateOfEra {
   errand: ErrandState
   readonly errands: ErrandQueue
   readonly clones: CloneState
-  readonly troubles: TroubleState
+  readonly sharedProblems: SharedProblemsState
   readonly secrets: SecretsState
   /** A leader's timers. */
   readonly rollouts: Readonly<Record<RolloutKind, TurnTimes>>

@@ -3,7 +3,7 @@ import { NO_DATASTORE } from '../../sim/ordinary.ts'
 import { digest, millis } from '../../src/core/base/ids.ts'
 import { RECALL_MS } from '../../src/core/base/timing.ts'
 import type { Effect, NodeStart } from '../../src/core/events.ts'
-import { foundingObstacle } from '../../src/core/founding/obstacles.ts'
+import { foundingRefusal } from '../../src/core/founding/refusal.ts'
 import { mayPromise } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
 import { start, step } from '../../src/core/node.ts'
@@ -212,6 +212,6 @@ describe('a damaged state', () => {
     })
     expect(first.state.blocked).toMatchObject({ code: 'state.damaged', message: 'torn' })
     expect(mayPromise(first.state)).toBe(false)
-    expect(foundingObstacle(first.state, millis(0))).toBe('blocked')
+    expect(foundingRefusal(first.state, millis(0))).toBe('blocked')
   })
 })

@@ -113,7 +113,7 @@ async function endedOnTrial(role: 'server' | 'agent') {
   const sick = actorOf(stage, node)
   const slot = stage.slots.get(sick)
   if (slot === undefined) throw new Error('no slots')
-  slot.facts = { ...slot.facts, ailment: 'a check fails' }
+  slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
   stage.tell(sick, { kind: 'os', facts: slot.facts })
   expect(command(stage, leaderOf(stage), { verb: 'act-break', attempt })).toBe('ok')
   return { stage, sick, slot }
@@ -125,7 +125,7 @@ describe.for(['server', 'agent'] as const)('one %s that an image on trial makes 
     expect(steer(stage, 'rollback')).toBe('ok')
     stage.workUntil(() => stage.boots.length === 2)
     expect(slot.facts.booted.digest).toBe(OLD)
-    stage.tell(sick, { kind: 'os', facts: { ...slot.facts, ailment: null } })
+    stage.tell(sick, { kind: 'os', facts: { ...slot.facts, failedCheck: null } })
     stage.workUntil(() => osIn(stage)?.moved.length === 5)
     expect(osIn(stage)?.state).toBe('running')
   })
@@ -136,7 +136,7 @@ describe('a machine on trial whose turn a person ended, and that never becomes w
     const { stage, sick, slot } = await endedOnTrial('server')
     expect(steer(stage, 'resume')).toBe('ok')
     stage.workUntil(() => slot.facts.booted.digest === OLD)
-    slot.facts = { ...slot.facts, ailment: null }
+    slot.facts = { ...slot.facts, failedCheck: null }
     stage.tell(sick, { kind: 'os', facts: slot.facts })
     stage.workUntil(() => osIn(stage)?.state === 'halted')
     expect(osIn(stage)?.failed).toMatchObject([
@@ -148,7 +148,7 @@ describe('a machine on trial whose turn a person ended, and that never becomes w
     const { stage, sick, slot } = await endedOnTrial('server')
     expect(upgrade(stage, leaderOf(stage), 'good-2')).toBe('ok')
     stage.workUntil(() => slot.facts.booted.digest === OLD)
-    slot.facts = { ...slot.facts, ailment: null }
+    slot.facts = { ...slot.facts, failedCheck: null }
     stage.tell(sick, { kind: 'os', facts: slot.facts })
     stage.workUntil(() => osIn(stage)?.moved.length === 5)
     expect(slot.facts.booted.digest).toBe('good-2')
@@ -164,7 +164,7 @@ describe('a server that never booted the image, and is not well', () => {
     const server = actorOf(stage, leaderOf(stage).id)
     const slot = stage.slots.get(server)
     if (agent === undefined || slot === undefined) throw new Error('nobody rebooted')
-    slot.facts = { ...slot.facts, ailment: 'a check fails', isReversible: true }
+    slot.facts = { ...slot.facts, failedCheck: 'a check fails', isReversible: true }
     stage.tell(server, { kind: 'os', facts: slot.facts })
     stage.pass(3_000)
     expect(steer(stage, 'rollback')).toBe('ok')
@@ -181,7 +181,7 @@ describe('a server that falls back, and is as sick as it was before', () => {
   test('halts the rollout soon, and for what the image did', async () => {
     const stage = await slotted({ count: 5 })
     for (const [actor, slot] of stage.slots) {
-      slot.facts = { ...slot.facts, ailment: 'a check fails' }
+      slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
       stage.tell(actor, { kind: 'os', facts: slot.facts })
     }
     stage.bad.set('panics-1', 'it died')

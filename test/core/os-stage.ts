@@ -63,7 +63,7 @@ const FACTS: OsFacts = {
   isOrdered: true,
   isLeaving: false,
   trialForMs: 0,
-  ailment: null,
+  failedCheck: null,
   fallback: null,
   problem: null,
 }

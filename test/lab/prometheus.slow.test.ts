@@ -29,8 +29,8 @@ interface Panel {
 }
 const { panels } = JSON.parse(readFileSync(join(CONFIG, 'board.json'), 'utf8')) as { panels: Panel[] }
 
-/** In trouble of every kind, so that each figure is there. */
-class Troubled extends FakeDaemon {
+/** With problems of every kind, so that each figure is there. */
+class Unwell extends FakeDaemon {
   override metrics(): Promise<string> {
     const traffic = this.status().nodes.map(({ id }) => ({
       id: nodeId(id),
@@ -54,7 +54,7 @@ describe('a real Prometheus', () => {
   beforeAll(async () => {
     const port = await freePort()
     const page = startPageServer({
-      view: new Troubled(busyStatus()),
+      view: new Unwell(busyStatus()),
       port,
       listen: ['127.0.0.1'],
       log: () => undefined,
@@ -93,7 +93,7 @@ describe('a real Prometheus', () => {
   })
 
   it('finds nothing to blame in the figures', async () => {
-    const metrics = await new Troubled(busyStatus()).metrics()
+    const metrics = await new Unwell(busyStatus()).metrics()
     const { exitCode, stdout, stderr } = await execa('promtool', ['check', 'metrics'], {
       input: metrics,
       reject: false,
@@ -125,7 +125,7 @@ describe('a real Prometheus', () => {
     ])
   })
 
-  it('tells of one cluster’s trouble also where another one is well', async () => {
+  it('tells of one cluster’s problems also where another one is well', async () => {
     const series = (figure: string, job: string, value: number) => ({
       series: `${figure}{job="${job}", instance="${job}-1"}`,
       values: `${value}x30`,

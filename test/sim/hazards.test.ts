@@ -260,7 +260,11 @@ describe('the datastore', () => {
 })
 
 describe('a host whose commands', () => {
-  const trouble = (kind: 'mesh-hangs' | 'mesh-fails' | 'mesh-mute', machine: number, ms: number): Fault => ({
+  const meshFault = (
+    kind: 'mesh-hangs' | 'mesh-fails' | 'mesh-mute',
+    machine: number,
+    ms: number,
+  ): Fault => ({
     at: 0,
     machine,
     kind,
@@ -270,7 +274,7 @@ describe('a host whose commands', () => {
   test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
     '18: of the mesh come late (%s) is in the plan meanwhile, serves nobody, and is ready when they do',
     async (kind) => {
-      const story: Story = { expect: 3, machines: machines(3), faults: [trouble(kind, 1, 90_000)] }
+      const story: Story = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
       const meanwhile = await play({ ...story, calmAt: 90_000, endAt: 80_000 })
       const late = meanwhile.machine(1)
       expect(planOf(late).members).toHaveLength(3)
@@ -284,7 +288,7 @@ describe('a host whose commands', () => {
   )
 
   test('of the mesh hang keeps its peers, and learns of a newcomer when they go on', async () => {
-    const faults = [{ ...trouble('mesh-hangs', 1, 60_000), at: 40_000 }]
+    const faults = [{ ...meshFault('mesh-hangs', 1, 60_000), at: 40_000 }]
     const story: Story = {
       expect: 3,
       machines: [...machines(3), { startAt: 50_000 }],

@@ -204,8 +204,8 @@ export const SECRET_RETRY_MS = 1_000
 /** So that status can say since when. */
 export const PROBLEMS_MS = 5_000
 /** A blocked node repeats its problem for newcomers. */
-export const TROUBLE_REPEAT_MS = 10_000
-export const TROUBLE_GONE_MS = 30_000
+export const SHARED_PROBLEM_REPEAT_MS = 10_000
+export const SHARED_PROBLEM_GONE_MS = 30_000
 /** For lost servers, and removals under way. */
 export const MEMBERSHIP_MS = 500
 /** After a longer gap a server restarts its counts of others' silence. A reboot or update takes less. */

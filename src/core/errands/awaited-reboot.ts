@@ -1,10 +1,10 @@
 /**
  * A command that was to reboot its machine has ended well, and the machine is still up. Only that machine can
- * know, and it tells the others as its trouble (status/troubles.ts). Nothing is decided by it.
+ * know, and it shares that problem with the others (status/shared-problems.ts). Nothing is decided by it.
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { TROUBLE_GONE_MS } from '../base/timing.ts'
+import { SHARED_PROBLEM_GONE_MS } from '../base/timing.ts'
 import { ownAct } from '../locks/permits.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -34,6 +34,6 @@ export const rebootHint = (name: string, attempt: number): string =>
 
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
   if (id === state.id) return awaitedReboot(state, plan, now).length > 0
-  const told = state.troubles.others.get(id)
-  return plan.act?.node === id && told?.problem.code === NO_REBOOT && now - told.at < TROUBLE_GONE_MS
+  const told = state.sharedProblems.others.get(id)
+  return plan.act?.node === id && told?.problem.code === NO_REBOOT && now - told.at < SHARED_PROBLEM_GONE_MS
 }

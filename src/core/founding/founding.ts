@@ -27,7 +27,6 @@ import { acceptanceStatement, foundingQuorum, genesisIdOf } from '../plan/genesi
 import type { FoundingPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { type CandidacyCount, noteCandidacy, termToExceed } from './candidates.ts'
-import { type FoundingRefusal, foundingObstacle } from './obstacles.ts'
 import {
   highestAccepted,
   newGenesis,
@@ -37,6 +36,7 @@ import {
   provesAccepted,
   validPromise,
 } from './proposal.ts'
+import { type FoundingRefusal, foundingRefusal } from './refusal.ts'
 
 /** In memory only, so that a restart never proposes twice in one term. */
 interface Candidacy {
@@ -62,8 +62,8 @@ export interface FoundingState {
   /** When another node last stood, or proposed a genesis. */
   othersAt: Millis | null
   readonly stood: Map<NodeId, CandidacyCount>
-  /** Codes of findings that keep this machine out. */
-  obstacles: readonly string[]
+  /** Codes of the problems that keep this machine out. */
+  problems: readonly string[]
   /** This run accepted a genesis, so the disk is no older copy than that. */
   hasAccepted: boolean
 }
@@ -75,7 +75,7 @@ export const startFounding = (now: Millis): FoundingState => ({
   readySince: null,
   othersAt: null,
   stood: new Map(),
-  obstacles: [],
+  problems: [],
   hasAccepted: false,
 })
 
@@ -104,7 +104,7 @@ export function tickFounding(step: Step): void {
     founding.candidacy = null
     return
   }
-  if (foundingObstacle(state, now) !== null) {
+  if (foundingRefusal(state, now) !== null) {
     founding.candidacy = null
     founding.readySince = null
     return
@@ -269,7 +269,7 @@ const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean 
 function refusalFor(step: Step, from: NodeId, asked: Term, expect: number): FoundingRefusal | null {
   const { state, now } = step
   const { founders } = state.settings
-  const against = foundingObstacle(state, now)
+  const against = foundingRefusal(state, now)
   if (against !== null) return against
   if (expect !== state.settings.expect) return 'expect'
   if (founders !== null && !founders.includes(from)) return 'not-founder'
@@ -471,7 +471,7 @@ function collectAcceptance(step: Step, candidacy: Candidacy, node: NodeId, signa
 
 export function foundingDeadlines(state: NodeState, now: Millis): Deadline[] {
   const { candidacy } = state.founding
-  if (state.genesisId !== null || foundingObstacle(state, now) !== null) return []
+  if (state.genesisId !== null || foundingRefusal(state, now) !== null) return []
   if (candidacy === null) return [{ at: standingDue(state, now) ?? NEVER, why: 'standing as candidate' }]
   const deadlines = [{ at: candidacy.retryAt, why: 'asking founders again' }]
   const { quorumAt, promises, proposal } = candidacy

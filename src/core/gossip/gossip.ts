@@ -145,7 +145,7 @@ export const workShare = ({ durable }: NodeState, members: number): number =>
 export function mayPromise(state: NodeState): boolean {
   return (
     state.blocked === null &&
-    state.founding.obstacles.length === 0 &&
+    state.founding.problems.length === 0 &&
     state.genesisId === null &&
     state.settings.pin === null &&
     !state.distribution.dataPresent

@@ -6,7 +6,7 @@ import type { NodeState } from '../state.ts'
 export function isMachineHealthy(state: NodeState): boolean {
   return (
     state.blocked === null &&
-    (state.os.facts?.ailment ?? null) === null &&
+    (state.os.facts?.failedCheck ?? null) === null &&
     state.mesh.up &&
     state.meshed &&
     state.replication.leader !== null &&
@@ -21,5 +21,5 @@ export function healthFault(state: NodeState, plan: Plan): string {
       ? 'it sees no leader'
       : 'it reaches no other machine'
   if (!isDistributed(state)) return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
-  return state.os.facts?.ailment ?? 'it was not healthy for long enough'
+  return state.os.facts?.failedCheck ?? 'it was not healthy for long enough'
 }

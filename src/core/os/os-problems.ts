@@ -89,11 +89,11 @@ function own(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   if (facts === null) return []
   const problems = unprepared(state, plan)
   const isBack = plan.os?.isBack === true && bootsWantedImage(plan.os, facts.booted)
-  if (facts.ailment !== null) {
+  if (facts.failedCheck !== null) {
     problems.push({
       code: 'os.unhealthy',
       severity: 'warning',
-      message: `a check in os.health fails: ${facts.ailment}`,
+      message: `a check in os.health fails: ${facts.failedCheck}`,
       hint:
         facts.trial === null
           ? 'fix what it checks, or correct os.health; until then rollouts do not count this machine as done'

@@ -210,7 +210,7 @@ export interface OsFacts {
   readonly isLeaving: boolean
   readonly trialForMs: number
   /** The user's own check that fails. */
-  readonly ailment: string | null
+  readonly failedCheck: string | null
   readonly fallback: { readonly attempt: number; readonly reason: string } | null
   readonly problem: string | null
 }

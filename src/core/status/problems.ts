@@ -38,7 +38,7 @@ import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
-import { tickTroubles, troublesOfOthers } from './troubles.ts'
+import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
@@ -55,7 +55,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
   config: ofMember((state, plan) => configDiffers(state.settings, plan)),
   clones: cloneProblems,
-  others: troublesOfOthers,
+  others: problemsOfOthers,
   datastore: distributionProblems,
   rollouts: (state, now) => {
     const plan = planOf(state)
@@ -224,8 +224,8 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
         hint: 'check that TCP passes in both directions between all machines, and that none of them is blocked (`muster status` there)',
       }
     case 'held':
-      // This machine's own obstacles are problems already.
-      if (state.founding.obstacles.length > 0) return null
+      // This machine's own problems are shown already.
+      if (state.founding.problems.length > 0) return null
       return {
         code: 'founding.held',
         severity: 'warning',
@@ -412,7 +412,7 @@ export function tickProblems(step: Step): void {
   if (now < state.problemsAt) return
   state.problemsAt = after(step, PROBLEMS_MS)
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
-  guarded(onBug, 'status.troubles', () => tickTroubles(step), undefined)
+  guarded(onBug, 'status.troubles', () => tickSharedProblems(step), undefined)
   guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
 }
 

@@ -88,13 +88,13 @@ export function pathText({ alive, path, rttMs, relay }: StatusNode): string {
   const by = relay?.via == null ? [] : [`via ${relay.via}`]
   const isOverTcp = relay !== undefined && (relay.via === null || relay.udp === false)
   const way = relay === undefined ? [path] : [...by, ...(isOverTcp ? ['over TCP'] : [])]
-  const obstacle = relay?.obstacle ?? null
-  return [...way, rttMs === undefined ? [] : `${rttMs} ms`, obstacle === null ? [] : OBSTACLES[obstacle]]
+  const reason = relay?.obstacle ?? null
+  return [...way, rttMs === undefined ? [] : `${rttMs} ms`, reason === null ? [] : RELAY_REASONS[reason]]
     .flat()
     .join(', ')
 }
 
-const OBSTACLES = {
+const RELAY_REASONS = {
   blocked: 'UDP blocked',
   'ip-version': 'no common IP version',
   routers: 'routers let nothing in',

@@ -53,7 +53,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
     wallMs: Date.now(),
     durable,
     distribution: redactor.facts(parts.distribution.facts()),
-    findings: first.problems.map(({ code }) => code),
+    preflight: first.problems.map(({ code }) => code),
   }
   const driver =
     start.damaged === null
@@ -67,7 +67,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
     status: driver.status,
     planned: () => driver.settings()?.settings ?? null,
     traffic: () => parts.mesh.traffic(),
-    onFindings: (codes) => driver.handle({ kind: 'findings', codes }),
+    onProblems: (codes) => driver.handle({ kind: 'preflight', codes }),
     log: log.write,
   })
   opened.defer(preflight.stop)

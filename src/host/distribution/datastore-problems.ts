@@ -99,12 +99,12 @@ export const noEtcd = (binary: string): DatastoreError =>
     '`apt-get install etcd-server && systemctl disable --now etcd`',
   )
 
-export const etcdNotFetched = (obstacle: Pick<HostProblem, 'message' | 'hint'> | null): DatastoreError =>
+export const etcdNotFetched = (cause: Pick<HostProblem, 'message' | 'hint'> | null): DatastoreError =>
   new DatastoreError({
     code: 'datastore.not-fetched',
-    severity: obstacle === null ? 'warning' : 'error',
-    message: obstacle?.message ?? 'muster is downloading etcd',
-    hint: obstacle?.hint ?? 'wait for the download to finish',
+    severity: cause === null ? 'warning' : 'error',
+    message: cause?.message ?? 'muster is downloading etcd',
+    hint: cause?.hint ?? 'wait for the download to finish',
   })
 
 export const notAnEtcdRelease = (why: string): DatastoreError =>

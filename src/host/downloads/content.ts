@@ -35,7 +35,7 @@ export interface EnsureOptions {
 
 export interface Content {
   join(network: ContentNetwork): Promise<void>
-  /** Keeps trying; obstacles are in `progress` and {@link problems}. */
+  /** Keeps trying; what fails is in `progress` and {@link problems}. */
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** For peers too. */
   adoptLocal(path: string): Promise<Artefact>

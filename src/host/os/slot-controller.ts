@@ -155,7 +155,7 @@ export class SlotController {
       isOrdered: isTrial && turn.isOrdered,
       isLeaving,
       trialForMs: isTrial ? Math.round(upMs()) : 0,
-      ailment: health.failure(),
+      failedCheck: health.failure(),
       fallback:
         turn.kind === 'refused' || turn.kind === 'fallen'
           ? { attempt: turn.attempt, reason: turn.reason }

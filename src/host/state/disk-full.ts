@@ -56,7 +56,7 @@ function subjectOf(event: Event): string | null {
     case 'distribution':
     case 'address':
     case 'os':
-    case 'findings':
+    case 'preflight':
     case 'clone':
       return event.kind
     default:

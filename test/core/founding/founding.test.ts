@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/ordinary.ts'
 import { term } from '../../../src/core/base/ids.ts'
 import { TERM_JUMP_MAX } from '../../../src/core/base/timing.ts'
-import { foundingObstacle } from '../../../src/core/founding/obstacles.ts'
 import { highestAccepted } from '../../../src/core/founding/proposal.ts'
+import { foundingRefusal } from '../../../src/core/founding/refusal.ts'
 import { foundingQuorum } from '../../../src/core/plan/genesis.ts'
 import type { Message, MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, cast, genesisIn, logged, sent, statusIn } from '../cast.ts'
@@ -163,7 +163,7 @@ describe('a founding', () => {
     const stage = await cast({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     stage.pass(60_000)
     expect(geneses(stage).size).toBe(0)
-    expect(foundingObstacle(stage.actor(2).state, stage.now)).toBe('pinned')
+    expect(foundingRefusal(stage.actor(2).state, stage.now)).toBe('pinned')
   })
 
   test('nobody founds beside the data of a datastore', async () => {
@@ -175,7 +175,7 @@ describe('a founding', () => {
     })
     stage.pass(120_000)
     expect(geneses(stage).size).toBe(0)
-    expect(foundingObstacle(stage.actor(0).state, stage.now)).toBe('datastore')
+    expect(foundingRefusal(stage.actor(0).state, stage.now)).toBe('datastore')
   })
 })
 

@@ -251,7 +251,7 @@ describe('a proposal', () => {
     stage.hear(acceptor, third.id, message)
     expect(refused(acceptor)).toHaveLength(2)
     expect(acceptor.state.durable.founding).toBe(founding)
-    acceptor.state.founding.obstacles = ['datastore.port-taken']
+    acceptor.state.founding.problems = ['datastore.port-taken']
     stage.hear(acceptor, candidate.id, message)
     expect(sent(acceptor, 'founding.refused').at(-1)?.reason).toBe('blocked')
     expect(sent(acceptor, 'accepted')).toEqual([])

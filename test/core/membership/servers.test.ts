@@ -176,7 +176,7 @@ describe('what a leader sees of the servers', () => {
     expect(serversChange(step, { ...plan, settings })).toBe(`${nameOf(server.id)} to be removed`)
     state.heartbeats.view.datastore = view({ members: seen([other.id]) })
     expect(serversChange(step, { ...plan, settings })).toBe('the servers to be complete again')
-    // Other obstacles may last, and others go on meanwhile.
+    // Other problems may last, and others go on meanwhile.
     state.heartbeats.view.datastore = view({ members: seen([]), healthy: false })
     expect(serversChange(step, { ...plan, settings })).toBeNull()
   })

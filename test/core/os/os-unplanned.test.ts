@@ -53,11 +53,11 @@ describe('in a cluster that had no rollout', () => {
   test('an image on trial is kept once it is well, and named until then', async () => {
     const stage = await slotted({ count: 3 })
     const server = stage.actor(1)
-    tell(stage, server, { trial: 7, ailment: 'no' })
+    tell(stage, server, { trial: 7, failedCheck: 'no' })
     stage.pass(2 * OS_STEADY_MS)
     expect(stepOf(server)).toEqual({ kind: 'wait' })
     expect(osProblems(server.state, stage.now).map(({ code }) => code)).toContain('os.stray-trial')
-    tell(stage, server, { ailment: null })
+    tell(stage, server, { failedCheck: null })
     stage.pass(2 * OS_STEADY_MS)
     expect(stepOf(server)).toEqual({ kind: 'confirm', attempt: 7 })
   })

@@ -150,13 +150,13 @@ describe('an upgrade of five machines', () => {
     if (sick === undefined) throw new Error('nobody rebooted')
     const facts = stage.slots.get(sick)?.facts
     if (facts === undefined) throw new Error('no slots')
-    stage.tell(sick, { kind: 'os', facts: { ...facts, ailment: 'a check fails' } })
+    stage.tell(sick, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
     stage.pass(40_000)
     expect(osOrderOf(sick)?.step).toEqual({ kind: 'wait' })
     stage.pass(30_000)
     expect(osOrderOf(sick)?.step).toMatchObject({ kind: 'rollback', reason: expect.stringMatching(/check/) })
     const slot = stage.slots.get(sick)
-    if (slot !== undefined) slot.facts = { ...slot.facts, ailment: null }
+    if (slot !== undefined) slot.facts = { ...slot.facts, failedCheck: null }
     stage.workUntil(() => osIn(stage)?.state === 'halted')
     expect(bootedBy(stage, sick)).toBe('good-0')
     expect(planIn(leaderOf(stage)).plan.act).toBeNull()

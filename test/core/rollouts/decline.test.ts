@@ -20,10 +20,10 @@ test('a server that is not well keeps its turn: what it is to change may be what
   stage.workUntil(() => holderNow() !== undefined)
   const holder = holderNow()
   if (holder === undefined) throw new Error('nobody has a turn')
-  hostSays(stage, holder, { ailment: 'its own check fails' })
+  hostSays(stage, holder, { failedCheck: 'its own check fails' })
   stage.pass(3 * DECLINE_MS)
   expect(holder.disk?.declined).toBeNull()
-  hostSays(stage, holder, { ailment: null })
+  hostSays(stage, holder, { failedCheck: null })
   stage.until(() => holder.disk?.declined !== null)
 })
 
@@ -64,7 +64,7 @@ test('a server that gave its turn back asks to give up an image that a power cut
   const { plan } = planIn(server)
   const declined = { era: plan.era, attempt: plan.act?.attempt ?? 0 }
   server.state.durable = { ...server.state.durable, declined }
-  hostSays(stage, server, { ailment: 'its own check fails' })
+  hostSays(stage, server, { failedCheck: 'its own check fails' })
   stage.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })
@@ -76,7 +76,7 @@ test('an image that fails is given up at any hour', async () => {
   stage.workUntil(() => stage.boots.length === 1)
   const [server] = stage.boots
   if (server === undefined) throw new Error('nobody booted')
-  hostSays(stage, server, { ailment: 'its own check fails', isOpen: false })
+  hostSays(stage, server, { failedCheck: 'its own check fails', isOpen: false })
   stage.pass(healthDeadlineMs + OS_STEADY_MS)
   expect(osOrderOf(server)?.step.kind).toBe('rollback')
 })

@@ -166,9 +166,9 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     if (release === null || action === 'stop') return true
     const { loop } = this.#reconciler
     release.want(() => loop.wake())
-    const { obstacle } = release
-    if (obstacle !== null && (action === 'reset' || !this.service.isRunning)) loop.addProblem(obstacle)
-    return obstacle === null
+    const { problem } = release
+    if (problem !== null && (action === 'reset' || !this.service.isRunning)) loop.addProblem(problem)
+    return problem === null
   }
 
   async desired(order: EtcdOrder): Promise<EtcdMemberConfig> {

@@ -39,13 +39,13 @@ export class EtcdRelease {
     this.#library = library
   }
 
-  /** @param onChange called when etcd is here, or the obstacle has changed */
+  /** @param onChange called when etcd is here, or the problem has changed */
   want(onChange: () => void): void {
     const isDue = !this.#isGetting && performance.now() - this.#failedAt > POLL_BLOCKED_MS
     if (isDue && !existsSync(this.binary)) void this.#get(onChange)
   }
 
-  get obstacle(): HostProblem | null {
+  get problem(): HostProblem | null {
     return existsSync(this.binary) ? null : etcdNotFetched(this.#problem).problem
   }
 

@@ -6,7 +6,7 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import { API_PORT } from './paths.ts'
 import { notReady, serverUnreachable } from './problems/kubernetes-problems.ts'
 
-interface Findings {
+interface Observations {
   readonly observed: ClusterObservation
   readonly isRunning: boolean
   readonly silent: readonly string[]
@@ -30,16 +30,16 @@ export function isReady(order: KubernetesOrder, observed: ClusterObservation, ha
   return isHealthy(order, observed) && apiReady && isNode
 }
 
-export function readinessProblems(order: KubernetesOrder, findings: Findings): HostProblem[] {
+export function readinessProblems(order: KubernetesOrder, observations: Observations): HostProblem[] {
   if (order.action === 'stop') return []
   // A full datastore still reads, so the API server calls itself ready.
-  const full = findings.observed.isFull ? [spaceAlarm(order.kind)] : []
-  return [...full, ...whyNotReady(order, { ...findings, told: [...findings.told, ...full] })]
+  const full = observations.observed.isFull ? [spaceAlarm(order.kind)] : []
+  return [...full, ...whyNotReady(order, { ...observations, told: [...observations.told, ...full] })]
 }
 
 function whyNotReady(
   order: KubernetesOrder,
-  { observed, isRunning, silent, told, hasNode }: Findings,
+  { observed, isRunning, silent, told, hasNode }: Observations,
 ): HostProblem[] {
   const isMember = order.role === 'server' && order.action === 'run' && !order.settings.external
   // Without a quorum k3s crashes in a loop. The silent members explain that better than its output.

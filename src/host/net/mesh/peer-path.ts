@@ -94,7 +94,7 @@ export class PeerPath {
   #candidates: readonly string[] = []
   #tunnel: PeerTunnel | null = null
   #punching: HolePunching | null = null
-  #obstacle: RelayFacts['obstacle'] = null
+  #whyRelayed: RelayFacts['obstacle'] = null
   /** For round trips: the same object while the path's kind stays. */
   #way: { readonly address: string }
   #session: string | null
@@ -160,7 +160,7 @@ export class PeerPath {
     if (before?.path !== kind) this.#way = { address: this.peer.address }
     this.#candidates = candidates
     this.#health = health
-    if (kind !== 'relayed') this.#obstacle = null
+    if (kind !== 'relayed') this.#whyRelayed = null
     const route = this.#routeOf(kind, seen?.endpoint ?? null, step.why)
     this.recordRoute(route)
     this.#mtu.saw(route, seen?.sentBytes ?? 0)
@@ -194,7 +194,7 @@ export class PeerPath {
     // Else WireGuard's port is closed here.
     const between = via === null || via === RENDEZVOUS ? null : this.#shared.kindOf(via)
     const isOpen = udp && (between === null || between === 'direct')
-    const obstacle = this.#obstacle === 'blocked' ? blockedBy(via, isOpen) : this.#obstacle
+    const obstacle = this.#whyRelayed === 'blocked' ? blockedBy(via, isOpen) : this.#whyRelayed
     return { id, path: kind, rttMs, relay: { via, udp, rttMs, obstacle } }
   }
 
@@ -251,7 +251,7 @@ export class PeerPath {
     if (kind !== 'relayed') return { by: kind, endpoint, via: null, why, obstacle: null }
     const by = this.#line?.isByUdp === true ? 'relay' : 'tcp'
     const via = this.#shared.network?.routeTo(this.peer.id)?.via ?? null
-    return { by, endpoint, via, why, obstacle: this.#obstacle }
+    return { by, endpoint, via, why, obstacle: this.#whyRelayed }
   }
 
   #report(kind: PathKind, seen: WireguardPeer | null): void {
@@ -325,7 +325,7 @@ export class PeerPath {
     const isSymmetric = [null, id].some((machine) => this.#shared.natOf(machine) === 'symmetric')
     const own = addressesOn((name) => name !== this.#ports.interfaceName && !isVirtualOrTunnel(name))
     const isApart = !heard && !haveCommonIpVersion(this.#candidates, own)
-    this.#obstacle = isApart ? 'ip-version' : isSymmetric ? 'symmetric-nat' : heard ? 'one-way' : 'blocked'
+    this.#whyRelayed = isApart ? 'ip-version' : isSymmetric ? 'symmetric-nat' : heard ? 'one-way' : 'blocked'
     this.#ports.count(direct ? 'mesh.search.direct' : 'mesh.search.vain')
     this.#ports.log('debug', 'mesh.search', { id, direct, heard })
     this.#ports.onNews()

@@ -1,7 +1,7 @@
 /** What differs between k3s and k0s when muster reads back what became of a manifest. */
 import type { Requester } from './cluster-objects.ts'
 import type { ManifestContent } from './manifest-content.ts'
-import type { Finding } from './refusals.ts'
+import type { Verdict } from './refusals.ts'
 
 /** One look at a manifest whose present text lies in this server's folder. */
 export interface Look {
@@ -21,7 +21,7 @@ export interface Look {
   touch(): Promise<void>
 }
 
-export type ReadApplier = (look: Look) => Promise<Finding>
+export type ReadApplier = (look: Look) => Promise<Verdict>
 
 /** More refusals than these are not read by anybody, and each is a request. */
 export const DRY_RUNS_MAX = 20

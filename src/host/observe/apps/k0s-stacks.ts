@@ -5,14 +5,14 @@
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
 import { ClusterObjects, type Requester, type StoredObject } from './cluster-objects.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
-import type { Finding } from './refusals.ts'
+import type { Verdict } from './refusals.ts'
 
 const STACK = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
 /** k0s begins a second after a change, and waits up to five for each new kind. */
 const PATIENCE_MS = 8_000
 
-export async function readStack(look: Look): Promise<Finding> {
+export async function readStack(look: Look): Promise<Verdict> {
   const { objects, fault } = await look.content()
   if (fault !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
   const cluster = new ClusterObjects(look.api, null)

@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
 import { ClusterObjects, getOrNull, type Requester } from './cluster-objects.ts'
-import type { Finding } from './refusals.ts'
+import type { Verdict } from './refusals.ts'
 
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS = 'addon.k3s.cattle.io/gvks'
@@ -34,7 +34,7 @@ const eventsSchema = z.object({
     .nullish(),
 })
 
-export async function readAddon(look: Look): Promise<Finding> {
+export async function readAddon(look: Look): Promise<Verdict> {
   const addon = await getOrNull(look.api, `${ADDONS}/${look.owner}`, addonSchema)
   if (addon?.spec.checksum === look.sha256) return { kind: 'applied' }
   const isSilent = look.stalledMs('') >= EVENT_PATIENCE_MS

@@ -4,7 +4,7 @@ import { REASON_MAX } from './app-report.ts'
 import { isMap, type ManifestContent, type WantedObject } from './manifest-content.ts'
 
 /** What an applier was seen to have done with the present text. */
-export type Finding =
+export type Verdict =
   | { readonly kind: 'applied' }
   /** The reason is in Kubernetes' words, so it may quote the text. Null: none is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null }

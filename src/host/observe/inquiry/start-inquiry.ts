@@ -22,7 +22,7 @@ import type { DaemonPaths } from '../left-running.ts'
 import { startNotices } from '../notices/delivery.ts'
 import type { Webhook } from '../notices/webhook.ts'
 import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../preflight/checks.ts'
-import { checkEnvironment, type DoctorFinding } from '../preflight/environment.ts'
+import { type CheckResult, checkEnvironment } from '../preflight/environment.ts'
 import { deliveredByOthers } from './delivered-events.ts'
 import { type InquiryRouter, startInquiryRouter } from './inquiry-router.ts'
 import type { AnswerInquiry } from './protocol.ts'
@@ -86,7 +86,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     log: log.write,
     onBug: parts.onBug,
   })
-  const checks = async (): Promise<DoctorFinding[]> => {
+  const checks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
     const names = CHECKS_BESIDE_MESH.map(async (name) => {
       const problems = await runCheck(name, { ...config, cluster, mayServe: true })

@@ -10,7 +10,7 @@ import type { HistoryEntry, StatusDocument } from '../../../core/status/status.t
 import type { Journal, JournalQuery } from '../journal/journal.ts'
 import type { LogLine } from '../journal/log-line.ts'
 import type { Redactor } from '../journal/redactor.ts'
-import type { DoctorFinding } from '../preflight/environment.ts'
+import type { CheckResult } from '../preflight/environment.ts'
 
 /** Some hours with a problem, in a few hundred kilobytes. */
 const LINES = 5_000
@@ -30,7 +30,7 @@ export interface SupportFilesOptions {
   readonly history: readonly HistoryEntry[]
   readonly events: readonly Notice[]
   readonly paths: () => object
-  readonly checks: () => Promise<readonly DoctorFinding[]>
+  readonly checks: () => Promise<readonly CheckResult[]>
   readonly settings: () => Readonly<Record<string, string>>
   readonly journal: Pick<Journal, 'read'>
   readonly censor: Redactor

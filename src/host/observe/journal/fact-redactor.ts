@@ -34,10 +34,10 @@ export class FactRedactor {
   }
 
   osFacts(facts: OsFacts): OsFacts {
-    const { ailment, fallback, problem } = facts
+    const { failedCheck, fallback, problem } = facts
     return {
       ...facts,
-      ailment: ailment && this.#censor.redact(ailment),
+      failedCheck: failedCheck && this.#censor.redact(failedCheck),
       fallback: fallback && { ...fallback, reason: this.#censor.redact(fallback.reason) },
       problem: problem && this.#censor.redact(problem),
     }

@@ -1,5 +1,5 @@
 /**
- * Obstacles that a machine finds before the founding. Checks change nothing, and report the same problem as
+ * Problems that a machine finds before the founding. Checks change nothing, and report the same problem as
  * the part that would fail later.
  */
 import { createSocket } from 'node:dgram'

@@ -10,7 +10,7 @@ import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
 import { probeTcp } from '../../net/reachability.ts'
 import type { PreflightConfig } from './checks.ts'
 
-export interface DoctorFinding {
+export interface CheckResult {
   readonly name: string
   readonly about: string
   readonly problems: readonly HostProblem[]
@@ -30,7 +30,7 @@ const REAL: KernelFiles = { root: '/', now: Date.now }
 export async function checkEnvironment(
   { cluster, peers }: EnvironmentOptions,
   { root, now }: KernelFiles = REAL,
-): Promise<DoctorFinding[]> {
+): Promise<CheckResult[]> {
   return [
     { name: 'kernel', about: release(), problems: kernelProblems(cluster, root) },
     { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
@@ -83,7 +83,7 @@ function clockProblems(root: string, now: number): HostProblem[] {
 // --- peers -------------------------------------------------------------------------------------------------
 
 /** UDP reveals nothing until muster runs on both sides; then the daemons check it. */
-async function checkPeer(text: string): Promise<DoctorFinding> {
+async function checkPeer(text: string): Promise<CheckResult> {
   const { host, port } = endpointOf(parseAddress(text))
   const name = `way to ${text}`
   const answer = await probeTcp(host, port)
@@ -106,7 +106,7 @@ async function checkPeer(text: string): Promise<DoctorFinding> {
 export async function checkRendezvous(wanted: {
   readonly rendezvous: readonly string[]
   readonly rendezvousProtocol: string
-}): Promise<DoctorFinding[]> {
+}): Promise<CheckResult[]> {
   if (wanted.rendezvous.length === 0) return []
   const { testRendezvous } = await import('../../net/rendezvous/dht-visit.ts')
   const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol)

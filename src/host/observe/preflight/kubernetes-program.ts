@@ -12,7 +12,7 @@ import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/path
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
 import { findProgram } from '../../distribution/kubernetes/program/program.ts'
 import { type DaemonPaths, distributionPaths } from '../left-running.ts'
-import type { DoctorFinding } from './environment.ts'
+import type { CheckResult } from './environment.ts'
 
 const PATHS = { k3s: placesOfK3s, k0s: placesOfK0s }
 
@@ -40,7 +40,7 @@ export function existingKubernetes(
 /** Empty if muster downloads the program, or a cluster ran here before, whose own settings count. */
 export async function checkKubernetesProgram(
   config: DaemonPaths & { readonly settings: Settings },
-): Promise<DoctorFinding[]> {
+): Promise<CheckResult[]> {
   const { distribution: kind, k3s: settings } = config.settings.cluster
   if (!isKubernetes(kind) || settings === null || settings.artefacts.length > 0) return []
   const { kubernetes, runDirectory } = distributionPaths(config)

@@ -5,9 +5,9 @@ import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { formatAddress, ipOf, parseAddress, portOf } from '../../net/p2p/addresses/addresses.ts'
 import { listenError } from '../../net/p2p/addresses/listen-error.ts'
-import type { DoctorFinding } from './environment.ts'
+import type { CheckResult } from './environment.ts'
 
-export async function checkListenAddresses(listen: readonly string[]): Promise<DoctorFinding> {
+export async function checkListenAddresses(listen: readonly string[]): Promise<CheckResult> {
   const addresses = listen.map((text) => parseAddress(text))
   const problems: HostProblem[] = []
   // In a row: some systems take `::` and `0.0.0.0` for the same.

@@ -1,5 +1,5 @@
 /**
- * Machines tell each other what gets lost between them and, before the founding, their obstacles. Newer
+ * Machines tell each other what gets lost between them and, before the founding, their problems. Newer
  * releases' fields are ignored.
  */
 import type { Stream } from '@libp2p/interface'

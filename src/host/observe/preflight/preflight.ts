@@ -1,5 +1,5 @@
 /**
- * Finds obstacles until this machine is ready, on itself and on the paths to others. The core decides which
+ * Finds problems until this machine is ready, on itself and on the paths to others. The core decides which
  * delay the founding. Later it only watches for networks that use the mesh's range.
  */
 
@@ -54,7 +54,7 @@ export interface PreflightOptions {
   readonly status: () => StatusDocument
   readonly planned: () => ClusterSettings | null
   readonly traffic: () => Promise<readonly PeerTraffic[]>
-  readonly onFindings: (codes: readonly string[]) => void
+  readonly onProblems: (codes: readonly string[]) => void
   readonly log: WriteLog
   readonly routes?: () => string
 }
@@ -68,7 +68,7 @@ export interface Preflight {
 }
 
 export function startPreflight(options: PreflightOptions): Preflight {
-  const { prospect, first, status, planned, traffic, onFindings, log, routes = readKernelRoutes } = options
+  const { prospect, first, status, planned, traffic, onProblems, log, routes = readKernelRoutes } = options
   const isFounded = (): boolean => planned() !== null
   const { meshPort, interfaceName } = prospect
   const hasMesh = prospect.cluster.vpnMode !== 'none'
@@ -88,7 +88,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
       if (!own.some((known) => known.code === code)) log('warn', 'preflight.problem', { code, message })
     own = found
   }
-  const tell = (more: readonly string[] = []): void => onFindings([...own.map(({ code }) => code), ...more])
+  const tell = (more: readonly string[] = []): void => onProblems([...own.map(({ code }) => code), ...more])
   const look = async (): Promise<void> => {
     const found = isFounded() ? null : await runChecks(prospect)
     routesThen = found?.routes ?? routesThen
@@ -110,11 +110,11 @@ export function startPreflight(options: PreflightOptions): Preflight {
     take([...own.filter((problem) => !isOfRanges(problem)), ...found])
     tell()
   }
-  const obstacles = (): readonly HostProblem[] => (isFounded() ? [] : own)
+  const beforeFounding = (): readonly HostProblem[] => (isFounded() ? [] : own)
 
   const reportFor = (peer: NodeId): NeighbourReport => {
     const { self, cluster } = status()
-    const problems = obstacles().map(({ code, message, hint }) => ({
+    const problems = beforeFounding().map(({ code, message, hint }) => ({
       code: code.slice(0, 40),
       message: message.slice(0, 400),
       hint: hint.slice(0, 400),
@@ -195,7 +195,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
   take(first.problems)
   return {
     problems: () => [
-      ...obstacles(),
+      ...beforeFounding(),
       ...later,
       ...neighbours.problems(performance.now(), meshPort, interfaceName),
     ],

@@ -62,7 +62,7 @@ export const unreadable = (engine: string, { message, hint }: SlotError): OsFact
   isOrdered: false,
   isLeaving: false,
   trialForMs: 0,
-  ailment: null,
+  failedCheck: null,
   fallback: null,
   problem: `its slots cannot be read: ${message}; ${hint}`,
 })

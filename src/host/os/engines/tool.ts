@@ -30,7 +30,7 @@ export interface SlotTool {
   readonly name: string
   readonly declares: EngineTraits
   facts(): Promise<ToolFacts>
-  /** Before this machine's turn: downloads without staging, or reports obstacles. */
+  /** Before this machine's turn: downloads without staging, or reports problems. */
   prefetch?(target: StageTarget): Promise<void>
   /** @returns null if the target runs already */
   stage(target: StageTarget): Promise<string | null>

@@ -142,7 +142,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
       const isGone = !isProcessAlive(process)
       const code = codeOf(attempt)
       if (code !== null || (isGone && !(await isGoingDown()))) {
-        const fault = faultOf(order, code, log) ?? (await ailmentAfter())
+        const fault = faultOf(order, code, log) ?? (await failedCheckAfter())
         if (!stopped.signal.aborted) options.onVerdict(attempt, fault)
         return
       }
@@ -151,18 +151,18 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     }
   }
 
-  const ailmentAfter = async (): Promise<string | null> => {
+  const failedCheckAfter = async (): Promise<string | null> => {
     const health = options.watchHealth()
     const end = performance.now() + patienceMs
-    let ailment = health.failure()
-    while (ailment !== null && performance.now() < end && !stopped.signal.aborted) {
+    let failedCheck = health.failure()
+    while (failedCheck !== null && performance.now() < end && !stopped.signal.aborted) {
       await pause(pollMs, stopped.signal)
-      ailment = health.failure()
+      failedCheck = health.failure()
     }
     await health.stop()
-    return ailment === null
+    return failedCheck === null
       ? null
-      : options.withoutSecrets(`after the command, a health check fails: ${ailment}`)
+      : options.withoutSecrets(`after the command, a health check fails: ${failedCheck}`)
   }
 
   const codeOf = (attempt: number): number | null => {

@@ -47,7 +47,7 @@ describe('in a real browser, the page', () => {
     const daemon = new FakeDaemon(busyStatus())
     const { status } = daemon
     let asked = 0
-    // Only the first answer shows a cluster in trouble.
+    // Only the first answer shows a cluster with problems.
     daemon.status = () => {
       asked += 1
       return asked === 1 ? status.call(daemon) : readyStatus()

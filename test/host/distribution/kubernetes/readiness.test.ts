@@ -46,8 +46,8 @@ describe('a server', () => {
     const other = { code: 'k3s.certificates', severity: 'warning', message: '', hint: '' } as const
     for (const observed of [SERVES, VOTES, { ...VOTES, hasQuorum: false }])
       for (const told of [[], [other]]) {
-        const findings = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
-        expect(readinessProblems(order, { ...findings, told, silent: [] })[0]).toMatchObject({
+        const observations = { observed: { ...observed, isFull: true }, isRunning: true, hasNode: true }
+        expect(readinessProblems(order, { ...observations, told, silent: [] })[0]).toMatchObject({
           code: 'datastore.no-space',
           hint: expect.stringContaining('quota-backend-bytes'),
         })

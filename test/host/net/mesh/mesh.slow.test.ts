@@ -173,7 +173,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
     })
   })
 
-  describe('an obstacle is reported, and the mesh comes up once it is gone:', () => {
+  describe('a problem is reported, and the mesh comes up once it is gone:', () => {
     it('a local route in the mesh’s range', async ({ lab }) => {
       const a = lab.host(1)
       await a.exec('ip route add 10.86.3.0/24 dev eth0')

@@ -125,7 +125,7 @@ describe.concurrent('the WireGuard mesh', { timeout: 400_000 }, () => {
     })
   })
 
-  describe('an obstacle is reported, and the mesh comes up once it is gone:', () => {
+  describe('a problem is reported, and the mesh comes up once it is gone:', () => {
     it('another program on the port', async ({ lab }) => {
       const a = lab.host(1)
       const release = await takePort(a)

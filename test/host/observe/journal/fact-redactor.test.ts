@@ -41,13 +41,13 @@ it('what a health check says is told without its secrets, as is why a machine fe
     isOrdered: false,
     isLeaving: false,
     trialForMs: 0,
-    ailment: `curl -u admin:${SECRET} exited with code 22`,
+    failedCheck: `curl -u admin:${SECRET} exited with code 22`,
     fallback: { attempt: 3, reason: `unhealthy: ${SECRET}` },
     problem: null,
   }
   expect(said.osFacts(facts)).toEqual({
     ...facts,
-    ailment: 'curl -u admin:[secret] exited with code 22',
+    failedCheck: 'curl -u admin:[secret] exited with code 22',
     fallback: { attempt: 3, reason: 'unhealthy: [secret]' },
   })
 })

@@ -64,8 +64,8 @@ describe('of the neighbours', () => {
   })
 
   it('what stands in the way of one is told by all, until it is silent', () => {
-    const obstacle = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
-    const neighbours = hear({ problems: [obstacle] })
+    const problem = { code: 'mesh.no-wg', message: 'no wg', hint: 'install wireguard-tools' }
+    const neighbours = hear({ problems: [problem] })
     expect(told(neighbours)).toEqual([
       {
         code: 'mesh.no-wg.rack-2',

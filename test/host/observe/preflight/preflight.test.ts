@@ -3,7 +3,7 @@ import { networkInterfaces } from 'node:os'
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
-import { blocksFounding } from '../../../../src/core/founding/obstacles.ts'
+import { blocksFounding } from '../../../../src/core/founding/refusal.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { startPreflight } from '../../../../src/host/observe/preflight/preflight.ts'
 import { eventually } from '../../../eventually.ts'
@@ -47,7 +47,7 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
     },
     planned: () => (meshRange === null ? null : { ...cluster, vpnMode: 'wireguard', vpnCidr: meshRange }),
     traffic: async () => [],
-    onFindings: (codes) => told.push(codes),
+    onProblems: (codes) => told.push(codes),
     log: () => undefined,
     routes: () => routes,
   })

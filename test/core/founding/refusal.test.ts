@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { type Actor, type Cast, cast, statusIn } from '../cast.ts'
 
 const find = (stage: Cast, actor: Actor, ...codes: string[]): void =>
-  stage.tell(actor, { kind: 'findings', codes })
+  stage.tell(actor, { kind: 'preflight', codes })
 const foundedIn = ({ actors }: Cast): number => actors.filter(({ state }) => state.genesisId !== null).length
 
 async function three(count = 3): Promise<Cast> {
@@ -25,7 +25,7 @@ describe('a founding', () => {
         const { waitingFor, problems } = statusIn(stage, actor)
         const isHere = actor === stage.actor(1)
         expect(waitingFor[0]).toContain(`a person to fix what keeps ${isHere ? 'this machine' : 'host-1'}`)
-        // On the machine itself the finding says it.
+        // On the machine itself the problem says it.
         const hint = problems.find((problem) => problem.code === 'founding.held')?.hint
         expect(hint?.includes('muster status')).toBe(isHere ? undefined : true)
         expect(problems.map((problem) => problem.code)).not.toContain('founding.machines-missing')

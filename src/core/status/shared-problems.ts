@@ -4,7 +4,7 @@ import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { after, type Step, sendAll } from '../base/step.ts'
-import { TROUBLE_GONE_MS, TROUBLE_REPEAT_MS } from '../base/timing.ts'
+import { SHARED_PROBLEM_GONE_MS, SHARED_PROBLEM_REPEAT_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { awaitedReboot } from '../errands/awaited-reboot.ts'
 import { recordOf } from '../gossip/gossip.ts'
@@ -12,22 +12,26 @@ import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
-export type Trouble = NonNullable<MessageOf<'trouble'>['problem']>
+export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>
 
-export interface TroubleState {
-  readonly others: Map<NodeId, { readonly problem: Trouble; readonly at: Millis }>
+export interface SharedProblemsState {
+  readonly others: Map<NodeId, { readonly problem: SharedProblem; readonly at: Millis }>
   /** Empty: none. */
   told: string
   tellAt: Millis
 }
 
-export const startTroubles = (now: Millis): TroubleState => ({ others: new Map(), told: '', tellAt: now })
+export const startSharedProblems = (now: Millis): SharedProblemsState => ({
+  others: new Map(),
+  told: '',
+  tellAt: now,
+})
 
 /** More than a person reads. */
 const OTHERS_MAX = 64
 const TEXT_MAX = 400
 
-function ownTrouble(state: NodeState, now: Millis): Trouble | null {
+function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { blocked, mesh, distribution } = state
   const plan = planOf(state)
   // Others ignore removed nodes.
@@ -41,31 +45,35 @@ function ownTrouble(state: NodeState, now: Millis): Trouble | null {
   return { code: code.slice(0, 64), message: message.slice(0, TEXT_MAX), hint: hint.slice(0, TEXT_MAX) }
 }
 
-export function tickTroubles(step: Step): void {
+export function tickSharedProblems(step: Step): void {
   const { state, now } = step
-  const { troubles } = state
-  const problem = ownTrouble(state, now)
+  const { sharedProblems } = state
+  const problem = problemToShare(state, now)
   const text = problem === null ? '' : JSON.stringify(problem)
-  const isDue = text !== '' && now >= troubles.tellAt
-  if (text === troubles.told && !isDue) return
-  troubles.told = text
-  troubles.tellAt = after(step, TROUBLE_REPEAT_MS)
+  const isDue = text !== '' && now >= sharedProblems.tellAt
+  if (text === sharedProblems.told && !isDue) return
+  sharedProblems.told = text
+  sharedProblems.tellAt = after(step, SHARED_PROBLEM_REPEAT_MS)
   sendAll(step, state.links.keys(), { kind: 'trouble', problem })
 }
 
-export function handleTrouble({ state, now }: Step, from: NodeId, { problem }: MessageOf<'trouble'>): void {
-  const { others } = state.troubles
+export function handleSharedProblem(
+  { state, now }: Step,
+  from: NodeId,
+  { problem }: MessageOf<'trouble'>,
+): void {
+  const { others } = state.sharedProblems
   others.delete(from)
   const plan = planOf(state)
   if (problem === null || (plan !== null && memberOf(plan, from) === undefined)) return
   setBounded(others, from, { problem, at: now }, OTHERS_MAX)
 }
 
-export function troublesOfOthers(state: NodeState, now: Millis): HostProblem[] {
+export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  return [...state.troubles.others].flatMap(([id, { problem, at }]) => {
+  return [...state.sharedProblems.others].flatMap(([id, { problem, at }]) => {
     const member = plan === null ? undefined : memberOf(plan, id)
-    if (now - at >= TROUBLE_GONE_MS || (plan !== null && member === undefined)) return []
+    if (now - at >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
     const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
     return [
       {

@@ -1,4 +1,4 @@
-/** What keeps this node out of a founding: other nodes' records, its own disk, or the host's findings. */
+/** What keeps this node out of a founding: other nodes' records, its own disk, or the host's problems. */
 
 import type { Millis } from '../base/ids.ts'
 import { isFresh } from '../gossip/gossip.ts'
@@ -15,8 +15,8 @@ export type FoundingRefusal = MessageOf<'founding.refused'>['reason']
 export const blocksFounding = (code: string): boolean =>
   code.endsWith('.range-overlap') || code === 'datastore.port-taken' || code === 'datastore.foreign-data'
 
-export function foundingObstacle(state: NodeState, now: Millis): FoundingRefusal | null {
-  if (state.blocked !== null || state.founding.obstacles.length > 0) return 'blocked'
+export function foundingRefusal(state: NodeState, now: Millis): FoundingRefusal | null {
+  if (state.blocked !== null || state.founding.problems.length > 0) return 'blocked'
   if (state.genesisId !== null) return 'formed'
   if (state.settings.pin !== null) return 'pinned'
   if (state.distribution.dataPresent) return 'datastore'
