@@ -17,7 +17,7 @@ const MACHINE = [
   // Parts of the daemon on real interfaces, mounts, users and programs.
   'test/host/api/{api,page/browser}.test.ts',
   'test/host/state/{identity/identity,reset,store}.test.ts',
-  'test/host/distribution/{copy-aside,etcd/client,etcd/etcd.slow}.test.ts',
+  'test/host/distribution/{copy-aside,etcd/client,etcd/cluster-id,etcd/etcd.slow}.test.ts',
   'test/host/net/mesh/{keys,mesh,mesh.slow,relayed.slow}.test.ts',
   'test/host/net/p2p/{discovery/{mdns,mdns-reach.slow},patience.slow}.test.ts',
   // How long an answer takes decides there.

@@ -7,6 +7,7 @@ import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { namesIn } from '../data-directory.ts'
 import { foreignData, restoreFailed } from '../datastore-problems.ts'
+import { renewClusterId } from '../etcd/cluster-id.ts'
 import type { ResetContext } from '../kubernetes/distro.ts'
 import { snapshotFailed } from '../kubernetes/problems/restore-problems.ts'
 import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
@@ -118,6 +119,8 @@ export async function restoreBackup(
     await rm(cutOff, { force: true })
     throw restoreFailed(result.stderr || (result.shortMessage ?? result.stdout))
   }
+  const why = await renewClusterId(paths.etcd, order)
+  if (why !== null) note('datastore.cluster-id-kept', { why })
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
   await rm(cutOff, { force: true })

@@ -11,6 +11,7 @@ import { execa } from 'execa'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { copyAside, copyNameBeforeRestore, restoreCopy, undoRestore } from '../data-directory.ts'
 import { foreignData, noData } from '../datastore-problems.ts'
+import { renewClusterId } from '../etcd/cluster-id.ts'
 import type { ResetContext, StartContext } from '../kubernetes/distro.ts'
 import { PATH } from '../kubernetes/paths.ts'
 import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
@@ -71,6 +72,9 @@ export async function resetDatastore(
     if (backup !== null) await restoreCopy(server, kept)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
+  // Without a snapshot etcd keeps its log, and there marks the former members as removed.
+  const why = snapshot === null ? null : await renewClusterId(join(server, 'db/etcd'), order)
+  if (why !== null) note('datastore.cluster-id-kept', { why })
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
   note('datastore.reset', { epoch: order.epoch, ...(snapshot !== null && { snapshot }) })

@@ -1,0 +1,105 @@
+/** With the real etcd, restored as k3s and k0s restore it: without a token of the cluster. */
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, describe, expect, it } from 'vitest'
+import { freePort } from '../../../../lab/machines/free-port.ts'
+import { renewClusterId } from '../../../../src/host/distribution/etcd/cluster-id.ts'
+import { eventually } from '../../../eventually.ts'
+import { GENESIS } from './etcd-lab.ts'
+
+const root = mkdtempSync(join(tmpdir(), 'muster-cluster-id-'))
+const snapshot = join(root, 'snapshot')
+const running = new Set<() => Promise<unknown>>()
+afterAll(async () => {
+  await Promise.all([...running].map((end) => end()))
+  rmSync(root, { recursive: true })
+})
+
+async function member(name: string) {
+  const [client, peer] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`]
+  const data = join(root, name)
+  const own = [`--name=${name}`, `--data-dir=${data}`, `--initial-advertise-peer-urls=${peer}`]
+  const ctl = async (...words: string[]) =>
+    (await execa('etcdctl', [`--endpoints=${client}`, ...words], { env: { ETCDCTL_API: '3' } })).stdout
+  const self = {
+    data,
+    entry: `${name}=${peer}`,
+    peer,
+    ctl,
+    said: '',
+    end: async (): Promise<unknown> => null,
+    version: () => eventually(() => ctl('get', 'version', '--print-value-only', '--consistency=s')),
+    async restore() {
+      rmSync(data, { recursive: true, force: true })
+      await ctl('snapshot', 'restore', snapshot, ...own, `--initial-cluster=${self.entry}`)
+    },
+    async start(...flags: string[]) {
+      const urls = [`--listen-peer-urls=${peer}`, `--listen-client-urls=${client}`]
+      const more = [`--advertise-client-urls=${client}`, '--strict-reconfig-check=false', ...flags]
+      const etcd = execa('etcd', [...own, ...urls, ...more], { reject: false, buffer: false })
+      etcd.stderr.on('data', (chunk) => {
+        self.said += chunk
+      })
+      self.end = () => {
+        etcd.kill('SIGKILL')
+        return etcd
+      }
+      running.add(self.end)
+      await self.version()
+    },
+  }
+  return self
+}
+
+describe('a second restore at one address, while the former members still run', () => {
+  it('is overwritten by them, unless it has a cluster ID of its own', async () => {
+    const [a, b, c] = [await member('a'), await member('b'), await member('c')]
+    await a.start(`--initial-cluster=${a.entry}`)
+    await a.ctl('put', 'version', 'backup')
+    await a.ctl('snapshot', 'save', snapshot)
+    await a.end()
+
+    await a.restore()
+    await a.start()
+    const entries = [a.entry]
+    for (const [name, joiner] of Object.entries({ b, c })) {
+      await a.ctl('member', 'add', name, `--peer-urls=${joiner.peer}`)
+      entries.push(joiner.entry)
+      await joiner.start(`--initial-cluster=${entries}`, '--initial-cluster-state=existing')
+    }
+    await a.end()
+    await eventually(() => b.ctl('put', 'version', 'abandoned'))
+
+    await a.restore()
+    expect(await renewClusterId(a.data, { genesis: GENESIS, epoch: 3 })).toBeNull()
+    await a.start()
+    await eventually(() => expect(a.said).toContain('cluster ID mismatch'))
+    expect(await a.version()).toBe('backup')
+    await a.ctl('put', 'version', 'goes on')
+    await a.end()
+    await a.start()
+    expect(await a.version()).toBe('goes on')
+    await a.end()
+
+    await a.restore()
+    a.said = ''
+    void a.start().catch(() => undefined)
+    // It follows them, or crashes because its log is not what their leader remembers.
+    await eventually(() => expect(a.said).toMatch(/became follower at term ([3-9]|\d\d)|out of range/))
+  })
+
+  it('leaves a log alone that it does not understand, and says why', async () => {
+    const d = await member('d')
+    await d.restore()
+    const wal = join(d.data, 'member/wal')
+    const file = join(wal, readdirSync(wal).find((name) => name.endsWith('.wal')) ?? '')
+    const other = readFileSync(file).subarray(0, 4_096)
+    other.writeUInt8(other.readUInt8(40) ^ 1, 40)
+    writeFileSync(file, other)
+
+    expect(await renewClusterId(d.data, { genesis: GENESIS, epoch: 3 })).toContain('checksum')
+    expect(readFileSync(file)).toEqual(other)
+  })
+})
