@@ -1,10 +1,10 @@
 /** Reads this machine's slots every few seconds, carries out the core's order, and reports the facts. */
 import { uptime } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
 import { isImageOf, type OsFacts, type OsOrder, type OsRelease } from '../../core/plan/os.ts'
+import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { faultIn, unreadable } from './engines/find-engine.ts'
 import type { StageTarget } from './slot-engine.ts'
 import { DiskReserve, RESERVE_BYTES } from './turn/disk-reserve.ts'
@@ -38,78 +38,72 @@ export interface SlotControllerOptions extends TurnStepsOptions {
 }
 
 const POLL_MS = 5_000
-/** In polls: each try may read a whole image. */
+/** The longest back-off, in polls: each try may read a whole image. */
 const LOOKS_MAX = 12
-/** Enough for a person, and a thousand machines stay quiet. */
+/** A download's progress is reported in this many steps: enough for a person, and the gossip stays quiet. */
 const STEPS = 20
 
 export class SlotController {
   readonly #options: SlotControllerOptions
-  readonly #loop: Promise<void>
+  readonly #loop: ControllerLoop
   #order: OsOrder | null = null
   #problem: string | null = null
   #isBegun = false
   #told: OsFacts | null = null
-  #failures = 0
   readonly #reserve: DiskReserve
-  #wake = new AbortController()
-  readonly #stopped = new AbortController()
 
   constructor(options: SlotControllerOptions) {
     this.#options = options
     const { directory, reserveBytes = RESERVE_BYTES } = options
     this.#reserve = new DiskReserve(join(directory, 'reserve'), reserveBytes)
-    this.#loop = this.#live()
+    this.#loop = new ControllerLoop(this.#open())
   }
 
   apply(order: OsOrder): void {
     if (isDeepStrictEqual(order, this.#order)) return
     this.#order = order
-    this.#failures = 0
-    this.#wake.abort()
+    this.#loop.wake()
   }
 
   async stop(): Promise<void> {
-    this.#stopped.abort()
-    this.#wake.abort()
-    await Promise.all([this.#loop, this.#options.health.stop()])
+    await Promise.all([this.#loop.stop(), this.#options.health.stop()])
   }
 
-  async #live(): Promise<void> {
-    const { name, directory, log, pollMs = POLL_MS } = this.#options
+  async #open(): Promise<Controller> {
+    const { directory, log, pollMs = POLL_MS } = this.#options
     const record = await TurnRecord.open(directory, log)
     const steps = new TurnSteps(this.#options, record)
-    while (!this.#stopped.signal.aborted) {
-      this.#wake = new AbortController()
-      const order = this.#order
-      await this.#begin()
-      try {
-        const { signal } = this.#wake
+    return {
+      reconcile: async (signal) => {
+        const order = this.#order
+        await this.#begin()
         if (order !== null)
           await steps.carryOut(order, { signal, fetch: (target) => this.#fetch(target, signal) })
         this.#problem = null
-        this.#failures = 0
-      } catch (error) {
-        if (this.#wake.signal.aborted) continue
-        this.#failures += 1
+        await this.#report(record, order)
+        return pollMs
+      },
+      onError: async (error, failures) => {
         this.#problem = errorText(error)
-        log('warn', 'slots.failed', { step: order?.step.kind ?? 'none', message: this.#problem })
-      }
-      try {
-        await this.#tell(record, order)
-      } catch (error) {
-        log('warn', 'slots.status-failed', { message: String(error) })
-        // Without the last facts, others would wait without a reason.
-        const unknown = unreadable(name, faultIn(error))
-        this.#say({ ...(this.#told ?? unknown), problem: unknown.problem })
-      }
-      if (this.#order !== order) continue
-      const looks = Math.min(Math.max(this.#failures, 1), LOOKS_MAX)
-      await sleep(pollMs * looks, null, { signal: this.#wake.signal }).catch(() => undefined)
+        log('warn', 'slots.failed', { step: this.#order?.step.kind ?? 'none', message: this.#problem })
+        await this.#report(record, this.#order)
+        return pollMs * Math.min(failures, LOOKS_MAX)
+      },
     }
   }
 
-  /** Again during a trial, as other programs may end it. */
+  async #report(record: TurnRecord, order: OsOrder | null): Promise<void> {
+    try {
+      await this.#tell(record, order)
+    } catch (error) {
+      this.#options.log('warn', 'slots.status-failed', { message: String(error) })
+      // Without the last facts, others would wait without a reason.
+      const unknown = unreadable(this.#options.name, faultIn(error))
+      this.#say({ ...(this.#told ?? unknown), problem: unknown.problem })
+    }
+  }
+
+  /** The engine begins once, and again in each pass of a trial, as other programs may end the trial. */
   async #begin(): Promise<void> {
     if (this.#isBegun && (this.#told?.trial ?? null) === null) return
     try {

@@ -8,8 +8,8 @@ import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Command, CommandAnswer } from '../../../core/plan/commands.ts'
 import type { HistoryEntry } from '../../../core/status/status.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { coalescedSleep } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
   leadsControlPlane,
@@ -48,32 +48,25 @@ const STEPS_MAX = 6
 const RESOURCES_MAX = 1_000
 
 export function startRolloutController(options: RolloutControllerOptions): { stop(): Promise<void> } {
-  const stopping = new AbortController()
-  const { signal } = stopping
-  const run = async (): Promise<void> => {
-    let last = ''
-    while (!signal.aborted) {
+  let last = ''
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile(stopping) {
       // Two leaders at once do no harm: see reconcile.ts.
       if (leadsControlPlane(options)) {
-        try {
-          await new Term(options, signal).serve()
-          last = ''
-        } catch (error) {
-          const message = errorText(error)
-          if (message !== last && !signal.aborted) options.log('warn', 'rollouts.unserved', { message })
-          last = message
-        }
+        await new Term(options, stopping).serve()
+        last = ''
       }
-      await coalescedSleep(LOOK_MS, signal)
-    }
-  }
-  const running = run()
-  return {
-    async stop() {
-      stopping.abort()
-      await running
+      return LOOK_MS
     },
-  }
+    onError(error) {
+      const message = errorText(error)
+      if (message !== last) options.log('warn', 'rollouts.unserved', { message })
+      last = message
+      return LOOK_MS
+    },
+  })
+  return { stop: () => loop.stop() }
 }
 
 interface Work extends StepOutcomes {

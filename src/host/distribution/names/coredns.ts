@@ -8,8 +8,8 @@
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { coalescedSleep } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
   leadsControlPlane,
@@ -32,31 +32,25 @@ const LOOK_MS = 10_000
 const AGAIN_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {
-  const stopping = new AbortController()
-  const { signal } = stopping
-  const run = async (): Promise<void> => {
-    let written: readonly MeshName[] | null = null
-    let again = 0
-    let last = ''
-    for (; !signal.aborted; await coalescedSleep(LOOK_MS, signal)) {
+  let written: readonly MeshName[] | null = null
+  let again = 0
+  let last = ''
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile() {
       const names = options.names()
       const isDue = names !== written || performance.now() >= again
       if (names === null || !isDue || !(options.isOn ? leadsControlPlane : runsControlPlane)(options))
-        continue
+        return LOOK_MS
       const problem = await tell(options, names).catch(errorText)
       if (problem !== null && problem !== last) options.log('warn', 'names.pods', { message: problem })
       last = problem ?? ''
       written = names
       again = performance.now() + AGAIN_MS
-    }
-  }
-  const running = run()
-  return {
-    async stop() {
-      stopping.abort()
-      await running
+      return LOOK_MS
     },
-  }
+  })
+  return { stop: () => loop.stop() }
 }
 
 async function tell(options: PodNamesOptions, names: readonly MeshName[]): Promise<string | null> {

@@ -1,8 +1,8 @@
 /** Keeps the machines' names in /etc/hosts, which cloud-init, for one, rewrites at each boot. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'
 
@@ -29,8 +29,6 @@ export function startMachineNames({
 }: MachineNamesOptions): MachineNames {
   let wanted: readonly MeshName[] | null = null
   let problem: HostProblem | null = null
-  let isStopped = false
-  let wake = new AbortController()
   let settled: { readonly names: readonly MeshName[]; readonly file: string } | null = null
 
   const settle = async (names: readonly MeshName[]): Promise<void> => {
@@ -48,27 +46,22 @@ export function startMachineNames({
       problem = unwritten(path, message)
     }
   }
-  const run = async (): Promise<void> => {
-    while (!isStopped) {
-      wake = new AbortController()
-      const names = wanted
-      if (names !== null) await settle(names)
-      if (names === wanted && !isStopped)
-        await sleep(LOOK_MS, null, { signal: wake.signal, ref: false }).catch(() => undefined)
-    }
-  }
-  const running = run()
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile() {
+      if (wanted !== null) await settle(wanted)
+      return LOOK_MS
+    },
+  })
   return {
     update(names) {
       wanted = names
-      wake.abort()
+      loop.wake()
     },
     current: () => wanted,
     problems: () => (problem === null ? [] : [problem]),
     async stop(keep) {
-      isStopped = true
-      wake.abort()
-      await running
+      await loop.stop()
       if (!keep) await settle([])
     },
   }

@@ -1,8 +1,11 @@
-/** Calls `reconcile` again and again. A new order cuts a pass off before its next irreversible step. */
-import { setTimeout as sleep } from 'node:timers/promises'
+/**
+ * The reconciler's order, and the problems of its last pass. A new order cuts a pass off before its next
+ * irreversible step.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { DistributionOrder } from '../../../core/plan/orders.ts'
+import { type Controller, ControllerLoop } from '../../base/controller-loop.ts'
 import { problemOf } from '../datastore-problems.ts'
 import { FAST_PHASE_MS, POLL_BLOCKED_MS, POLL_UNHEALTHY_MS } from '../timing.ts'
 import { isTransient } from './transient-problems.ts'
@@ -20,17 +23,15 @@ class Superseded extends Error {}
 
 export class ReconcileLoop {
   readonly #driver: ReconcileSteps
-  readonly #loop: Promise<void>
-  #wake = new AbortController()
-  readonly #stopping = new AbortController()
+  readonly #loop: ControllerLoop
   #order: DistributionOrder | null = null
   #problems: readonly HostProblem[] = []
-  /** Last start or order; monotonic milliseconds. */
+  /** When the program last started or an order came, in monotonic milliseconds. */
   #changedAt = 0
 
   constructor(driver: ReconcileSteps) {
     this.#driver = driver
-    this.#loop = this.#live()
+    this.#loop = new ControllerLoop(this.#begin())
   }
 
   get order(): DistributionOrder | null {
@@ -55,11 +56,11 @@ export class ReconcileLoop {
   }
 
   get stopped(): AbortSignal {
-    return this.#stopping.signal
+    return this.#loop.stopped
   }
 
   wake(): void {
-    this.#wake.abort()
+    this.#loop.wake()
   }
 
   /** Polls fast for a while, as a person may wait. */
@@ -77,27 +78,24 @@ export class ReconcileLoop {
   }
 
   stop(): Promise<void> {
-    this.#stopping.abort()
-    this.wake()
-    return this.#loop
+    return this.#loop.stop()
   }
 
-  async #live(): Promise<void> {
+  async #begin(): Promise<Controller> {
     // The caller's constructor must finish first.
     await Promise.resolve()
     await this.#driver.begin().catch((error: unknown) => this.#fail(error))
-    while (!this.stopped.aborted) {
-      this.#wake = new AbortController()
-      const order = this.#order
-      this.#problems = []
-      const restMs = await this.#driver
-        .reconcile(order)
-        .catch((error: unknown) => (error instanceof Superseded ? 0 : this.#fail(error)))
-      if (this.stopped.aborted) return
-      this.#driver.report(order)
-      if (this.#order !== order) continue
-      await sleep(restMs, null, { signal: this.#wake.signal }).catch(() => undefined)
-    }
+    return { reconcile: () => this.#pass() }
+  }
+
+  async #pass(): Promise<number> {
+    const order = this.#order
+    this.#problems = []
+    const restMs = await this.#driver
+      .reconcile(order)
+      .catch((error: unknown) => (error instanceof Superseded ? 0 : this.#fail(error)))
+    if (!this.stopped.aborted) this.#driver.report(order)
+    return restMs
   }
 
   #fail(error: unknown): number {

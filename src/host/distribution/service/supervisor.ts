@@ -1,5 +1,6 @@
 /** Keeps one detached process running, with a back-off. */
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { backOffMs } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { RESTART_MAX_MS, RESTART_MIN_MS, STABLE_MS } from '../timing.ts'
 import type { DetachedProcess, OnExit } from './detached.ts'
@@ -68,7 +69,7 @@ export class Supervisor {
     if (ended === null || ended.isRunning()) return false
     this.#process = null
     this.#failures = now - ended.since > STABLE_MS ? 1 : this.#failures + 1
-    this.#restartAt = now + Math.min(RESTART_MIN_MS * 2 ** (this.#failures - 1), RESTART_MAX_MS)
+    this.#restartAt = now + backOffMs(this.#failures, RESTART_MIN_MS, RESTART_MAX_MS)
     const { said, wasRemoved, failure } = this.#supervised.explainExit(ended, this.#failures)
     this.#wasRemoved = wasRemoved
     this.#failure = failure

@@ -6,8 +6,8 @@ import { networkInterfaces } from 'node:os'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
+import { backOffMs, ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { coalescedSleep } from '../../base/shared-timer.ts'
 import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { ownEndpoints } from './endpoints.ts'
@@ -109,7 +109,7 @@ class MeshReconciler implements Mesh {
   readonly #options: MeshOptions
   readonly #name: string
   readonly #ownKey: string
-  readonly #loop: Promise<void>
+  readonly #loop: ControllerLoop
   #order: MeshOrder | null = null
   #applied: MeshOrder | null = null
   readonly #paths: PeerPaths
@@ -126,17 +126,16 @@ class MeshReconciler implements Mesh {
   #facts: MeshFacts = { up: false, peers: [], problems: [] }
   #address: string | null = null
   #onAddress: AddressListener = () => undefined
-  /** Answers all who ask meanwhile. */
+  /** The run of `wg show` that is under way. It answers all who ask meanwhile. */
   #reading: Promise<WireguardDump | null> | null = null
   #madeAt: number | null = null
   #changedAt = 0
   #pollAt = 0
   #polledAt = 0
   #hasNews = false
+  /** The mesh keeps its own back-off, because its passes go on watching the interface meanwhile. */
   #retryAt = 0
   #failures = 0
-  #stopped = false
-  #wake = new AbortController()
 
   constructor(options: MeshOptions) {
     this.#options = options
@@ -156,10 +155,10 @@ class MeshReconciler implements Mesh {
       uplinks: () => this.#uplinks,
       onNews: () => {
         this.#hasNews = true
-        this.#wake.abort()
+        this.#loop.wake()
       },
     })
-    this.#loop = this.#live()
+    this.#loop = new ControllerLoop({ isCoalesced: true, reconcile: () => this.#pass() })
   }
 
   apply(order: MeshOrder): void {
@@ -168,7 +167,7 @@ class MeshReconciler implements Mesh {
     if (this.#order !== null && interfaceOrderKey(order) === interfaceOrderKey(this.#order)) return
     this.#order = order
     this.#retryAt = 0
-    this.#wake.abort()
+    this.#loop.wake()
   }
 
   facts(): MeshFacts {
@@ -225,9 +224,7 @@ class MeshReconciler implements Mesh {
   }
 
   async stop(keep: boolean): Promise<void> {
-    this.#stopped = true
-    this.#wake.abort()
-    await this.#loop
+    await this.#loop.stop()
     this.#paths.stop()
     if (keep) return
     await removeInterface(this.#name).catch((error: unknown) => {
@@ -236,17 +233,13 @@ class MeshReconciler implements Mesh {
     })
   }
 
-  async #live(): Promise<void> {
-    while (!this.#stopped) {
-      this.#wake = new AbortController()
-      const order = this.#order
-      if (order !== null) {
-        await this.#turn(order)
-        this.#report(order)
-      }
-      if (this.#order !== order) continue
-      await coalescedSleep(this.#restMs(), this.#wake.signal)
+  async #pass(): Promise<number> {
+    const order = this.#order
+    if (order !== null) {
+      await this.#reconcile(order)
+      this.#report(order)
     }
+    return this.#restMs()
   }
 
   #restMs(): number {
@@ -256,7 +249,7 @@ class MeshReconciler implements Mesh {
     return Math.min(Math.max(due - performance.now(), 0), isDirect ? this.#activity.restMs : PRESENCE_MS)
   }
 
-  async #turn(order: MeshOrder): Promise<void> {
+  async #reconcile(order: MeshOrder): Promise<void> {
     const now = performance.now()
     const none = order.mode === 'none'
     const interfaces = networkInterfaces()
@@ -339,7 +332,7 @@ class MeshReconciler implements Mesh {
   }
 
   async #make(link: IpLink | null): Promise<boolean> {
-    const { kind, fresh } = await makeInterface(this.#name, link, () => this.#wake.abort())
+    const { kind, fresh } = await makeInterface(this.#name, link, () => this.#loop.wake())
     if (!fresh && this.#madeAt !== null) return false
     this.#madeAt = performance.now()
     if (fresh) for (const path of this.#paths.all) path.forget()
@@ -425,20 +418,20 @@ class MeshReconciler implements Mesh {
     throw toolFailed(tool, outcome.stderr)
   }
 
-  /** The first time, it is remade at once. */
+  /** An interface that is lost for the first time is made again at once. */
   #lose(now: number): void {
     this.#applied = null
     for (const path of this.#paths.all) path.forget()
     this.#options.count('mesh.interface.lost')
     this.#options.log('warn', 'mesh.interface.lost', { interface: this.#name })
-    this.#retryAt = this.#failures === 0 ? now : now + this.#backOffMs()
     this.#failures += 1
+    this.#retryAt = this.#failures === 1 ? now : now + this.#backOffMs()
   }
 
   #fail(problem: HostProblem): void {
+    this.#failures += 1
     const pause = problem.code === 'mesh.range-overlap' ? OVERLAP_RETRY_MS : this.#backOffMs()
     this.#retryAt = performance.now() + pause
-    this.#failures += 1
     if (this.#problem?.code !== problem.code) {
       this.#options.count('mesh.problem')
       this.#options.log('warn', problem.code, { message: problem.message, hint: problem.hint })
@@ -447,7 +440,7 @@ class MeshReconciler implements Mesh {
   }
 
   #backOffMs(): number {
-    return Math.min(RETRY_MIN_MS * 2 ** this.#failures, RETRY_MAX_MS)
+    return backOffMs(this.#failures, RETRY_MIN_MS, RETRY_MAX_MS)
   }
 
   #solve(): void {

@@ -1,8 +1,8 @@
 /** Finds operators in Kubernetes that reboot machines, such as kured, without regard to muster's quorum. */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { coalescedSleep } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
   leadsControlPlane,
@@ -85,33 +85,26 @@ const AGAIN_MS = 10 * 60_000
 export function watchClusterRebooters(
   options: LocalControlPlane & { readonly log: WriteLog },
 ): ClusterRebooters {
-  const stopping = new AbortController()
-  const { signal } = stopping
   let found: readonly RebootingProgram[] = []
-  const run = async (): Promise<void> => {
-    let next = 0
-    for (; !signal.aborted; await coalescedSleep(LOOK_MS, signal)) {
+  let next = 0
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile() {
       if (!leadsControlPlane(options)) {
         found = []
         next = 0
       } else if (performance.now() >= next) {
         next = performance.now() + AGAIN_MS
-        try {
-          found = await look(options)
-        } catch (error) {
-          options.log('warn', 'rebooter.unknown', { message: errorText(error) })
-        }
+        found = await look(options)
       }
-    }
-  }
-  const running = run()
-  return {
-    found: () => found,
-    stop: async () => {
-      stopping.abort()
-      await running
+      return LOOK_MS
     },
-  }
+    onError(error) {
+      options.log('warn', 'rebooter.unknown', { message: errorText(error) })
+      return LOOK_MS
+    },
+  })
+  return { found: () => found, stop: () => loop.stop() }
 }
 
 async function look(options: LocalControlPlane): Promise<readonly RebootingProgram[]> {

@@ -3,8 +3,8 @@
  * down at once. The status names the command that turns each off, which muster runs with
  * os.only_muster_reboots.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { LocalControlPlane } from '../../distribution/control-plane.ts'
 import type { Shell } from '../shell.ts'
@@ -199,7 +199,6 @@ export function watchRebooters({
   againMs = AGAIN_MS,
 }: RebooterWatchOptions): RebooterWatch {
   let inCluster: ClusterRebooters | null = null
-  const stopping = new AbortController()
   let found: readonly Rebooter[] = []
   const look = async (): Promise<void> => {
     found = await findRebooters(shell)
@@ -211,12 +210,13 @@ export function watchRebooters({
     }
     found = await findRebooters(shell)
   }
-  const looking = (async () => {
-    while (!stopping.signal.aborted) {
-      await look().catch((error: unknown) => log('warn', 'rebooter.unknown', { message: String(error) }))
-      await sleep(againMs, undefined, { signal: stopping.signal }).catch(() => undefined)
-    }
-  })()
+  const loop = new ControllerLoop({
+    reconcile: () => look().then(() => againMs),
+    onError(error) {
+      log('warn', 'rebooter.unknown', { message: String(error) })
+      return againMs
+    },
+  })
   return {
     problems: () => {
       const others = inCluster?.found() ?? []
@@ -226,8 +226,7 @@ export function watchRebooters({
       inCluster = watchClusterRebooters({ ...own, log })
     },
     stop: async () => {
-      stopping.abort()
-      await Promise.all([looking, inCluster?.stop()])
+      await Promise.all([loop.stop(), inCluster?.stop()])
     },
   }
 }

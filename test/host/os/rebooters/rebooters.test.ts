@@ -156,7 +156,10 @@ describe('watched', () => {
   const watch = async (made: Made, isAllowed: boolean) => {
     const { shell, ran } = machineWith(made)
     const log = vi.fn()
+    const run = vi.spyOn(shell, 'run')
     const watching = watchRebooters({ shell, isAllowed, log })
+    // Stopping waits for a pass that has begun.
+    await expect.poll(() => run).toHaveBeenCalled()
     await watching.stop()
     return { problems: watching.problems(), ran, log }
   }

@@ -1,0 +1,114 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { backOffMs, type Controller, ControllerLoop } from '../../../src/host/base/controller-loop.ts'
+
+const HOUR_MS = 3_600_000
+
+describe.each([false, true])('a controller’s loop (on the shared timer: %s)', (isCoalesced) => {
+  const loops: ControllerLoop[] = []
+  afterEach(() => Promise.allSettled(loops.splice(0).map((loop) => loop.stop())))
+
+  /** Each pass lasts until the test ends it. */
+  function start(more: Partial<Controller> = {}, ready: Promise<void> = Promise.resolve()) {
+    const passes: (PromiseWithResolvers<number> & { readonly woken: AbortSignal })[] = []
+    const reconcile = (woken: AbortSignal): Promise<number> => {
+      const pass = { ...Promise.withResolvers<number>(), woken }
+      passes.push(pass)
+      return pass.promise
+    }
+    const loop = new ControllerLoop(ready.then(() => ({ reconcile, isCoalesced, ...more })))
+    loops.push(loop)
+    loop.stopped.addEventListener('abort', () => setImmediate(() => passes.at(-1)?.resolve(0)))
+    const pass = (number: number) => vi.waitUntil(() => passes[number - 1], { interval: 1, timeout: 120_000 })
+    return { loop, passes, pass }
+  }
+
+  it('begins the next pass when the rest is over, or when it is woken', async () => {
+    const { loop, passes, pass } = start()
+    ;(await pass(1)).resolve(1)
+    ;(await pass(2)).resolve(HOUR_MS)
+    await nextTurn()
+    expect(passes).toHaveLength(2)
+    loop.wake()
+    expect((await pass(3)).woken.aborted).toBe(false)
+  })
+
+  it('tells a running pass of wakes, and answers them all with one pass after it', async () => {
+    const { loop, passes, pass } = start()
+    const first = await pass(1)
+    loop.wake()
+    loop.wake()
+    await nextTurn()
+    expect([first.woken.aborted, passes.length]).toEqual([true, 1])
+    first.resolve(HOUR_MS)
+    ;(await pass(2)).resolve(HOUR_MS)
+    await nextTurn()
+    expect(passes).toHaveLength(2)
+  })
+
+  it('retries, and counts failures until a pass succeeds or news comes', async () => {
+    const counts: number[] = []
+    const onError = (_: unknown, failures: number): number => (counts.push(failures) === 3 ? HOUR_MS : 0)
+    const { loop, passes, pass } = start({ onError })
+    ;(await pass(1)).reject(new Error('no'))
+    ;(await pass(2)).reject(new Error('no'))
+    ;(await pass(3)).resolve(0)
+    ;(await pass(4)).reject(new Error('no'))
+    await nextTurn()
+    expect(passes).toHaveLength(4)
+    loop.wake()
+    ;(await pass(5)).reject(new Error('no'))
+    await pass(6)
+    expect(counts).toEqual([1, 2, 1, 1])
+  })
+
+  it('takes the error of a woken pass for its cancellation', async () => {
+    const onError = vi.fn(() => HOUR_MS)
+    const { loop, pass } = start({ onError })
+    const first = await pass(1)
+    loop.wake()
+    first.reject(first.woken.reason)
+    await pass(2)
+    expect(onError).not.toHaveBeenCalled()
+  })
+
+  it('does not hide an error that nobody handles', async () => {
+    const { loop, pass } = start()
+    ;(await pass(1)).reject(new Error('a bug'))
+    await expect(loop.stop()).rejects.toThrow('a bug')
+  })
+
+  it('stops after the running pass, and begins no other', async () => {
+    const { loop, passes, pass } = start()
+    const first = await pass(1)
+    const ended = vi.fn()
+    void first.promise.then(ended)
+    await loop.stop()
+    expect(ended).toHaveBeenCalled()
+    loop.wake()
+    await nextTurn()
+    expect([first.woken.aborted, passes.length]).toEqual([true, 1])
+  })
+
+  it('stops in a rest at once', async () => {
+    const { loop, passes, pass } = start()
+    ;(await pass(1)).resolve(HOUR_MS)
+    await nextTurn()
+    await loop.stop()
+    expect(passes).toHaveLength(1)
+  })
+
+  it('makes no pass if it is stopped before its controller is there', async () => {
+    const ready = Promise.withResolvers<void>()
+    const { loop, passes } = start({}, ready.promise)
+    const stopped = loop.stop()
+    ready.resolve()
+    await stopped
+    expect(passes).toEqual([])
+  })
+})
+
+it('the back-off doubles up to its limit', () => {
+  const pauses = [1, 2, 3, 4, 5_000].map((failures) => backOffMs(failures, 500, 3_000))
+  expect(pauses).toEqual([500, 1_000, 2_000, 3_000, 3_000])
+})
