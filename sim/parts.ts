@@ -39,7 +39,7 @@ const INTERFACE_MS = [20, 60, 60, 400] as const
 const LOOK_MS = 1_000
 
 const COMMAND_FAILED: HostProblem = {
-  code: 'mesh.tool-failed',
+  code: 'mesh.failed',
   severity: 'error',
   message: 'wg set muster0 failed',
   hint: 'it is tried again',

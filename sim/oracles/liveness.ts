@@ -297,8 +297,8 @@ const PERSONAL: ReadonlySet<string> = new Set([
   'k3s.node-password',
   'datastore.no-data',
   'datastore.stale-member',
-  'k3s.crashes',
-  'k3s.checksum',
+  'k3s.keeps-failing',
+  'k3s.wrong-checksum',
 ])
 
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Command } from 'commander'
 import { locationText } from '../config/config-error.ts'
 import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
-import type { HostProblem } from '../core/base/problem.ts'
+import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { pathText } from '../host/api/status-text.ts'
@@ -158,7 +158,7 @@ function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResul
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
   const ways = others.map((node): CheckResult => {
     const { name, path, alive } = node
-    const isIts = ({ code, message }: HostProblem): boolean =>
+    const isIts = ({ code, message }: ReportedProblem): boolean =>
       code.endsWith(`.${name}`) || (/^(firewall|mesh)\./.test(code) && wordsOf(message).includes(name))
     const about = !alive ? 'silent' : node.relay === undefined ? WAYS[path] : pathText(node)
     return { name: `way to ${name}`, about, problems: problems.filter(isIts) }

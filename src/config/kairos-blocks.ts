@@ -1,5 +1,5 @@
 /** Merges Kairos' blocks of all files as it does: maps by key, lists joined, else the later file wins. */
-import type { HostProblem } from '../core/base/problem.ts'
+import type { HostProblem, ProblemCode } from '../core/base/problem.ts'
 import {
   type ConfigFault,
   type ConfigLocation,
@@ -43,7 +43,7 @@ export function readKairosBlocks(
   faults: ConfigFault[],
 ): KairosReading {
   const warnings: HostProblem[] = []
-  const warn = (place: ConfigLocation, code: string, message: string, hint: string): void => {
+  const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
     warnings.push({ code, severity: 'warning', message: `${locationText(place)}: ${message}`, hint })
   }
   const before = faults.length

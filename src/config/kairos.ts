@@ -1,6 +1,8 @@
 /** Translates Kairos' blocks of a cloud-config. `muster:` wins over them. */
+
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
+import type { ProblemCode } from '../core/base/problem.ts'
 import type { ServerTarget, VpnMode } from '../core/base/settings.ts'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { shown } from './config-error.ts'
@@ -82,7 +84,7 @@ export const emptyDraft = (): KairosDraft => ({
   kind: null,
 })
 
-export type Warn = (code: string, message: string, hint: string) => void
+export type Warn = (code: ProblemCode, message: string, hint: string) => void
 
 export interface KairosEntry {
   readonly key: string

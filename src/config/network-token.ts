@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import type { HostProblem } from '../core/base/problem.ts'
+import type { HostProblem, ProblemCode } from '../core/base/problem.ts'
 import { foreignToken, parseToken, type Token, TokenError } from '../core/base/token.ts'
 import { type ConfigFault, type ConfigLocation, locationText } from './config-error.ts'
 import { besideFile, readConfigFile, TOKEN_BYTES_MAX } from './config-files.ts'
@@ -99,7 +99,7 @@ export function readToken(
   faults: ConfigFault[],
   warnings: HostProblem[],
 ): ConfiguredToken | null {
-  const warn = (code: string, message: string, hint: string, at: ConfigLocation = place): void => {
+  const warn = (code: ProblemCode, message: string, hint: string, at: ConfigLocation = place): void => {
     warnings.push({ code, severity: 'warning', message: `${locationText(at)}: ${message}`, hint })
   }
   const text = bareToken(written)

@@ -1,16 +1,16 @@
 /** Whoever adds a problem plays it below or in another test, or writes down why nobody can. */
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { readSources } from '../house/source.ts'
-import { problemCodes } from './codes.ts'
+import type { ProblemRow } from '../../src/core/base/problem.ts'
+import { PROBLEMS } from '../../src/core/base/problem-table.ts'
 import { type HintMachine, machineAt, PLAYS } from './plays.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** By the test. `*` stands for what only a running cluster knows. */
-const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
+/** By the test. */
+const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
   'test/core/datastore/manifest-lease.test.ts': ['release.needs-manifests'],
   'test/core/eras/enter-era.test.ts': ['era.conflict', 'era.leaving'],
@@ -27,7 +27,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
     'server.no-spare',
     'state.other-machine',
   ],
-  'test/host/distribution/backups/backups.test.ts': ['backup.not-copied.*'],
+  'test/host/distribution/backups/backups.test.ts': ['backup.not-copied.NAME'],
   'test/host/distribution/etcd/contract.ts': [
     'datastore.address-missing',
     'datastore.keeps-failing',
@@ -44,38 +44,43 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly string[]>> = {
     'mesh.range-overlap',
   ],
   'test/host/api/page/page-server.test.ts': ['page.address'],
-  'test/host/observe/preflight/neighbours.test.ts': ['clock.differs.*'],
+  'test/host/observe/preflight/neighbours.test.ts': ['clock.differs.NAME'],
   'test/host/observe/preflight/preflight.test.ts': ['mesh.range-taken'],
   'test/host/api/remote/https-server.test.ts': ['remote.address'],
-  'test/k3s/app-checks.ts': ['app.refused.*'],
-  'test/k3s/changes.test.ts': ['*.not-fetched', '*.unknown-flag'],
+  'test/k3s/app-checks.ts': ['app.refused.NAME'],
+  'test/k3s/changes.test.ts': ['KIND.not-fetched', 'KIND.unknown-flag'],
   'test/lab/address.slow.test.ts': [
     'address.contested',
     'address.no-network',
     'address.own',
     'address.taken',
   ],
-  'test/lab/copies.slow.test.ts': ['node.cloned', 'node.cloned.*'],
+  'test/lab/copies.slow.test.ts': ['node.cloned', 'node.cloned.NAME'],
   'test/lab/damaged.slow.test.ts': ['datastore.damaged'],
   'test/lab/faults.slow.test.ts': ['mesh.port-taken', 'store.failed'],
-  'test/lab/firewall.slow.test.ts': ['firewall.*', 'firewall.*-here'],
+  'test/lab/firewall.slow.test.ts': [
+    'firewall.mesh',
+    'firewall.mesh-here',
+    'firewall.udp',
+    'firewall.udp-here',
+  ],
   'test/lab/offline.slow.test.ts': ['datastore.not-fetched'],
   'test/lab/rollout.slow.test.ts': ['os.fell-back', 'os.halted'],
   'test/releases/first.test.ts': ['release.too-old'],
 }
 
 /** By the reason why no test plays them. */
-const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
+const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
   'it ends by itself, or tells what is so, and nothing need be done': [
-    '*.file-aside',
-    '*.interface-missing',
-    '*.learner-waits',
-    '*.no-agent-secret',
-    '*.no-authority',
-    '*.no-server',
-    '*.not-invited',
-    '*.server-unreachable',
-    '*.token-not-rotated',
+    'KIND.file-aside',
+    'KIND.interface-missing',
+    'KIND.learner-waits',
+    'KIND.no-agent-secret',
+    'KIND.no-authority',
+    'KIND.no-server',
+    'KIND.not-invited',
+    'KIND.server-unreachable',
+    'KIND.token-not-rotated',
     'config.differs',
     'datastore.change-refused',
     'datastore.etcd-slow',
@@ -84,17 +89,18 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'datastore.not-answering',
     'founding.far',
     'members.pods-range',
+    'os.datastore-returns',
     'rendezvous.alone',
     'server.waited-for',
     'servers.far',
     'spares.far',
   ],
   'it answers a command, and says where or when to give that instead': [
-    '*.no-address',
-    '*.not-a-server',
-    '*.not-serving-yet',
-    '*.snapshot-failed',
-    '*.snapshot-missing',
+    'KIND.no-address',
+    'KIND.not-a-server',
+    'KIND.not-serving-yet',
+    'KIND.snapshot-failed',
+    'KIND.snapshot-missing',
     'datastore.no-kubernetes',
     'datastore.no-tool',
     'datastore.not-saved',
@@ -104,39 +110,38 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   ],
   'it takes a k3s or k0s that runs: their own words are read in test/host/distribution, and provoked in test/k3s and test/k0s':
     [
-      '*.bad-argument',
-      '*.ca-mismatch',
-      '*.certificates',
-      '*.clock',
-      '*.duplicate-name',
-      '*.former-address',
-      '*.keeps-failing',
-      '*.never-began',
-      '*.newer-files',
-      '*.no-artefact',
-      '*.no-endpoint',
-      '*.node-password',
-      '*.not-ready',
-      '*.other-settings',
-      '*.port-taken',
-      '*.reset-failed',
-      '*.service-manager',
-      '*.token-mismatch',
-      '*.token-refused',
+      'KIND.bad-argument',
+      'KIND.ca-mismatch',
+      'KIND.certificates',
+      'KIND.clock',
+      'KIND.duplicate-name',
+      'KIND.former-address',
+      'KIND.keeps-failing',
+      'KIND.never-began',
+      'KIND.newer-files',
+      'KIND.no-artefact',
+      'KIND.no-endpoint',
+      'KIND.node-password',
+      'KIND.not-ready',
+      'KIND.other-settings',
+      'KIND.port-taken',
+      'KIND.reset-failed',
+      'KIND.service-manager',
+      'KIND.token-mismatch',
+      'KIND.token-refused',
       'datastore-lost',
       'distribution.no-server',
-      'distribution.not-ready.*',
-      'distribution.version.*',
+      'distribution.not-ready.NAME',
+      'distribution.version.NAME',
       'k0s.no-balancer',
       'k0s.old-network',
-      'k0s.old-release',
-      'k3s.old-release',
+      'KIND.old-release',
       'k3s.pods-cut-off',
       'rollout.few-servers',
       'rollout.halted',
     ],
   'it takes a kernel, a clock, a disk or a device that a test cannot change': [
-    '*.clock-past',
+    'KIND.clock-past',
     'address.not-set',
     'disk.small',
     'k3s.no-vxlan',
@@ -150,7 +155,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'state.no-fingerprint',
   ],
   'it takes other machines or networks than a test has: the tests of its part provoke it': [
-    '*.*',
+    'CODE.NAME',
     'act.ghost',
     'act.long',
     'backup.too-old',
@@ -162,7 +167,6 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'content.no-space',
     'content.nobody-has',
     'content.origin',
-    'content.signature',
     'era.full',
     'era.proposed',
     'errand.halted',
@@ -181,8 +185,8 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'network.peer-refused',
     'network.peer-unreachable',
     'network.relay-port-taken',
-    'node.silent.*',
-    'node.stopped.*',
+    'node.silent.NAME',
+    'node.stopped.NAME',
     'os.kept-on-trial',
     'os.not-staged',
     'os.others-reboot',
@@ -201,6 +205,29 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'token.former-there',
     'token.refused',
   ],
+  'only a change to muster ends it': ['bug.PART'],
+  'the tests in test/config provoke it': [
+    'config.address-ipv6',
+    'config.backup-keys',
+    'config.cut-token',
+    'config.edgevpn-token',
+    'config.ignored',
+    'config.manifest',
+    'config.minimum-nodes',
+    'config.network-name',
+    'config.no-program',
+    'config.one-lan',
+    'config.public-range',
+    'config.role',
+    'config.secret-in-plan',
+    'config.secret-readable',
+    'config.servers',
+    'config.template',
+    'config.token-readable',
+    'config.vpn',
+    'config.weak-token',
+    'listen.ingress',
+  ],
   'a person has to find out first which machine is right: its hint says how, and no command is right for all':
     [
       'datastore.backup-missing',
@@ -215,24 +242,30 @@ const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     ],
 }
 
-const isMentioned = (file: string, code: string): boolean => {
-  const words = code.split(/\.?\*/).filter((word) => word !== '')
-  const text = readFileSync(join(ROOT, file), 'utf8')
-  return words.length > 0 && words.every((word) => text.includes(word))
-}
+/** Without the words in capitals, which only a running cluster can fill in. */
+const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
 
 describe('a problem', () => {
+  const listed: readonly string[] = [
+    ...Object.keys(PLAYS),
+    ...Object.values(PLAYED_ELSEWHERE).flat(),
+    ...Object.values(NOT_PLAYED).flat(),
+  ]
+
   it('has a cure that a test plays, or a reason why nobody can', () => {
-    const codes = problemCodes(readSources(ROOT, ['src/core', 'src/host', 'src/cli']))
-    const elsewhere = Object.values(PLAYED_ELSEWHERE).flat()
-    const known = [...Object.keys(PLAYS), ...elsewhere, ...Object.values(NOT_PLAYED).flat()]
-    expect(codes.filter((code) => !known.includes(code))).toEqual([])
-    expect(known.filter((code, i) => !codes.includes(code) || known.indexOf(code) !== i)).toEqual([])
+    expect(
+      Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
+      'play its hint in test/hints/plays.ts, or list it in PLAYED_ELSEWHERE or NOT_PLAYED of this file',
+    ).toEqual([])
   })
 
-  it.each(Object.entries(PLAYED_ELSEWHERE))('is played by %s, as is said here', (file, codes) => {
-    expect(existsSync(join(ROOT, file))).toBe(true)
-    expect(codes.filter((code) => !isMentioned(file, code))).toEqual([])
+  it('is listed here only once', () => {
+    expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
+  })
+
+  it.each(Object.entries(PLAYED_ELSEWHERE))('is played by %s, as is said here', (file, rows) => {
+    const text = readFileSync(join(ROOT, file), 'utf8')
+    expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])
   })
 })
 
@@ -248,11 +281,9 @@ describe('is gone once its hint was followed:', () => {
     rmSync(machine.root, { recursive: true })
   })
 
-  it.each(Object.entries(PLAYS))('%s', async (code, play) => {
+  it.each(Object.entries(PLAYS))('%s', async (row, play) => {
     const { look, follow } = await play(machine)
-    const isIt = (problem: { readonly code: string }): boolean =>
-      problem.code === code || (code.startsWith('*.') && problem.code.endsWith(code.slice(1)))
-    const problem = (await look()).find(isIt)
+    const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
     expect(problem?.hint, 'it does not appear').toBeTruthy()
     await follow(problem?.hint ?? '')
     expect(await look()).toEqual([])

@@ -10,7 +10,7 @@ import { networkInterfaces } from 'node:os'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { digest } from '../../src/core/base/ids.ts'
-import type { HostProblem } from '../../src/core/base/problem.ts'
+import type { ProblemRow, ReportedProblem } from '../../src/core/base/problem.ts'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../src/core/plan/orders.ts'
@@ -39,11 +39,11 @@ export interface HintMachine {
 
 interface Play {
   /** The problems that there are now. */
-  look(): Promise<readonly HostProblem[]>
+  look(): Promise<readonly ReportedProblem[]>
   follow(hint: string): unknown
 }
 
-type Plays = Readonly<Record<string, (machine: HintMachine) => Play | Promise<Play>>>
+export type Plays = { readonly [Row in ProblemRow]?: (machine: HintMachine) => Play | Promise<Play> }
 
 const commandsIn = (hint: string): string[] =>
   [...hint.matchAll(/`([^`]+)`/g)].map(([, command = '']) => command)
@@ -71,7 +71,7 @@ function put(root: string, path: string, text: string, mode = 0o755): string {
   return file
 }
 
-const refusal = async (attempt: () => Promise<unknown>): Promise<HostProblem[]> => {
+const refusal = async (attempt: () => Promise<unknown>): Promise<ReportedProblem[]> => {
   try {
     await attempt()
     return []
@@ -163,7 +163,7 @@ function installedK3s({ root, run }: HintMachine): Play {
 
 const around =
   ({ root }: HintMachine, name: string, now = Date.now) =>
-  async (): Promise<readonly HostProblem[]> =>
+  async (): Promise<readonly ReportedProblem[]> =>
     (await checkEnvironment({ cluster: CLUSTER, peers: [] }, { root, now })).find(
       (found) => found.name === name,
     )?.problems ?? []
@@ -183,23 +183,23 @@ const dropIn =
   }
 
 export const PLAYS: Plays = {
-  '*.no-binary': wrongProgram(null),
-  '*.wrong-version': wrongProgram(script('v1.32.1+k3s1')),
-  '*.no-program': wrongProgram('<html>403 Forbidden, and no program at all</html>'),
-  '*.wrong-architecture': wrongProgram(OTHER_MACHINE),
-  '*.unusable-binary': wrongProgram('#!/bin/sh\necho broken >&2\nexit 1\n'),
-  '*.wrong-checksum': wrongProgram(
+  'KIND.no-binary': wrongProgram(null),
+  'KIND.wrong-version': wrongProgram(script('v1.32.1+k3s1')),
+  'KIND.no-program': wrongProgram('<html>403 Forbidden, and no program at all</html>'),
+  'KIND.wrong-architecture': wrongProgram(OTHER_MACHINE),
+  'KIND.unusable-binary': wrongProgram('#!/bin/sh\necho broken >&2\nexit 1\n'),
+  'KIND.wrong-checksum': wrongProgram(
     script('v1.32.1+k3s1'),
     createHash('sha256').update(script(VERSION)).digest('hex'),
   ),
-  '*.reserved-argument': dropIn('cluster-init: true\n'),
-  '*.unreadable-config': dropIn('token: [\n'),
+  'KIND.reserved-argument': dropIn('cluster-init: true\n'),
+  'KIND.unreadable-config': dropIn('token: [\n'),
   'k3s.no-mirrors': ({ root }) => {
     const file = put(root, 'etc/rancher/k3s/registries.yaml', 'configs: {}\n', 0o600)
     const look = async () => [await mirrorsMissing(file)].filter((found) => found !== null)
     return { look, follow: (hint) => writeFileSync(file, `${commandsIn(hint)[0]}\n`) }
   },
-  '*.no-cgroups': (machine) => {
+  'KIND.no-cgroups': (machine) => {
     put(machine.root, 'sys/fs/cgroup/cgroup.controllers', 'cpu pids\n')
     const look = around(machine, 'kernel')
     return {
@@ -207,7 +207,7 @@ export const PLAYS: Plays = {
       follow: () => put(machine.root, 'sys/fs/cgroup/cgroup.controllers', 'cpuset cpu memory pids\n'),
     }
   },
-  '*.hook-failed': ({ root }) => {
+  'KIND.hook-failed': ({ root }) => {
     const self = { name: 'rack-1', address: '10.86.0.1' }
     const order = { kind: 'k3s', role: 'server', genesis: digest('a1'.repeat(32)), epoch: 1, self }
     const hooks = { before: ['no-such-command'], after: [] }
@@ -216,7 +216,7 @@ export const PLAYS: Plays = {
       follow: () => (hooks.before = ['true']),
     }
   },
-  '*.range-overlap': () => {
+  'KIND.range-overlap': () => {
     const own = Object.values(networkInterfaces())
       .flat()
       .find((info) => info?.family === 'IPv4' && !info.internal)

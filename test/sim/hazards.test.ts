@@ -280,7 +280,7 @@ describe('a host whose commands', () => {
       expect(planOf(late).members).toHaveLength(3)
       expect(stageOf(late)).toBe('meshing')
       expect(late.datastore.data).toBeNull()
-      expect(problemsOf(late).includes('mesh.tool-failed')).toBe(kind === 'mesh-fails')
+      expect(problemsOf(late).includes('mesh.failed')).toBe(kind === 'mesh-fails')
       const played = await play({ ...story, calmAt: 90_000 })
       ends(played)
       expect(played.count('datastores made')).toBe(1)

@@ -105,11 +105,11 @@ test('an address that is another’s is found', async () => {
 
 test('what the host said is wrong, and no status shows, is found', async () => {
   const failed = {
-    code: 'mesh.tool-failed',
+    code: 'mesh.failed',
     severity: 'error',
     message: 'it failed',
     hint: 'mend it',
   } as const
   const { read } = await story([failed])
-  expect(read().join()).toContain('does not show mesh.tool-failed')
+  expect(read().join()).toContain('does not show mesh.failed')
 })

@@ -1,5 +1,5 @@
 import type { Millis, NodeId } from '../base/ids.ts'
-import type { HostProblem } from '../base/problem.ts'
+import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { ACT_LONG_MS, HOLDER_SILENT_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
@@ -218,7 +218,7 @@ function exposedSecrets(plan: Plan): HostProblem[] {
   ]
 }
 
-const problem = (code: string, message: string, hint: string): HostProblem => ({
+const problem = (code: ProblemCode, message: string, hint: string): HostProblem => ({
   code,
   severity: 'warning',
   message,

@@ -242,7 +242,7 @@ function datastore(
   state: NodeState,
   plan: Plan | null,
   kind: string,
-  problems: readonly HostProblem[],
+  problems: readonly StatusProblem[],
 ): StatusDocument['distribution'] {
   const facts = state.distribution
   const isOwn = facts.running && (plan === null || isServer(plan, state.id))

@@ -1,7 +1,7 @@
 /** Problems of the datastore on this machine, each with cause and cure. */
 
 import { errorCode, errorText } from '../../core/base/error-text.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
+import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import { DATA_DAMAGED } from '../../core/plan/damaged-data.ts'
 import { SPACE_ALARM } from '../../core/plan/space-alarm.ts'
@@ -20,8 +20,8 @@ export class DatastoreError extends Error {
   }
 }
 
-const failure = (code: string, message: string, hint: string): DatastoreError =>
-  new DatastoreError({ code: `datastore.${code}`, severity: 'error', message, hint })
+export const failure = (code: ProblemCode, message: string, hint: string): DatastoreError =>
+  new DatastoreError({ code, severity: 'error', message, hint })
 
 const describe = (marker: Marker | null): string =>
   marker === null
@@ -44,49 +44,49 @@ export const RESTORE_HINT =
 
 export const foreignData = (path: string, found: Marker | null, wanted: Marker): DatastoreError =>
   failure(
-    'foreign-data',
+    'datastore.foreign-data',
     `${path} holds the datastore of ${describe(found)}, but this node belongs to ${describe(wanted)}; muster leaves that data alone`,
     `if nobody needs that data here, move it away: \`mv ${path} ${path}.old\`; muster then continues by itself`,
   )
 
 export const noData = (path: string, cluster: ServerAndPeers): DatastoreError =>
   failure(
-    'no-data',
+    'datastore.no-data',
     `this node is a member of the datastore, but its data is missing from ${path}`,
     `mount the disk with that data; if the data is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
 export const noKubernetes = (endpoint: string, { ca, client }: CredentialPaths): DatastoreError =>
   failure(
-    'no-kubernetes',
+    'datastore.no-kubernetes',
     'this cluster runs only etcd, so there is no kubeconfig',
     `to connect to etcd, run this on a server: \`ETCDCTL_API=3 etcdctl --endpoints=${endpoint} --cacert=${ca} --cert=${client} --key=${client} endpoint health\` (for etcdctl: apt install etcd-client)`,
   )
 
 export const meshOnlyCluster = (): DatastoreError =>
   failure(
-    'no-kubernetes',
+    'datastore.no-kubernetes',
     'this cluster is only a mesh, without Kubernetes, so there is no kubeconfig',
     '`distribution.kind` decides what a cluster runs, and cannot change after the founding',
   )
 
 export const memberRemoved = (path: string): DatastoreError =>
   failure(
-    'member-removed',
+    'datastore.member-removed',
     'the datastore has permanently removed this member, so its data here is no longer of any use',
     `the node joins again by itself once all servers run this release of muster, and the old data stays in ${path}; or run \`muster reset\` here to join as a new node`,
   )
 
 export const staleMember = (cluster: ServerAndPeers): DatastoreError =>
   failure(
-    'stale-member',
+    'datastore.stale-member',
     `the datastore still counts ${cluster.self.name} as a voter, but the data of that member is gone from this machine`,
     `bring the data back; if it is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
 export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPeers): DatastoreError =>
   failure(
-    'wrong-cluster',
+    'datastore.wrong-cluster',
     `etcd reports the cluster ID ${found}, but the plan records ${wanted}`,
     `muster joins and changes nothing; if the other servers are right, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
@@ -94,7 +94,7 @@ export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPe
 /** Debian's package starts an etcd of its own, which would take the ports. */
 export const noEtcd = (binary: string): DatastoreError =>
   failure(
-    'no-etcd',
+    'datastore.no-etcd',
     `the program ${binary} is not installed`,
     '`apt-get install etcd-server && systemctl disable --now etcd`',
   )
@@ -109,59 +109,59 @@ export const etcdNotFetched = (cause: Pick<HostProblem, 'message' | 'hint'> | nu
 
 export const notAnEtcdRelease = (why: string): DatastoreError =>
   failure(
-    'not-fetched',
+    'datastore.not-fetched',
     `could not unpack etcd from the file that muster.distribution.download names: ${why}`,
     'name an official release archive, such as etcd-v3.5.21-linux-amd64.tar.gz, and its checksum',
   )
 
 export const unusableEtcd = (binary: string, output: string): DatastoreError =>
   failure(
-    'no-etcd',
+    'datastore.no-etcd',
     `${binary} does not start: ${output.trim().slice(0, 300) || 'no output'}`,
     `muster keeps trying; \`${binary} --version\` shows the error, and prints a version once etcd works`,
   )
 
 export const notExecutable = (binary: string): DatastoreError =>
-  failure('no-etcd', `${binary} is not executable`, `\`chmod 755 ${binary}\``)
+  failure('datastore.no-etcd', `${binary} is not executable`, `\`chmod 755 ${binary}\``)
 
 export const brokenEtcd = (binary: string, found: string): DatastoreError =>
   failure(
-    'no-etcd',
+    'datastore.no-etcd',
     `${binary} is ${found}`,
     `replace it with one that runs here; if it came with Debian's package: \`apt-get install --reinstall etcd-server\``,
   )
 
 export const slowEtcd = (binary: string, seconds: number): DatastoreError =>
   failure(
-    'etcd-slow',
+    'datastore.etcd-slow',
     `\`${binary} --version\` did not answer within ${seconds} s: the disk or the CPU is too slow or too busy`,
     'muster keeps trying; `top` shows what keeps this machine busy, and `dmesg` whether a disk is failing',
   )
 
 export const unknownEtcd = (binary: string, version: string, known: readonly string[]): DatastoreError =>
   failure(
-    'etcd-version',
+    'datastore.etcd-version',
     `${binary} is etcd ${version}, but muster supports only ${known.join(' and ')}`,
     'name an etcd 3.5 release in muster.distribution.download, or install etcd-server from Debian 12 or 13; muster has not touched any data',
   )
 
 export const portTaken = (address: string, port: number): DatastoreError =>
   failure(
-    'port-taken',
+    'datastore.port-taken',
     `TCP port ${port} on ${address} is taken by another program`,
     `\`ss -tlnp sport = :${port}\` names it; if it is the etcd that Debian's package starts: \`systemctl disable --now etcd\``,
   )
 
 export const addressMissing = (address: string): DatastoreError =>
   failure(
-    'address-missing',
+    'datastore.address-missing',
     `this machine does not have the address ${address}, on which its datastore member must listen`,
     'the address comes with the mesh interface; without the mesh (vpn.mode none), a server’s address must not change',
   )
 
 export const noSpace = (what: string): DatastoreError =>
   failure(
-    'no-space',
+    'datastore.no-space',
     `no space left for the datastore: ${what}`,
     'free some space on the disk; muster keeps trying',
   )
@@ -183,7 +183,7 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
 /** After an error, the kernel makes a disk read-only until a reboot checks it. */
 export const unwritable = (output: string): DatastoreError =>
   failure(
-    'directory-unusable',
+    'datastore.directory-unusable',
     `the datastore’s disk refuses writes: ${output}`,
     'reboot this machine, so that it checks its disks; if that does not last, replace the disk or card (`dmesg` shows its errors)',
   )
@@ -201,70 +201,70 @@ export const damagedData = (output: string, cluster: ServerAndPeers): DatastoreE
 
 export const unusableDirectory = (path: string, reason: string): DatastoreError =>
   failure(
-    'directory-unusable',
+    'datastore.directory-unusable',
     `${path} cannot be used: ${reason}`,
     'it must be a directory on a writable disk, and belong to the user who runs muster',
   )
 
 export const noMemberReachable = (names: readonly string[], reason: string): DatastoreError =>
   failure(
-    'no-member-reachable',
+    'datastore.no-member-reachable',
     `no healthy member of the datastore answers (${names.join(', ') || 'the plan names none'}): ${reason}`,
     'muster keeps trying; check those members with `muster status`',
   )
 
 export const changeRefused = (what: string, output: string): DatastoreError =>
   failure(
-    'change-refused',
+    'datastore.change-refused',
     `the datastore cannot ${what} now: ${output}`,
     'muster keeps trying; all members must be running, and only one server can join at a time',
   )
 
 export const noEtcdutl = (): DatastoreError =>
   failure(
-    'no-tool',
+    'datastore.no-tool',
     'restoring a snapshot needs etcdutl or etcdctl, and this machine has neither',
     '`apt-get install etcd-client`',
   )
 
 export const restoreFailed = (output: string): DatastoreError =>
   failure(
-    'restore-failed',
+    'datastore.restore-failed',
     `could not restore the snapshot: ${output.trim().slice(-300) || 'no output'}`,
     'the existing data is unchanged; try another backup: see `muster snapshot list`',
   )
 
 export const backupMissing = (id: string, path: string): DatastoreError =>
   failure(
-    'backup-missing',
+    'datastore.backup-missing',
     `the datastore must be restored from the backup ${id.slice(0, 12)}, but ${path} does not contain it`,
     'end this restore with `muster act break N` (`muster act list` shows N): another server continues with its own data; then restore again',
   )
 
 export const nothingToSave = (): DatastoreError =>
   failure(
-    'nothing-to-save',
+    'datastore.nothing-to-save',
     'this machine has no healthy member of the datastore',
     'save the backup on a server that `muster status` shows as ready',
   )
 
 export const notSaved = (output: string): DatastoreError =>
   failure(
-    'not-saved',
+    'datastore.not-saved',
     `could not save a snapshot of the datastore: ${output}`,
     'try again, or on another server',
   )
 
 export const keepsFailing = (times: number, how: string, output: string): DatastoreError =>
   failure(
-    'keeps-failing',
+    'datastore.keeps-failing',
     `etcd exited ${times} times in a row (${how}); its last message: ${output}`,
     '`muster logs --k3s` shows its full output; muster keeps restarting it, with longer and longer pauses',
   )
 
 export const forceNewClusterFailed = (output: string): DatastoreError =>
   failure(
-    'keeps-failing',
+    'datastore.keeps-failing',
     `etcd could not be reset to this one member (--force-new-cluster); its last message: ${output}`,
     '`muster logs --k3s` shows its full output; muster keeps trying, and has saved a copy of the data beside it',
   )
@@ -307,7 +307,7 @@ export function problemOf(error: unknown, directory: string): HostProblem {
       return unusableDirectory(directory, message).problem
     default:
       return failure(
-        'failed',
+        'datastore.failed',
         message,
         'muster keeps trying; if the problem stays, report it with the file that `muster support` writes',
       ).problem

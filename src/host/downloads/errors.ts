@@ -1,6 +1,6 @@
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
+import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 
 export type ContentErrorCode =
@@ -9,19 +9,17 @@ export type ContentErrorCode =
   | 'MUSTER_E_CONTENT_FILE'
   | 'MUSTER_E_CONTENT_SPACE'
   | 'MUSTER_E_CONTENT_NOBODY'
-  | 'MUSTER_E_CONTENT_SIGNATURE'
 
 export class ContentError extends HintedError<ContentErrorCode> {
   override readonly name = 'ContentError'
 }
 
-const PROBLEM_CODES: Readonly<Record<ContentErrorCode, string>> = {
+const PROBLEM_CODES: Readonly<Record<ContentErrorCode, ProblemCode>> = {
   MUSTER_E_CONTENT_CHECKSUM: 'content.checksum',
   MUSTER_E_CONTENT_ORIGIN: 'content.origin',
   MUSTER_E_CONTENT_FILE: 'content.file',
   MUSTER_E_CONTENT_SPACE: 'content.no-space',
   MUSTER_E_CONTENT_NOBODY: 'content.nobody-has',
-  MUSTER_E_CONTENT_SIGNATURE: 'content.signature',
 }
 
 export const problemOf = (error: ContentError): HostProblem => ({

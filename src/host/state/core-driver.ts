@@ -196,7 +196,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   const lookAtHost = (now: Millis): void => {
     if (now - lookedAt < PROBLEMS_MS) return
     lookedAt = now
-    const codes = new Set(hostProblems().map(({ code }) => code))
+    const codes = new Set<string>(hostProblems().map(({ code }) => code))
     for (const code of codes) if (!hostSince.has(code)) hostSince.set(code, now)
     for (const code of hostSince.keys()) if (!codes.has(code)) hostSince.delete(code)
   }

@@ -110,7 +110,7 @@ describe('what stops one machine', () => {
     if (first === undefined) throw new Error('nobody')
     const facts = first.state.distribution
     const problem = {
-      code: 'k3s.failed',
+      code: 'k3s.keeps-failing' as const,
       severity: 'error' as const,
       message: 'k3s cannot start: port 6443 is taken',
       hint: 'free it',

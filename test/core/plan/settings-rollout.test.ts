@@ -332,7 +332,12 @@ describe('a leader', () => {
   ])('halts it when a server %s', async (what, afterMs, why) => {
     const stage = await running({ count: 5 })
     configure(stage, { version: NEW })
-    const problem = { code: 'k3s.fire', severity: 'error', message: 'it is on fire', hint: 'water' } as const
+    const problem = {
+      code: 'k3s.keeps-failing',
+      severity: 'error',
+      message: 'it is on fire',
+      hint: 'water',
+    } as const
     const failing = (actor: Actor) =>
       changing(stage) === actor && orderOf(actor).revision === 1
         ? { ready: false, healthy: false, problems: what.includes('error') ? [problem] : [] }
@@ -375,7 +380,7 @@ describe('a leader', () => {
     const stage = await running({ count: 5 })
     const [sick] = serversOf(stage).filter((server) => server !== leaderOf(stage))
     const problem = {
-      code: 'k3s.full',
+      code: 'datastore.no-space',
       severity: 'error',
       message: 'the disk is full',
       hint: 'space',
@@ -426,7 +431,7 @@ describe('a leader', () => {
     const holder = changing(stage)
     if (holder === undefined) throw new Error('nobody has its turn')
     const problem = {
-      code: 'k3s.snapshot',
+      code: 'k3s.snapshot-failed',
       severity: 'error',
       message: 'no snapshot',
       hint: 'space',

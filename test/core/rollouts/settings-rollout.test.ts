@@ -27,7 +27,7 @@ test('what a distribution only warns of halts no rollout', async () => {
   const stage = await running({ count: 1 })
   const server = stage.actor(0)
   const said = (severity: 'warning' | 'error'): string | null => {
-    const problems = [{ code: 'k3s.odd', severity, message: 'something is odd', hint: 'look' }]
+    const problems = [{ code: 'k3s.not-ready' as const, severity, message: 'something is odd', hint: 'look' }]
     stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { problems }) })
     return rolloutFacts(server.state)?.problem ?? null
   }

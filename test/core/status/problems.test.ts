@@ -223,7 +223,7 @@ describe('a problem', () => {
   test('that its host names is shown beside the others', async () => {
     const stage = await formed({ count: 3 })
     const actor = stage.actor(0)
-    const named = { code: 'mesh.no-wireguard', severity: 'error' as const, message: 'm', hint: 'h' }
+    const named = { code: 'mesh.no-wireguard', severity: 'error', message: 'm', hint: 'h' } as const
     stage.tell(actor, { kind: 'mesh', facts: { up: false, peers: [], problems: [named] } })
     stage.pass(1_500)
     expect(problem(stage, actor, 'mesh.no-wireguard').since).toMatch(/^2023-/)

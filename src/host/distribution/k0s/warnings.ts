@@ -38,11 +38,9 @@ export async function k0sWarnings(
   return [
     ...(await movedFileWarnings('k0s', paths.config)),
     ...lacking.slice(0, 1),
-    ...(isAlone ? [noBalancer('k0s')] : []),
+    ...(isAlone ? [noBalancer()] : []),
     ...(role === 'agent' ? [] : await expiryWarnings(role, paths, join(paths.pki, 'admin.crt'))),
-    ...(role === 'agent' || !(await isOutdated(order, paths, context))
-      ? []
-      : [oldNetwork('k0s', 'k0scontroller')]),
+    ...(role === 'agent' || !(await isOutdated(order, paths, context)) ? [] : [oldNetwork('k0scontroller')]),
   ]
 }
 

@@ -32,5 +32,5 @@ export async function mirrorsMissing(registries: string): Promise<HostProblem | 
   if (document.errors.length > 0) return null
   const found = document.get('mirrors', true)
   const mirrors = isAlias(found) ? found.resolve(document) : found
-  return isMap(mirrors) && mirrors.items.length > 0 ? null : noMirrors('k3s', registries)
+  return isMap(mirrors) && mirrors.items.length > 0 ? null : noMirrors(registries)
 }

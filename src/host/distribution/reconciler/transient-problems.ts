@@ -1,5 +1,5 @@
 /** Holds problems back until they last: most of those during a start vanish by themselves. */
-import type { HostProblem } from '../../../core/base/problem.ts'
+import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
 import { ANSWER_PATIENCE_MS, LEADER_PATIENCE_MS, PATIENCE_MS } from '../timing.ts'
 
 const OF_KUBERNETES: Readonly<Record<string, number>> = {
@@ -13,7 +13,7 @@ const OF_KUBERNETES: Readonly<Record<string, number>> = {
 }
 
 /** By code. Others are shown at once. */
-const PATIENCE: Readonly<Record<string, number>> = {
+const PATIENCE: Readonly<Partial<Record<ProblemCode, number>>> = {
   'datastore.address-missing': PATIENCE_MS,
   'datastore.no-member-reachable': PATIENCE_MS,
   'datastore.change-refused': LEADER_PATIENCE_MS,

@@ -1,5 +1,5 @@
 import { errorText } from '../../../core/base/error-text.ts'
-import type { HostProblem } from '../../../core/base/problem.ts'
+import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
 import type { IpRoute } from './network-survey.ts'
 
 export class MeshError extends Error {
@@ -13,7 +13,7 @@ export class MeshError extends Error {
   }
 }
 
-const failure = (code: string, message: string, hint: string): MeshError =>
+const failure = (code: ProblemCode, message: string, hint: string): MeshError =>
   new MeshError({ code, severity: 'error', message, hint })
 
 /** The route has no device of its own. */

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { HostProblem } from '../../../core/base/problem.ts'
+import type { HostProblem, ReportedProblem } from '../../../core/base/problem.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
@@ -13,7 +13,7 @@ import type { PreflightConfig } from './checks.ts'
 export interface CheckResult {
   readonly name: string
   readonly about: string
-  readonly problems: readonly HostProblem[]
+  readonly problems: readonly ReportedProblem[]
 }
 
 export interface EnvironmentOptions extends Pick<PreflightConfig, 'cluster'> {

@@ -1,4 +1,4 @@
-import type { HostProblem } from '../../../core/base/problem.ts'
+import { codeOfNeighbour, type HostProblem } from '../../../core/base/problem.ts'
 import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
 
 /** Beyond it, fresh certificates are not yet valid elsewhere. */
@@ -77,7 +77,7 @@ export class Neighbours {
       const there = names((peer) => this.lostTo(peer, now).includes(path))
       if (there !== '')
         problems.push({
-          code: `firewall.${path}`,
+          code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
           severity: 'warning',
           message: `packets from this machine ${what[path]} do not reach ${there}: most likely a firewall drops them`,
           hint: hint(`on ${there}`),
@@ -85,7 +85,7 @@ export class Neighbours {
       const here = names((_, { word }) => word.lost.includes(path))
       if (here !== '')
         problems.push({
-          code: `firewall.${path}-here`,
+          code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
           severity: 'warning',
           message: `packets from ${here} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
           hint: hint('on this machine'),
@@ -101,7 +101,7 @@ export class Neighbours {
         })
       for (const { code, message, hint } of word.problems)
         problems.push({
-          code: `${code}.${word.name}`,
+          code: codeOfNeighbour(code, word.name),
           severity: 'warning',
           message: `${word.name}: ${message}`,
           hint: `on ${word.name}: ${hint}`,

@@ -54,7 +54,7 @@ it('what a health check says is told without its secrets, as is why a machine fe
 
 it('a secret that was cut with the text is struck out, too', () => {
   const cut = (message: string): string | undefined =>
-    said.problems([{ code: 'x', severity: 'error', message, hint: '' }])[0]?.message
+    said.problems([{ code: 'k3s.hook-failed', severity: 'error', message, hint: '' }])[0]?.message
   expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
   expect(cut('rse-battery is refused')).toMatch(/\[secret\] is refused$/)
 })

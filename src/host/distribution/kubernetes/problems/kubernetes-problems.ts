@@ -2,18 +2,14 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
-import { DatastoreError, howToRejoin, RESTORE_HINT } from '../../datastore-problems.ts'
+import { DatastoreError, failure, howToRejoin, RESTORE_HINT } from '../../datastore-problems.ts'
 import type { CidrOverlap } from '../machine/cidr-overlap.ts'
-
-export const failure = (kind: KubernetesKind, code: string, message: string, hint: string): DatastoreError =>
-  new DatastoreError({ code: `${kind}.${code}`, severity: 'error', message, hint })
 
 // --- the program ---------------------------------------------------------------------------------------
 
 export const noBinary = (kind: KubernetesKind, looked: readonly string[]): DatastoreError =>
   failure(
-    kind,
-    'no-binary',
+    `${kind}.no-binary`,
     `${kind} is not installed on this machine: it is not at ${looked.join(', ')}`,
     `put the binary of a ${kind} release there, or on one server, from which the other machines get it`,
   )
@@ -24,8 +20,7 @@ export const noArtefact = (
   version: string | null,
 ): DatastoreError =>
   failure(
-    kind,
-    'no-artefact',
+    `${kind}.no-artefact`,
     `muster.distribution.download names no ${[kind, version].join(' ').trim()} for ${architecture}, and no server has offered it`,
     `add muster.distribution.download.${architecture} with its checksum, and apply the change with \`muster config apply FILE\``,
   )
@@ -42,8 +37,7 @@ export const notFetched = (
   key: string,
 ): HostProblem =>
   failure(
-    kind,
-    'not-fetched',
+    `${kind}.not-fetched`,
     message,
     OWN_FAULTS.has(code)
       ? hint
@@ -51,12 +45,11 @@ export const notFetched = (
   ).problem
 
 export const notFromServers = (kind: KubernetesKind, { message, hint }: ContentError): HostProblem =>
-  failure(kind, 'not-fetched', message, hint).problem
+  failure(`${kind}.not-fetched`, message, hint).problem
 
 export const notHere = (kind: KubernetesKind, what: string, sha256: string, place: string): DatastoreError =>
   failure(
-    kind,
-    'not-fetched',
+    `${kind}.not-fetched`,
     `${what} is not on this machine, and muster does not download it`,
     `put the file with the SHA-256 ${sha256} here: ${place}`,
   )
@@ -68,8 +61,7 @@ export const wrongChecksum = (
   wanted: string,
 ): DatastoreError =>
   failure(
-    kind,
-    'wrong-checksum',
+    `${kind}.wrong-checksum`,
     `${path} has the SHA-256 ${found}, but the configuration names ${wanted}, so muster does not use the file`,
     'compare both with the sha256sum file of the release, then correct muster.distribution.download or replace the file',
   )
@@ -82,22 +74,20 @@ export const wrongArchitecture = (
   called: string,
 ): DatastoreError =>
   failure(
-    kind,
-    'wrong-architecture',
+    `${kind}.wrong-architecture`,
     `${path} is built for ${found === 'other' ? 'another architecture' : found}, but this machine is ${own}`,
     `use the binary for ${own}, which ${kind} releases call ${called}`,
   )
 
 export const noProgram = (kind: KubernetesKind, path: string): DatastoreError =>
-  failure(kind, 'no-program', `${path} is not a program`, `replace it with the binary of a ${kind} release`)
+  failure(`${kind}.no-program`, `${path} is not a program`, `replace it with the binary of a ${kind} release`)
 
 export const noMachine = (kind: KubernetesKind, arch: string): DatastoreError =>
-  failure(kind, 'wrong-architecture', `there is no ${kind} for ${arch} machines`, 'use amd64, arm64 or arm')
+  failure(`${kind}.wrong-architecture`, `there is no ${kind} for ${arch} machines`, 'use amd64, arm64 or arm')
 
 export const unusableBinary = (kind: KubernetesKind, path: string, output: string): DatastoreError =>
   failure(
-    kind,
-    'unusable-binary',
+    `${kind}.unusable-binary`,
     `${path} does not report its version: ${output.trim().slice(0, 300) || 'no output'}`,
     `replace it with the binary of a ${kind} release`,
   )
@@ -109,8 +99,7 @@ export const wrongVersion = (
   wanted: string,
 ): DatastoreError =>
   failure(
-    kind,
-    'wrong-version',
+    `${kind}.wrong-version`,
     `${path} is ${kind} ${found}, but this node must run ${wanted}`,
     `put ${kind} ${wanted} there, or on one server, from which the other machines get it`,
   )
@@ -119,8 +108,7 @@ export const wrongVersion = (
 
 export const reservedArgument = (kind: KubernetesKind, flag: string, where: string): DatastoreError =>
   failure(
-    kind,
-    'reserved-argument',
+    `${kind}.reserved-argument`,
     `${where} sets ${flag}, which only muster may set, so muster does not start ${kind}`,
     `remove ${flag} from ${where}`,
   )
@@ -146,8 +134,7 @@ export const setUpBefore = (
 
 export const unreadableConfiguration = (kind: KubernetesKind, path: string, reason: string): DatastoreError =>
   failure(
-    kind,
-    'unreadable-config',
+    `${kind}.unreadable-config`,
     `${path} cannot be read: ${reason}`,
     `correct or remove the file, because ${kind} reads it too`,
   )
@@ -158,32 +145,28 @@ export const rangesOverlap = (
   how: string,
 ): DatastoreError =>
   failure(
-    kind,
-    'range-overlap',
+    `${kind}.range-overlap`,
     `the ${flag === 'cluster-cidr' ? 'pod' : 'service'} range ${range} overlaps ${other}`,
     how,
   )
 
 export const unknownFlag = (kind: KubernetesKind, flag: string): HostProblem =>
   failure(
-    kind,
-    'unknown-flag',
+    `${kind}.unknown-flag`,
     `${kind} does not know the flag ${flag}`,
     'correct muster.distribution.args or .agent.args, and apply the change with `muster config apply FILE`',
   ).problem
 
 export const badArgument = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'bad-argument',
+    `${kind}.bad-argument`,
     `${kind} rejects one of its settings: ${output}`,
     'correct muster.distribution.args, and apply the change with `muster config apply FILE`',
   ).problem
 
 export const noEndpoint = (kind: KubernetesKind): DatastoreError =>
   failure(
-    kind,
-    'no-endpoint',
+    `${kind}.no-endpoint`,
     'the datastore is external, but this machine’s configuration does not say where it is',
     'set muster.distribution.external_db on every machine: it is secret, so the plan does not contain it',
   )
@@ -195,8 +178,7 @@ export const hookFailed = (
   output: string,
 ): DatastoreError =>
   failure(
-    kind,
-    'hook-failed',
+    `${kind}.hook-failed`,
     `a command in muster.distribution.hooks.${which} failed (${command.slice(0, 120)}): ${output.trim().slice(0, 300) || 'no output'}`,
     'correct the command in this machine’s configuration; muster keeps trying',
   )
@@ -205,32 +187,28 @@ export const hookFailed = (
 
 export const noTarget = (kind: KubernetesKind): DatastoreError =>
   failure(
-    kind,
-    'no-server',
+    `${kind}.no-server`,
     'the plan names no server to connect to yet',
     'wait until the first server is ready: see `muster status`',
   )
 
 export const noAgentSecret = (kind: KubernetesKind): DatastoreError =>
   failure(
-    kind,
-    'no-agent-secret',
+    `${kind}.no-agent-secret`,
     'this machine does not have the agent token yet',
     'servers give it to every member: this machine must reach at least one of them',
   )
 
 export const noAuthority = (kind: KubernetesKind): DatastoreError =>
   failure(
-    kind,
-    'no-authority',
+    `${kind}.no-authority`,
     'this machine does not have the cluster’s CA certificate yet, and cannot verify any server without it',
     'another member provides it: check with `muster status` whether this machine reaches the others',
   )
 
 export const notInvited = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
-    kind,
-    'not-invited',
+    `${kind}.not-invited`,
     `could not create the tokens with which other machines join: ${output}`,
     'muster keeps trying; the datastore needs its quorum',
   )
@@ -241,8 +219,7 @@ export const serverUnreachable = (
   output: string,
 ): HostProblem =>
   failure(
-    kind,
-    'server-unreachable',
+    `${kind}.server-unreachable`,
     `no server answers at ${targets.join(', ')}: ${output}`,
     'muster keeps trying; check those servers with `muster status`',
   ).problem
@@ -254,80 +231,70 @@ export const noAnswer = ({ kind, members }: KubernetesOrder): DatastoreError => 
 
 export const caMismatch = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'ca-mismatch',
+    `${kind}.ca-mismatch`,
     `the server has a different certificate authority (CA) from the one that the plan records: ${output}`,
     `either another ${kind} cluster answers at that address, or somebody replaced the CA; this machine does not join it`,
   ).problem
 
 export const wrongCa = (order: KubernetesOrder, found: string, wanted: string): DatastoreError =>
   failure(
-    order.kind,
-    'ca-mismatch',
+    `${order.kind}.ca-mismatch`,
     `${order.kind} on this machine has the certificate authority (CA) ${found.slice(0, 16)}…, but the plan records ${wanted.slice(0, 16)}…`,
     `its data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers are right, ${howToRejoin(order) ?? RESTORE_HINT}`,
   )
 
 export const tokenMismatch = (kind: KubernetesKind): HostProblem =>
   failure(
-    kind,
-    'token-mismatch',
+    `${kind}.token-mismatch`,
     'the datastore was created with a different server token',
     `its data belongs to another cluster or epoch; if nobody needs it, move it away: \`systemctl stop ${kind === 'k3s' ? 'k3s; mv /var/lib/rancher/k3s/server /var/lib/rancher/k3s/server.old' : 'k0scontroller; mv /var/lib/k0s /var/lib/k0s.old'}\``,
   ).problem
 
 export const tokenRefused = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'token-refused',
+    `${kind}.token-refused`,
     `the servers refuse this node’s token: ${output}`,
     'during a token rotation, this ends by itself once all servers have the new token: see `muster rollout status`',
   ).problem
 
 export const tokenNotRotated = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
-    kind,
-    'token-not-rotated',
+    `${kind}.token-not-rotated`,
     `could not give ${kind} its new token: ${output}`,
     `muster keeps trying, and ${kind} keeps running; its datastore needs its quorum`,
   )
 
 export const tooOldForBackup = (version: string, releases: string): DatastoreError =>
   failure(
-    'k3s',
-    'old-release',
+    'k3s.old-release',
     `the backup was made with a different token, and k3s ${version} cannot replace that with this cluster’s token`,
     `${releases} can: upgrade the cluster to one of these first, then restore`,
   )
 
 export const formerTokenHere = (): DatastoreError =>
   failure(
-    'k3s',
-    'former-token',
+    'k3s.former-token',
     'k3s on this machine does not have the newest token yet, and a backup made now could not be restored',
     'save the backup on a server that has it, or wait until `muster rollout status` shows that all servers have it',
   )
 
 export const nodePassword = (kind: KubernetesKind, name: string): HostProblem =>
   failure(
-    kind,
-    'node-password',
+    `${kind}.node-password`,
     `the cluster already has another machine called ${name}: the node passwords differ`,
     `if this machine replaces the other one, run this on a server: \`${kind} kubectl delete node ${name}; ${kind} kubectl -n kube-system delete secret ${name}.node-password.${kind}\``,
   ).problem
 
 export const duplicateName = (kind: KubernetesKind, name: string): HostProblem =>
   failure(
-    kind,
-    'duplicate-name',
+    `${kind}.duplicate-name`,
     `the datastore already has a member called ${name}`,
     'muster removes that member together with its node: run `muster node remove` on a server',
   ).problem
 
 export const clockSkew = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'clock',
+    `${kind}.clock`,
     `a certificate is not valid by this machine’s clock, which says ${new Date().toISOString()}: ${output}`,
     / is after /.test(output)
       ? `if the clocks are right, the certificates have expired: ${kind} renews them when it starts, so restart it on one server after another`
@@ -336,8 +303,7 @@ export const clockSkew = (kind: KubernetesKind, output: string): HostProblem =>
 
 export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'no-cgroups',
+    `${kind}.no-cgroups`,
     `${kind} cannot use this kernel’s cgroups: ${output}`,
     output.includes('cgroup v1')
       ? 'boot with systemd.unified_cgroup_hierarchy=1, because newer releases need cgroup v2, or set --kubelet-arg=fail-cgroupv1=false under args and agent.args'
@@ -353,24 +319,21 @@ export const noVxlan = (): HostProblem => ({
 
 export const interfaceMissing = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'interface-missing',
+    `${kind}.interface-missing`,
     `${kind} cannot find the network interface that it needs: ${output}`,
     'the interface comes with the mesh; muster keeps trying',
   ).problem
 
 export const learnerWaits = (kind: KubernetesKind): HostProblem =>
   failure(
-    kind,
-    'learner-waits',
+    `${kind}.learner-waits`,
     'another server is joining the datastore, and only one can at a time',
     'muster keeps trying; a server that does not finish joining is removed from the datastore after a few minutes',
   ).problem
 
 export const neverBegan = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'never-began',
+    `${kind}.never-began`,
     `the datastore on this machine lacks the bootstrap data of ${kind}: ${output}`,
     'if the founding of the cluster was interrupted, muster moves this datastore aside and creates a new one; otherwise it is damaged: `muster snapshot restore` restores a backup',
   ).problem
@@ -384,8 +347,7 @@ export const newerFiles = (kind: KubernetesKind, output: string): HostProblem =>
     ? '; keep them, because Secrets may be encrypted with a key that is only in these files'
     : ''
   return failure(
-    kind,
-    'newer-files',
+    `${kind}.newer-files`,
     `${kind} does not start, because files on this machine are newer than the datastore’s and differ from them: ${output}`,
     `move these files away, so that ${kind} uses the datastore’s: ${files.join(' ')}${keep}`,
   ).problem
@@ -393,16 +355,14 @@ export const newerFiles = (kind: KubernetesKind, output: string): HostProblem =>
 
 export const otherSettings = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
-    kind,
-    'other-settings',
+    `${kind}.other-settings`,
     `${kind} does not start, because its settings differ from the other servers’: ${output}`,
     `muster gives all servers the same settings, but ${kind} also reads /etc/rancher/${kind}/config.yaml.d: compare that directory on this machine and the others`,
   ).problem
 
 export const keepsFailing = (kind: KubernetesKind, times: number, how: string, output: string): HostProblem =>
   failure(
-    kind,
-    'keeps-failing',
+    `${kind}.keeps-failing`,
     `${kind} exited ${times} times in a row (${how}); its last message: ${output}`,
     `\`muster logs --k3s\` shows its full output; ${kind} restarts by itself`,
   ).problem
@@ -411,24 +371,21 @@ export const keepsFailing = (kind: KubernetesKind, times: number, how: string, o
 
 export const portTaken = (kind: KubernetesKind, address: string, port: number): DatastoreError =>
   failure(
-    kind,
-    'port-taken',
+    `${kind}.port-taken`,
     `TCP port ${port} on ${address} is taken by another program`,
     `\`ss -tlnp sport = :${port}\` names it; if it belongs to another ${kind} or Kubernetes, remove that first`,
   )
 
 export const addressMissing = (kind: KubernetesKind, address: string): DatastoreError =>
   failure(
-    kind,
-    'interface-missing',
+    `${kind}.interface-missing`,
     `this machine does not have the address ${address}, under which the cluster knows it`,
     'the address comes with the mesh interface; without the mesh (vpn.mode none), a server’s address must not change',
   )
 
 export const serviceFailed = (kind: KubernetesKind, what: string, output: string): DatastoreError =>
   failure(
-    kind,
-    'service-manager',
+    `${kind}.service-manager`,
     `${what} failed: ${output.trim().slice(0, 300) || 'no output'}`,
     `muster keeps trying; \`systemctl status ${kind === 'k3s' ? 'k3s k3s-agent' : 'k0scontroller k0sworker'}\` shows more`,
   )
@@ -449,19 +406,17 @@ export const notReady = (kind: KubernetesKind, what: string): HostProblem => ({
 
 export const notAServer = (kind: KubernetesKind): DatastoreError =>
   failure(
-    kind,
-    'not-a-server',
+    `${kind}.not-a-server`,
     `only a server that runs ${kind} has the administrator’s credentials`,
     'run this on a server: `muster status` names them',
   )
 
 export const notServingYet = (kind: KubernetesKind): DatastoreError =>
   failure(
-    kind,
-    'not-serving-yet',
+    `${kind}.not-serving-yet`,
     `${kind} has no administrator’s credentials on this machine yet`,
     'run this on a server that `muster status` shows as ready, or here again once this one is ready',
   )
 
 export const noSuchAddress = (kind: KubernetesKind, address: string, hint: string): DatastoreError =>
-  failure(kind, 'no-address', `this cluster has no address called ${address}`, hint)
+  failure(`${kind}.no-address`, `this cluster has no address called ${address}`, hint)

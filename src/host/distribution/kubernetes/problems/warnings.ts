@@ -14,24 +14,26 @@ export const tooOld = (
   hint: `${releases} can: upgrade to one with muster.distribution.version, one minor version at a time`,
 })
 
-export const noMirrors = (kind: KubernetesKind, path: string): HostProblem => ({
-  code: `${kind}.no-mirrors`,
+export const noMirrors = (path: string): HostProblem => ({
+  code: 'k3s.no-mirrors',
   severity: 'warning',
-  message: `muster.distribution.registry is on, but ${path} names no mirrors, and ${kind} shares only images from mirrors`,
+  message: `muster.distribution.registry is on, but ${path} names no mirrors, and k3s shares only images from mirrors`,
   hint: `add a line \`mirrors: {"*": {}}\` there, or delete the file: muster then writes one`,
 })
 
-export const noBalancer = (kind: KubernetesKind): HostProblem => ({
-  code: `${kind}.no-balancer`,
+export const noBalancer = (): HostProblem => ({
+  code: 'k0s.no-balancer',
   severity: 'info',
-  message: `the configuration names no ${kind} for ARMv7, which this machine is: servers with another CPU give it a load balancer that cannot run here, so it loses the cluster when the server that it joined through goes down`,
+  message:
+    'the configuration names no k0s for ARMv7, which this machine is: servers with another CPU give it a load balancer that cannot run here, so it loses the cluster when the server that it joined through goes down',
   hint: 'name the binary under muster.distribution.download.arm, and apply that with `muster config apply FILE`',
 })
 
-export const oldNetwork = (kind: KubernetesKind, service: string): HostProblem => ({
-  code: `${kind}.old-network`,
+export const oldNetwork = (service: string): HostProblem => ({
+  code: 'k0s.old-network',
   severity: 'warning',
-  message: `${kind} still runs with the network settings of an older muster, so pods on different machines may not reach each other`,
+  message:
+    'k0s still runs with the network settings of an older muster, so pods on different machines may not reach each other',
   hint: againInTurns(service),
 })
 

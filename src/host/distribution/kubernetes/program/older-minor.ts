@@ -5,7 +5,7 @@
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { isStepBack } from '../../../../core/plan/revisions.ts'
 import type { Revision } from '../../../../core/plan/settings-rollout.ts'
-import { failure } from '../problems/kubernetes-problems.ts'
+import { failure } from '../../datastore-problems.ts'
 import type { LastStart } from '../start/last-start.ts'
 import type { PreparedProgram } from './preparation.ts'
 
@@ -21,8 +21,7 @@ export function unlessOlderMinor(
     return prepared
   if (!isStepBack(last.k3s, program.version)) return prepared
   const { problem } = failure(
-    kind,
-    'wrong-version',
+    `${kind}.wrong-version`,
     `the settings name no version, and ${program.path} is ${kind} ${program.version}: an older minor version than ${last.k3s}, which ran here`,
     `an older minor version may not read what the newer one wrote. Give all machines ${last.k3s} or later: \`muster ${kind} upgrade ./${kind}\``,
   )

@@ -1,0 +1,65 @@
+import { globSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, expectTypeOf, it } from 'vitest'
+import type { ProblemCode } from '../../src/core/base/problem.ts'
+import { PROBLEMS } from '../../src/core/base/problem-table.ts'
+
+const ROOT = join(import.meta.dirname, '../..')
+
+const page = (): string => `<!-- Generated from src/core/base/problem-table.ts. -->
+# Problems
+
+Each problem in \`muster status\` and \`muster doctor\` has a code, which stays the same in later releases, so scripts
+and alerts can rely on it. Its message names the case, and its hint says what to do. Some only answer a command.
+[Finding what is wrong](troubleshooting.md) says where else to look.
+
+\`KIND\` stands for \`k3s\` or \`k0s\`, and the other words in capitals for a name.
+
+| code | means |
+|---|---|
+${Object.entries(PROBLEMS)
+  .map(([row, meaning]) => `| \`${row}\` | ${meaning} |\n`)
+  .join('')}`
+
+/** A text as a value: after `(`, `:`, `?` or `=`, but not in a comparison, a list or a type. */
+const VALUE = /(?:[(:?]| =)\s*['`]([\w.${}-]+)['`]/g
+
+/** Each `${…}` becomes `*`. */
+const valuesIn = (source: string): string[] =>
+  [...source.matchAll(VALUE)].map(([, text = '']) => text.replace(/\$\{.*?\}/g, '*'))
+
+describe('the table of problems', () => {
+  it('is what docs/problems.md shows', async () => {
+    await expect(page(), 'rewrite the page with `npx vitest run test/hints -u`').toMatchFileSnapshot(
+      join(ROOT, 'docs/problems.md'),
+    )
+  })
+
+  it('is sorted by code', () => {
+    expect(Object.keys(PROBLEMS)).toEqual(Object.keys(PROBLEMS).sort())
+  })
+
+  it('has no row that nothing raises', () => {
+    const raised = new Set(
+      globSync('src/**/*.ts', { cwd: ROOT }).flatMap((path) =>
+        valuesIn(readFileSync(join(ROOT, path), 'utf8')),
+      ),
+    )
+    expect(
+      Object.keys(PROBLEMS).filter((row) => !raised.has(row.replace(/[A-Z]+/g, '*'))),
+      'remove these rows from src/core/base/problem-table.ts, or write each code out where it is raised',
+    ).toEqual([])
+  })
+
+  it('does not count a code as raised that is only compared or listed', () => {
+    expect(valuesIn("failure(\n  'mesh.no-wg',")).toEqual(['mesh.no-wg'])
+    expect(valuesIn("code === 'mesh.no-wg' || new Set(['mesh.no-ip']).has(code)")).toEqual([])
+  })
+
+  it('lets the compiler refuse a code without a row, also one that is built from parts', () => {
+    expectTypeOf<'mesh.no-wg' | 'k0s.no-binary' | `node.silent.${string}`>().toExtend<ProblemCode>()
+    expectTypeOf<'mesh.invented'>().not.toExtend<ProblemCode>()
+    expectTypeOf<'etcd.no-binary'>().not.toExtend<ProblemCode>()
+    expectTypeOf<`k3s.${string}`>().not.toExtend<ProblemCode>()
+  })
+})
