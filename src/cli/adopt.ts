@@ -25,7 +25,7 @@ export function addAdopt(program: Command, context: Context): void {
 }
 
 async function adopt(options: JsonOption & SocketOption, context: Context): Promise<void> {
-  const { ok, message, hint } = await context.connect(options).command('adopt')
+  const { ok, message, hint } = await context.connect(options).adopt()
   if (!ok)
     throw new VerbError(
       'MUSTER_E_REFUSED',

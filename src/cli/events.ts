@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { idsOfSame, type Notice, noticeSchema } from '../core/status/notices.ts'
+import { idsOfSame, type Notice } from '../core/status/notices.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
 import {
@@ -95,11 +95,7 @@ function noticesOf(
   follow: boolean,
   leaving: AbortSignal,
 ): AsyncGenerator<Notice> {
-  const query = new URLSearchParams({
-    ...(node === undefined ? {} : { node }),
-    ...(follow ? { follow: '1' } : {}),
-  })
-  return client.inquire(`/v1/notices?${query}`, noticeSchema, leaving)
+  return client.notices({ node, follow: follow ? '1' : undefined }, leaving)
 }
 
 /** Machines that do not answer are named on stderr. */

@@ -114,7 +114,7 @@ async function upgrade(
   ])
   const prepare = async (): Promise<void> => {
     for (const { path } of programs) {
-      const taken = await client.takeFile(path)
+      const taken = await client.takeFile({ path })
       if (!taken.ok) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
     }
   }

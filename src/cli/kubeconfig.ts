@@ -33,7 +33,7 @@ export function addKubeconfig(program: Verb, context: Context): void {
 }
 
 async function kubeconfig(options: Options, context: Context): Promise<void> {
-  const answer = await context.connect(options).kubeconfig(options.address)
+  const answer = await context.connect(options).kubeconfig({ address: options.address })
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
   if (options.json) context.printJson({ kubeconfig: answer.kubeconfig })
   else context.print(answer.kubeconfig.trimEnd())

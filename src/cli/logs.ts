@@ -1,5 +1,6 @@
 import type { Command } from 'commander'
-import { type LogLine, logLineSchema } from '../host/observe/journal/log-line.ts'
+import type { DaemonClient } from '../host/api/client.ts'
+import type { LogLine } from '../host/observe/journal/log-line.ts'
 import {
   type Context,
   type JsonOption,
@@ -54,7 +55,7 @@ export function addLogs(program: Command, context: Context): void {
 async function logs(node: string | undefined, options: Options, context: Context): Promise<void> {
   const { io, terminal, print, printJson } = context
   const query = queryOf(node, options)
-  const lines = context.connect(options).inquire(`/v1/logs?${query}`, logLineSchema, io.leaving())
+  const lines = context.connect(options).logs(query, io.leaving())
   if (options.json && !options.follow) {
     const all: LogLine[] = []
     for await (const line of lines) all.push(line)
@@ -66,17 +67,20 @@ async function logs(node: string | undefined, options: Options, context: Context
   }
 }
 
-function queryOf(node: string | undefined, { follow, since, lines, k3s, all }: Options): URLSearchParams {
+function queryOf(
+  node: string | undefined,
+  { follow, since, lines, k3s, all }: Options,
+): Parameters<DaemonClient['logs']>[0] {
   if (k3s && all) throw new UsageError('--k3s and --all contradict each other', 'use --all for both logs')
   if (lines !== undefined && !(/^\d{1,5}$/.test(lines) && Number(lines) <= LINES_MAX))
     throw new UsageError(`--lines ${lines}: must be a number up to ${LINES_MAX}`, `such as --lines ${LINES}`)
-  return new URLSearchParams({
-    ...(node === undefined ? {} : { node }),
+  return {
+    node,
     of: all ? 'all' : k3s ? 'program' : 'muster',
-    ...(since === undefined ? {} : { age: String(parseDuration(since)) }),
-    lines: lines ?? String(since === undefined ? LINES : LINES_MAX),
-    ...(follow ? { follow: '1' } : {}),
-  })
+    age: since === undefined ? null : parseDuration(since),
+    lines: Number(lines ?? (since === undefined ? LINES : LINES_MAX)),
+    follow: follow ? '1' : undefined,
+  }
 }
 
 export function logText(

@@ -59,7 +59,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   const isAsked = options.yes !== true && options.dryRun !== true
   if (isAsked) requireTerminalOrYes(context.io)
   const client = context.connect(options)
-  const survey = await client.survey(options.from ?? null, { who: whoAmI(), why: options.why ?? null })
+  const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why: options.why ?? null })
   const { proposal, refused } = survey
   if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
   if (options.dryRun) {

@@ -124,7 +124,7 @@ async function resetByDaemon(
       io,
     )
   }
-  const { ok, message } = await client.command('reset')
+  const { ok, message } = await client.reset()
   if (ok) return message
   throw new VerbError('MUSTER_E_REFUSED', message, 'see `muster status` and `muster logs`')
 }

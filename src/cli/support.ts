@@ -8,11 +8,7 @@ import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
-import {
-  offlineSupportFiles,
-  pieceSchema,
-  type SupportFilePiece,
-} from '../host/observe/inquiry/offline-support.ts'
+import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/inquiry/offline-support.ts'
 import {
   type ConfigOption,
   type Context,
@@ -112,8 +108,7 @@ const piecesOf = (
   client: DaemonClient,
   { id }: StatusNode,
   leaving: AbortSignal,
-): AsyncIterable<SupportFilePiece> =>
-  client.inquire(`/v1/support?${new URLSearchParams({ node: id })}`, pieceSchema, leaving)
+): AsyncIterable<SupportFilePiece> => client.support({ node: id }, leaving)
 
 async function* alone(
   inputs: ConfigInputs,

@@ -1,7 +1,7 @@
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import type { DistributionKind } from '../core/base/settings.ts'
-import { k3sVersion } from '../core/kubernetes/settings.ts'
+import { FILE_NAME_PATTERN, k3sVersion } from '../core/kubernetes/settings.ts'
 import { argumentFault, variableFault } from './argument-checks.ts'
 import { shown } from './config-error.ts'
 import { externalDbFault } from './external-db.ts'
@@ -72,7 +72,7 @@ export function distributionKeys() {
   const image = item({
     url,
     checksum,
-    name: text('a name').regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/, wants('the name of a file')),
+    name: text('a name').regex(FILE_NAME_PATTERN, wants('the name of a file')),
   })
 
   const manifest = z.preprocess(

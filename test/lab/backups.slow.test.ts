@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { S3_CREDENTIALS, S3_REGION } from '../../lab/s3/bucket.ts'
-import type { BackupList } from '../../src/host/api/answer-schemas.ts'
+import type { AnswerOf } from '../../src/host/api/routes.ts'
 import {
   type Cluster,
   createCluster,
@@ -63,7 +63,8 @@ describe('a cluster with an S3 address', () => {
     expect(done.exitCode, `${done.stdout}${done.stderr}`).toBe(0)
     return done.stdout
   }
-  const listed = async (): Promise<BackupList> => JSON.parse(await ask('list', '--json')) as BackupList
+  const listed = async (): Promise<AnswerOf<'backups'>> =>
+    JSON.parse(await ask('list', '--json')) as AnswerOf<'backups'>
 
   it('has a backup by its schedule, which one server makes for all', {
     timeout: 2 * PATIENCE_MS,

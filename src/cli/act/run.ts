@@ -135,7 +135,7 @@ async function run(words: readonly string[], options: Options, context: Context)
     isBegun = true
     gated.open()
     const exitCode = await gated.ended
-    await client.endErrand(gated.process, exitCode).catch(ignoreAbsence)
+    await client.endErrand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
     if (isGone) context.remark(`this machine holds act ${attempt} until it has booted and is healthy`)
     const returned = !isGone && (await waitUntilReleased(asking, attempt, settleMs, context))
@@ -236,8 +236,8 @@ async function releaseAct(
   const act = (await ifDaemonAnswers(() => client.status()))?.act ?? null
   const isOurs = act?.kind === 'run' && act.node === self.name && (held === null || act.attempt === held)
   if (!isOurs) return
-  await client.endErrand(gated.process, EXIT.notRun).catch(ignoreAbsence)
-  await client.cancelErrand(act.attempt).catch(ignoreAbsence)
+  await client.endErrand({ process: gated.process, code: EXIT.notRun }).catch(ignoreAbsence)
+  await client.cancelErrand({ attempt: act.attempt }).catch(ignoreAbsence)
 }
 
 function notInTime({ timeoutMs, said }: ActRequest): VerbError {

@@ -1,5 +1,5 @@
 import type { Command as Verb } from 'commander'
-import { type AppReport, objectText } from '../../host/observe/apps/app-report.ts'
+import { type AppObject, type AppReport, objectText } from '../../host/observe/apps/app-report.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
@@ -56,9 +56,8 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   const others = apps.filter((app) => app !== old)
   if (options.name === undefined) refuseMistakenName(name, given, old, others)
   const isSame = old?.sha256 === given.sha256
-  const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers(name))
-  const known = isSame ? given.objects : old?.objects
-  const before = hasLeftovers ? null : known === undefined ? [] : known
+  const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers({ app: name }))
+  const before = hasLeftovers ? null : objectsBefore(old, given)
   const [added, deleted] =
     before === null ? [null, null] : [without(given.objects, before), without(before, given.objects)]
   const warnings = [
@@ -91,6 +90,12 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
     `its other objects may have been applied; correct it and apply it again, or take it out with \`muster app remove ${name}\``,
     { name, reason },
   )
+}
+
+/** Returns the objects that the app has now, or null if no server can tell. */
+function objectsBefore(old: AppReport | undefined, given: GivenManifest): readonly AppObject[] | null {
+  if (old === undefined) return []
+  return old.sha256 === given.sha256 ? given.objects : old.objects
 }
 
 /** Many projects call their file install.yaml, and a renamed file is still the same app. */

@@ -37,7 +37,7 @@ export async function presentApps(options: AppOptions, context: Context): Promis
   reasonAndKeyOf(options, context)
   const client = context.connect(options)
   const { distribution } = (await client.settings()).settings
-  if (isKubernetes(distribution)) return await client.apps(true)
+  if (isKubernetes(distribution)) return await client.apps({ objects: '1' })
   throw new VerbError(
     'MUSTER_E_REFUSED',
     `this cluster runs no Kubernetes: its distribution is ${distribution}`,
@@ -73,7 +73,7 @@ export async function sendManifest(
   const client = context.connect(options)
   const taken = text === null ? null : await client.takeManifest({ name, text })
   if (taken?.ok === false) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
-  const now = (await client.apps(false)).find((app) => app.name === name)?.sha256 ?? null
+  const now = (await client.apps({})).find((app) => app.name === name)?.sha256 ?? null
   if (now !== seen) throw changedMeanwhile(name)
   const file = taken === null ? null : { url: null, sha256: taken.sha256 }
   await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
@@ -98,7 +98,7 @@ export async function settled(
   const over = context.io.timeout(timeoutMs)
   let last: AppReport | null = null
   while (!over.aborted) {
-    const apps = await client.apps(false, over).catch((error: unknown) => {
+    const apps = await client.apps({}, over).catch((error: unknown) => {
       if (isDaemonAway(error) || over.aborted) return null
       throw error
     })

@@ -22,7 +22,7 @@ export function addAppList(app: Verb, context: Context): void {
     .description('Shows each manifest of the cluster with its state and the beginning of its checksum.')
     .addHelpText('after', HELP)
     .action(async (options: JsonOption & SocketOption) => {
-      const apps = (await context.connect(options).apps(false)).map(({ objects: _, ...app }) =>
+      const apps = (await context.connect(options).apps({})).map(({ objects: _, ...app }) =>
         app.sha256 === NO_OBJECTS_SHA256 ? { ...app, state: 'removing' } : app,
       )
       if (options.json) return context.printJson({ apps })

@@ -22,9 +22,10 @@ export async function manifestWarnings(
   const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
   const leftovers: string[] = []
   for (const { name } of added)
-    if (await client.hasLeftovers(name).catch(nullFromOlderDaemon)) leftovers.push(leftoverDeletions(name))
+    if (await client.hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
+      leftovers.push(leftoverDeletions(name))
   if (changed.length === 0) return leftovers
-  const apps = (await client.apps(true).catch(nullFromOlderDaemon)) ?? []
+  const apps = (await client.apps({ objects: '1' }).catch(nullFromOlderDaemon)) ?? []
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')

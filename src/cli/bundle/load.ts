@@ -41,7 +41,7 @@ async function load(file: string, options: JsonOption & SocketOption, context: C
   const client = context.connect(options)
   const status = await client.status()
   context.remark(`checking and storing ${file}; a large one takes minutes`)
-  const answer = await client.loadBundle(resolve(file))
+  const answer = await client.loadBundle({ path: resolve(file) })
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { bundle } = answer
   if (options.json) return context.printJson({ ok: true, bundle })

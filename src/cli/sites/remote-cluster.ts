@@ -60,7 +60,7 @@ export function remoteClusterOf(
     ).catch(() => undefined)
   }
   /** An isolated member sees no leader: ask the next one. */
-  const asking = async (signal?: AbortSignal): Promise<StatusDocument> => {
+  const asking: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
     const all = addresses()
     if (status.cluster.leader === null && all.length > 1) {

@@ -65,7 +65,10 @@ async function restore(from: string, options: Options, context: Context): Promis
   const token = options.tokenFile === undefined ? null : await tokenOfFile(options.tokenFile, context)
   const client = context.connect(options)
   const isFile = !from.startsWith('s3://') && (from.includes('/') || existsSync(from))
-  const answer = await client.openBackup(isFile ? resolve(from) : from, token && encodeToken(token))
+  const answer = await client.openBackup({
+    from: isFile ? resolve(from) : from,
+    token: token && encodeToken(token),
+  })
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { backup, takeover } = answer
   const { self, distribution } = await client.status()

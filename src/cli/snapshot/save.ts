@@ -52,7 +52,7 @@ export async function saveBackup(
   options: SocketOption,
   context: Context,
 ): Promise<BackupDocument> {
-  const answer = await context.connect(options).saveBackup(name)
+  const answer = await context.connect(options).saveBackup({ name })
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { backup, missing } = answer
   const [first] = missing

@@ -4,7 +4,6 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import { logLineSchema } from '../../host/observe/journal/log-line.ts'
 import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
 import { logText } from '../logs.ts'
@@ -183,15 +182,14 @@ class Top {
   }
 
   async #readLog(node: string, leaving: AbortSignal): Promise<void> {
-    const query = new URLSearchParams({ node, of: 'all', lines: String(LOG_FIRST), follow: '1' })
+    const query = { node, of: 'all', lines: LOG_FIRST, follow: '1' } as const
     const add = (line: string): void => {
       if (leaving.aborted) return
       this.#seen = { ...this.#seen, log: [...this.#seen.log, line].slice(-LOG_MAX) }
     }
     const { terminal } = this.#room()
     try {
-      for await (const line of this.#client.inquire(`/v1/logs?${query}`, logLineSchema, leaving))
-        add(logText(line, true, terminal))
+      for await (const line of this.#client.logs(query, leaving)) add(logText(line, true, terminal))
       add(terminal.faint('the machine no longer answers; press l twice to ask again'))
     } catch (error) {
       const hint = error instanceof DaemonApiError ? `; ${error.hint}` : ''

@@ -15,9 +15,13 @@ const wordSchema = z.string().min(1).max(512)
 const VERSION_PATTERN =
   /^v(\d{1,4})\.(\d{1,4})\.(\d{1,4})(?:-[0-9a-z.-]{1,32})?\+(?:(?<k3s>k3s)|k0s\.)(\d{1,4})$/
 
+/** It names a file of the plan, and so also an app. It is safe in a path of the disk or of Kubernetes' API. */
+export const FILE_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/
+export const fileNameSchema = z.string().regex(FILE_NAME_PATTERN)
+
 /** From its URL, from another machine, or from a person. */
 const fileSchema = z.strictObject({
-  name: z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/),
+  name: fileNameSchema,
   url: urlSchema.nullable(),
   sha256: sha256Schema,
 })

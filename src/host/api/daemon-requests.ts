@@ -8,9 +8,13 @@ import type { OsUpdater } from '../os/os-updater.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
-import type { ImageAnswer, ImageRequest, Kubeconfig, MachineCommand, TakenFile } from './view.ts'
+import type { AnswerOf } from './routes.ts'
+import type { ImageAnswer, ImageRequest, TakenFile } from './view.ts'
 
-export async function kubeconfigOf(distribution: Distribution, address: string): Promise<Kubeconfig> {
+export async function kubeconfigOf(
+  distribution: Distribution,
+  address: string,
+): Promise<AnswerOf<'kubeconfig'>> {
   try {
     return { ok: true, kubeconfig: await distribution.kubeconfig(address) }
   } catch (error) {
@@ -50,29 +54,25 @@ export function withDowntime(command: Command, { operator }: CommandIssuer, acce
   return { ...command, policy: { ...command.policy, acceptDowntime: true } }
 }
 
-export async function runMachineCommand(
-  command: MachineCommand,
+export function adoptDisk(driver: CoreDriver): CommandAnswer {
+  const isAsked = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
+  if (!isAsked) {
+    const message = 'there is nothing to adopt: this state was made on this machine'
+    return no(message, '`muster status` says what this node is waiting for')
+  }
+  driver.handle({ kind: 'adopt' })
+  return yes('this disk belongs to this machine now')
+}
+
+export async function resetMachine(
   driver: CoreDriver,
   stateDirectory: string,
   leave: () => Promise<void>,
 ): Promise<CommandAnswer> {
-  switch (command.kind) {
-    case 'adopt': {
-      const isAsked = driver.status().problems.some((problem) => problem.code === 'state.other-machine')
-      if (!isAsked) {
-        const message = 'there is nothing to adopt: this state was made on this machine'
-        return no(message, '`muster status` says what this node is waiting for')
-      }
-      driver.handle({ kind: 'adopt' })
-      return yes('this disk belongs to this machine now')
-    }
-    case 'reset': {
-      await driver.leaveCluster()
-      await leave()
-      const { aside } = await resetDirectory(stateDirectory)
-      return yes(
-        `moved to ${aside}, nothing was deleted; \`systemctl start muster\` or \`muster up\` starts it as a new node`,
-      )
-    }
-  }
+  await driver.leaveCluster()
+  await leave()
+  const { aside } = await resetDirectory(stateDirectory)
+  return yes(
+    `moved to ${aside}, nothing was deleted; \`systemctl start muster\` or \`muster up\` starts it as a new node`,
+  )
 }

@@ -1,12 +1,12 @@
 /** Streams the daemon's log. A slow client loses lines; the daemon never waits. */
 import { Readable } from 'node:stream'
 import type { LogEvent } from '../base/log/log.ts'
-import type { DaemonView } from './view.ts'
+import type { DaemonParts } from './view.ts'
 
 const QUEUE_MAX = 256
 
 /** After `events.opened`, a client misses none. */
-export function logStream(view: Pick<DaemonView, 'subscribe'>): Readable {
+export function logStream(view: Pick<DaemonParts, 'subscribe'>): Readable {
   let unsubscribe: () => void = () => undefined
   let missed = 0
   const stream = new Readable({

@@ -2,6 +2,7 @@
  * Who may do what; docs/security.md shows the table. It holds for requests from elsewhere (allRoutes). Who may command
  * the cluster is decided in core/plan/command-authority.ts, also for the daemon's own socket.
  */
+import { ALL_ROUTES, type Route } from './routes.ts'
 
 /** `signed`: each command needs an operator's signature. */
 type Right = 'yes' | 'signed' | 'no'
@@ -9,7 +10,6 @@ type Right = 'yes' | 'signed' | 'no'
 interface Permission {
   /** After "may …". */
   readonly what: string
-  readonly routes: readonly string[]
   /** Root and the group `muster`. */
   readonly server: Right
   readonly agent: Right
@@ -22,73 +22,54 @@ interface Permission {
 
 export type KeyHolder = 'operator' | 'reader'
 
-const ordered = (...verbs: string[]): string[] => verbs.map((verb) => `POST /v1/commands/${verb}`)
+const may = (
+  what: string,
+  [server, agent, operator, reader, page, token]: readonly [Right, Right, Right, Right, Right, Right],
+): Permission => ({ what, server, agent, operator, reader, page, token })
 
-export const PERMISSIONS: readonly Permission[] = [
-  {
-    what: 'see status, history and figures',
-    routes: ['GET /v1/status', 'GET /v1/history', 'GET /metrics'],
-    ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'yes', page: 'yes', token: 'no' },
-  },
-  {
-    what: 'read logs, events, support archives, traffic and health by machine, without secrets',
-    routes: [
-      'GET /v1/logs',
-      'GET /v1/notices',
-      'GET /v1/support',
-      'GET /v1/traffic',
-      'GET /v1/health',
-      'GET /v1/apps',
-      'GET /v1/leftovers',
-    ],
-    ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'yes', page: 'no', token: 'no' },
-  },
-  {
-    what: 'command the cluster',
-    routes: [
-      ...ordered('approve', 'revoke', 'remove', 'replace', 'promote', 'demote', 'act-break', 'config'),
-      ...ordered('rotate', 'restore', 'upgrade', 'rollout', 'run-all', 'manifest'),
-      'POST /v1/recover',
-    ],
-    ...{ server: 'yes', agent: 'signed', operator: 'signed', reader: 'no', page: 'no', token: 'no' },
-  },
-  {
-    what: 'read and upload what a command needs: all settings, images, manifests, which servers survived',
-    routes: ['GET /v1/settings', 'POST /v1/images', 'POST /v1/manifests', 'POST /v1/survey'],
-    ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'no', page: 'no', token: 'no' },
-  },
-  {
-    what: 'get the kubeconfig, make and list backups',
-    routes: ['GET /v1/kubeconfig', 'GET /v1/backups', 'POST /v1/backups', 'POST /v1/backups/open'],
-    ...{ server: 'yes', agent: 'no', operator: 'yes', reader: 'no', page: 'no', token: 'no' },
-  },
-  {
-    what: 'get the token, and with it let a machine join as an agent',
-    routes: ['GET /v1/token'],
-    ...{ server: 'yes', agent: 'yes', operator: 'yes', reader: 'no', page: 'no', token: 'yes' },
-  },
-  {
-    what: 'run a command there while the others can do without the machine (`muster act run`)',
-    routes: [
-      ...ordered('act-run'),
-      ...['POST /v1/errand/begin', 'POST /v1/errand/cancel', 'POST /v1/errand/over'],
-    ],
-    ...{ server: 'yes', agent: 'signed', operator: 'no', reader: 'no', page: 'no', token: 'no' },
-  },
-  {
-    what: 'do what concerns only that machine: adopt, reset, use its files',
-    routes: [
-      ...ordered('adopt', 'reset'),
-      ...['POST /v1/bundles', 'POST /v1/bundles/file', 'POST /v1/files', 'GET /v1/events'],
-      'POST /v1/notices/test',
-    ],
-    ...{ server: 'yes', agent: 'yes', operator: 'no', reader: 'no', page: 'no', token: 'no' },
-  },
-]
-
-const BY_ROUTE: ReadonlyMap<string, Permission> = new Map(
-  PERMISSIONS.flatMap((line) => line.routes.map((route) => [route, line] as const)),
-)
+/** Each route names one of these. The columns are: server, agent, operator, reader, page, token. */
+export const PERMISSIONS = {
+  see: may('see status, history and figures', ['yes', 'yes', 'yes', 'yes', 'yes', 'no']),
+  read: may('read logs, events, support archives, traffic and health by machine, without secrets', [
+    'yes',
+    'yes',
+    'yes',
+    'yes',
+    'no',
+    'no',
+  ]),
+  command: may('command the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
+  prepare: may(
+    'read and upload what a command needs: all settings, images, manifests, which servers survived',
+    ['yes', 'yes', 'yes', 'no', 'no', 'no'],
+  ),
+  datastore: may('get the kubeconfig, make and list backups', ['yes', 'no', 'yes', 'no', 'no', 'no']),
+  token: may('get the token, and with it let a machine join as an agent', [
+    'yes',
+    'yes',
+    'yes',
+    'no',
+    'no',
+    'yes',
+  ]),
+  act: may('run a command there while the others can do without the machine (`muster act run`)', [
+    'yes',
+    'signed',
+    'no',
+    'no',
+    'no',
+    'no',
+  ]),
+  machine: may('do what concerns only that machine: adopt, reset, use its files', [
+    'yes',
+    'yes',
+    'no',
+    'no',
+    'no',
+    'no',
+  ]),
+}
+export type PermissionName = keyof typeof PERMISSIONS
 
 export interface AccessDenied {
   readonly code: string
@@ -96,9 +77,10 @@ export interface AccessDenied {
   readonly hint: string
 }
 
-/** Null if it does. Routes missing in the table are denied. */
+/** Returns null if the key permits the request. What is no route is denied. */
 export function whyRemoteDenied(holder: KeyHolder, method: string, path: string): AccessDenied | null {
-  const line = BY_ROUTE.get(`${method} ${path}`)
+  const route = ALL_ROUTES.find((each) => each.method === method && each.path === path)
+  const line = route && PERMISSIONS[route.may]
   if (line !== undefined && line[holder] !== 'no') return null
   const isForOperators = line !== undefined && line.operator !== 'no'
   return {
@@ -111,6 +93,11 @@ export function whyRemoteDenied(holder: KeyHolder, method: string, path: string)
       : 'log in to that machine, and run the command there',
   }
 }
+
+/** Tells whether a request lacks the signature that its route needs. The core checks the signature itself. */
+export const isUnsigned = (holder: KeyHolder, route: Route, request: unknown): boolean =>
+  PERMISSIONS[route.may][holder] === 'signed' &&
+  !(request instanceof Object && 'operator' in request && request.operator)
 
 export const UNSIGNED_COMMAND: AccessDenied = {
   code: 'MUSTER_E_API_UNSIGNED',

@@ -1,83 +1,60 @@
-/** Schemas of API requests. The daemon need not load those of answers. */
+/** Requests that several routes share, or that are too long for their row in routes.ts. */
 import * as z from 'zod'
-import { countSchema, digestSchema, nodeIdSchema } from '../../core/base/record.ts'
-import type { Era } from '../../core/eras/era.ts'
-import { commandSchema, type SignedCommand } from '../../core/plan/commands.ts'
+import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
+import { type Command, commandSchema } from '../../core/plan/commands.ts'
+import { LOG_LINES_MAX } from '../observe/journal/journal.ts'
 
-export const imageWantedSchema = z.strictObject({
-  source: z.string().min(1).max(1_024),
-  architectures: z.array(z.string().min(1).max(32)).max(8).default([]),
-  signature: z.string().max(1_024).nullable().default(null),
-})
-
-export const bundleWantedSchema = z.strictObject({
+export const pathSchema = z.strictObject({
   path: z.string().regex(/^\//, 'must be an absolute path').max(4_096),
 })
 
-export const manifestTextSchema = z.strictObject({
-  name: z.string().min(1).max(200),
-  text: z.string().min(1),
-})
-export type ManifestText = Readonly<z.infer<typeof manifestTextSchema>>
+export const processSchema = z
+  .string()
+  .regex(/^\d{1,10} \d{1,20}$/, 'must be the ID of a process and its start time')
 
-export const fileWantedSchema = z.strictObject({
-  name: z.string().min(1).max(200),
-  sha256: z
-    .string()
-    .regex(/^[0-9a-f]{64}$/)
-    .nullable(),
-})
-
-export const machineBodySchema = z.strictObject({})
-
-export const signedJsonSchema = z.strictObject({
-  operator: nodeIdSchema,
-  index: countSchema,
-  signature: z.base64().max(128),
-})
-
-const byShape = {
+export const issuerSchema = z.strictObject({
   /** No proof: whoever may open the socket can write anything. */
   who: z.string().min(1).max(64).default('somebody at the socket'),
   why: z.string().min(1).max(256).nullable().default(null),
-  operator: signedJsonSchema.nullable().default(null),
+})
+
+const signedSchema = z.strictObject({
+  operator: nodeIdSchema,
+  index: countSchema,
+  signature: z
+    .base64()
+    .max(128)
+    .transform((text): Uint8Array => new Uint8Array(Buffer.from(text, 'base64'))),
+})
+export const eraSignatureSchema = signedSchema.omit({ index: true })
+
+const orderSchema = z.looseObject({
+  ...issuerSchema.shape,
+  operator: signedSchema.nullable().default(null),
   /** For commands that may arrive twice: a name, and the plan's index at the first try. */
   once: z
     .strictObject({ name: z.string().min(1).max(256), index: countSchema })
     .nullable()
     .default(null),
-}
-export const orderBodySchema = z.looseObject(byShape)
-
-const processSchema = z
-  .string()
-  .regex(/^\d{1,10} \d{1,20}$/, 'must be the ID of a process and its start time')
-export const errandBeginSchema = z.strictObject({
-  attempt: countSchema,
-  process: processSchema,
-  reboots: z.boolean(),
-})
-export const errandCancelSchema = z.strictObject({ attempt: countSchema })
-export const errandOverSchema = z.strictObject({
-  process: processSchema,
-  code: z.number().int().min(0).max(255),
 })
 
-export const ORDER_VERBS = commandSchema.options.map((option) => option.shape.verb.value)
+/** The verb's arguments stand in one object with who gives the command. */
+export const orderSchemaOf = (verb: Command['verb']) =>
+  orderSchema.transform(({ who, why, operator, once, ...rest }, context) => {
+    const command = commandSchema.safeParse({ ...rest, verb })
+    if (command.success) return { command: command.data, who, why, operator, ...(once && { once }) }
+    for (const { path, message } of command.error.issues) context.addIssue({ code: 'custom', path, message })
+    return z.NEVER
+  })
 
-export const signedOf = (signed: z.infer<typeof signedJsonSchema> | null): SignedCommand | null =>
-  signed === null ? null : { ...signed, signature: new Uint8Array(Buffer.from(signed.signature, 'base64')) }
+const number = (max: number) => z.coerce.number<number>().int().min(0).max(max)
+const YEAR_MS = 366 * 24 * 3_600_000
 
-export const surveyBodySchema = z.strictObject({
-  who: byShape.who,
-  why: byShape.why,
-  from: z.string().min(1).max(128).nullable().default(null),
+export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nullable().default(null) })
+export const noticesQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
+export const logsQuerySchema = noticesQuerySchema.extend({
+  of: z.enum(['muster', 'program', 'all']).default('muster'),
+  /** In milliseconds. */
+  age: number(YEAR_MS).nullable().default(null),
+  lines: number(LOG_LINES_MAX).default(LOG_LINES_MAX),
 })
-
-export const recoverBodySchema = z.strictObject({
-  era: digestSchema,
-  operator: signedJsonSchema.omit({ index: true }).nullable().default(null),
-})
-
-export const eraSignatureOf = (signed: z.infer<typeof recoverBodySchema>['operator']): Era['operator'] =>
-  signed === null ? null : { ...signed, signature: new Uint8Array(Buffer.from(signed.signature, 'base64')) }

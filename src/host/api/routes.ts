@@ -1,198 +1,264 @@
 /**
- * What the daemon answers by HTTP. `allRoutes` is the whole API, and for people elsewhere what their keys
- * permit (remote-access.ts). `openRoutes` is for whoever reaches an address: no secrets, no commands.
- *
- *     GET  /v1/status           the status document (status/status.ts)
- *     GET  /v1/history          {apiVersion, history: […]}, oldest first
- *     GET  /v1/events           the daemon's log, one JSON document per line, until the client leaves
- *     GET  /v1/logs, /v1/notices, /v1/support   of any machine (inquiry-routes.ts)
- *     POST /v1/notices/test     sends a test event to this machine's webhook
- *     GET  /metrics             Prometheus' text format
- *     GET  /v1/traffic          {apiVersion, traffic: [{id, handshakeS, receivedBytes, sentBytes}]}
- *     GET  /v1/health           machines and apps (status/health.ts)
- *     GET  /v1/apps             {apiVersion, apps}: what became of each manifest (apps/app-report.ts);
- *                               with ?objects=1 also the kinds and names of its objects
- *     GET  /v1/leftovers?app=   {apiVersion, hasLeftovers}: whether Kubernetes has objects of a former app
- *     GET  /v1/settings         {apiVersion, index, settings}: the plan's; 404 before there is one
- *     GET  /v1/token            {generation, token}, a secret; token is null before the first rotation
- *     GET  /v1/kubeconfig       {ok: true, kubeconfig}, a secret; ?address=lan|mesh|vip|NAME
- *     POST /v1/images           {source, architectures, signature}: prepares an image for a rollout
- *                               → {ok: true, version, images}
- *     POST /v1/bundles          {path}: stores a bundle for all machines, in minutes → {ok: true, bundle}
- *     POST /v1/bundles/file     {name, sha256}: gets a file of some machine's bundle, in minutes
- *                               → {ok: true, path}
- *     POST /v1/files            {path}: stores a file for all machines → {ok: true, sha256}
- *     POST /v1/manifests        {name, text}: stores what Kubernetes is to apply, once the plan names its
- *                               checksum → {ok: true, sha256}
- *     POST /v1/commands/<verb>  adopt, reset (body {}) for this machine; for the cluster the verbs and
- *                               arguments of plan/commands.ts, with who, why,
- *                               operator ({operator, index, signature}), and
- *                               once ({name, index}: repeated, on any server, it is carried out once)
- *                               → {ok, message, hint, later}
- *     GET, POST /v1/backups     backup-routes.ts
- *     POST /v1/errand/begin     {attempt, process, reboots}: a command here waits to begin under an act
- *     POST /v1/errand/cancel    {attempt}: the command is not wanted any more
- *     POST /v1/errand/over      {process, code}: the command ended → {ok, message, hint}
- *     POST /v1/survey           {who, why, from}: who survives, and which era could begin (eras/survey.ts)
- *     POST /v1/recover          {era, operator: {operator, signature} | null}: a person agrees to that era;
- *                               answers like a command
+ * The API's routes. Each row gives the client a method of its name (client.ts), and the compiler asks for a
+ * handler of that name: one of the daemon's view, or one in handlers.ts.
  *
  * An answer with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
  */
-
-import { mapTexts, plainText } from '../../core/base/redact.ts'
-import { type CommandAnswer, commandSchema, yes } from '../../core/plan/commands.ts'
-import { appNameSchema } from '../observe/apps/app-report.ts'
-import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
-import type { ErrorDocument } from './answer-schemas.ts'
-import { addBackupRoutes } from './backup-routes.ts'
-import { addInquiryRoutes } from './inquiry-routes.ts'
-import { logStream } from './log-stream.ts'
-import { FILES_OF_MACHINE, type KeyHolder, UNSIGNED_COMMAND, whyRemoteDenied } from './remote-access.ts'
+import * as z from 'zod'
+import type { DeepReadonly } from '../../core/base/inferred.ts'
+import { countSchema, digestSchema } from '../../core/base/record.ts'
+import { surveySchema } from '../../core/eras/survey.ts'
+import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
+import { osReleaseSchema } from '../../core/plan/os.ts'
+import { healthSchema } from '../../core/status/health.ts'
+import { noticeSchema } from '../../core/status/notices.ts'
+import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
+import { logEventSchema } from '../base/log/log-event.ts'
+import { outcomeOf } from '../base/outcome.ts'
+import { peerTrafficSchema } from '../net/mesh/wg.ts'
+import { appsSchema, leftoversSchema } from '../observe/apps/app-report.ts'
+import { pieceSchema } from '../observe/inquiry/support-files.ts'
+import { logLineSchema } from '../observe/journal/log-line.ts'
+import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from '../os/bundles/manifest.ts'
+import { backupAnswerSchema, backupListSchema, documentOf, settingsSchema } from './answer-schemas.ts'
+import type { PermissionName } from './remote-access.ts'
 import {
-  bundleWantedSchema,
-  eraSignatureOf,
-  errandBeginSchema,
-  errandCancelSchema,
-  errandOverSchema,
-  fileWantedSchema,
-  imageWantedSchema,
-  machineBodySchema,
-  manifestTextSchema,
-  ORDER_VERBS,
-  orderBodySchema,
-  recoverBodySchema,
-  signedOf,
-  surveyBodySchema,
+  eraSignatureSchema,
+  issuerSchema,
+  logsQuerySchema,
+  nodeQuerySchema,
+  noticesQuerySchema,
+  orderSchemaOf,
+  pathSchema,
+  processSchema,
 } from './request-schemas.ts'
-import {
-  badBody,
-  errorResponse,
-  json,
-  ndjsonResponse,
-  newRoutes,
-  post,
-  type RouteMiddleware,
-  type Routes,
-} from './routing.ts'
-import { type DaemonView, MACHINE_COMMANDS } from './view.ts'
 
-export interface RouteOptions {
-  readonly view: DaemonView
-  /** The client sees only that they are internal. */
-  readonly onFailure?: (error: unknown) => void
+interface RouteDetails {
+  /** The body of a POST, or the query of a GET. Without it, a POST takes {}. */
+  readonly request?: z.ZodType
+  /** The handler gives the input of this schema, and the client its output. */
+  readonly answer?: z.ZodType
+  /** In place of `answer`: one JSON document per line. A last line {error} tells why they stop early. */
+  readonly lines?: z.ZodType
+  /** The lines end only with the daemon, so a broken connection is no error. */
+  readonly isEndless?: true
+  /** How long the client waits for `answer`. */
+  readonly timeoutMs?: number
+  /** The limit for a body that may be larger than usual. */
+  readonly bytesMax?: number
+  /** No cache may keep the answer. */
+  readonly isSecret?: true
+  /** A client elsewhere must ask a server. */
+  readonly needsServer?: true
+  /** Later requests must go to the same member: it has opened a backup, or drafted an era. */
+  readonly isFirstStep?: true
 }
 
-export type OpenView = Pick<DaemonView, 'status' | 'history' | 'metrics'>
-
-export function openRoutes(
-  { view, onFailure = () => undefined }: Omit<RouteOptions, 'view'> & { readonly view: OpenView },
-  ...guards: readonly RouteMiddleware[]
-): Routes {
-  const routes = newRoutes(onFailure, ...guards)
-  routes.get('/v1/status', () => json(mapTexts(view.status(), plainText)))
-  routes.get('/v1/history', () =>
-    json({ apiVersion: 'muster/v1', history: mapTexts(view.history(), plainText) }),
-  )
-  routes.get('/metrics', async (asked) =>
-    asked.body(await view.metrics(), 200, { 'content-type': METRICS_CONTENT_TYPE }),
-  )
-  return routes
+export interface Route extends RouteDetails {
+  readonly method: 'GET' | 'POST'
+  readonly path: string
+  readonly may: PermissionName
+  readonly timeoutMs: number
 }
 
-/** @param holder null on the local socket */
-export function allRoutes(options: RouteOptions, holder: KeyHolder | null = null): Routes {
-  const { view } = options
-  const routes = openRoutes(options, async ({ req: { method, path } }, next) => {
-    const fault = holder && whyRemoteDenied(holder, method, path)
-    return fault ? errorResponse(403, fault) : await next()
+/** A GET is answered from memory: a slower daemon is in trouble. */
+const ANSWER_MS = 10_000
+/** A reset stops the datastore first. */
+const COMMAND_MS = 120_000
+const BACKUP_MS = 3_600_000
+/** For gigabytes on a slow line. */
+const IMAGE_MS = 4 * 3_600_000
+
+const row =
+  (method: Route['method'], timeoutMs: number) =>
+  <Details extends RouteDetails>(path: string, may: PermissionName, details: Details) => ({
+    method,
+    path,
+    may,
+    timeoutMs,
+    ...details,
   })
-  routes.get('/v1/events', (asked) => ndjsonResponse(asked, logStream(view)))
-  routes.get('/v1/traffic', async () => json({ apiVersion: 'muster/v1', traffic: await view.traffic() }))
-  routes.get('/v1/health', async () => json(await view.health()))
-  routes.get('/v1/apps', async ({ req }) =>
-    json({ apiVersion: 'muster/v1', apps: await view.apps(req.query('objects') === '1') }),
-  )
-  routes.get('/v1/leftovers', async ({ req }) => {
-    const name = appNameSchema.safeParse(req.query('app'))
-    return json({
-      apiVersion: 'muster/v1',
-      hasLeftovers: name.success && (await view.hasLeftovers(name.data)),
-    })
-  })
-  routes.get('/v1/settings', () => {
-    const settings = view.settings()
-    return settings === null ? errorResponse(404, noPlan) : json({ apiVersion: 'muster/v1', ...settings })
-  })
-  routes.get('/v1/token', () => json({ apiVersion: 'muster/v1', ...view.networkToken() }, 200, SECRET))
-  routes.get('/v1/kubeconfig', async ({ req }) => {
-    const answer = await view.kubeconfig(req.query('address') ?? 'lan')
-    return json(answer, answer.ok ? 200 : 409, SECRET)
-  })
-  post(routes, '/v1/images', imageWantedSchema, async (wanted, { req }) => {
-    if (holder !== null && /^(ocifile|ocidir|dir|file):/.test(wanted.source))
-      return errorResponse(403, FILES_OF_MACHINE)
-    return answered(await view.image(wanted, req.raw.signal))
-  })
-  post(routes, '/v1/bundles', bundleWantedSchema, async ({ path }, { req }) =>
-    answered(await view.bundles.load(path, req.raw.signal)),
-  )
-  post(routes, '/v1/bundles/file', fileWantedSchema, async (wanted, { req }) =>
-    answered(await view.bundles.get(wanted, req.raw.signal)),
-  )
-  post(routes, '/v1/files', bundleWantedSchema, async ({ path }) => answered(await view.takeFile(path)))
-  post(routes, '/v1/manifests', manifestTextSchema, async (text) => answered(await view.takeManifest(text)), {
-    bytesMax: MANIFEST_BODY_MAX,
-  })
-  for (const kind of MACHINE_COMMANDS) {
-    post(routes, `/v1/commands/${kind}`, machineBodySchema, async () => heard(await view.command({ kind })))
-  }
-  for (const verb of ORDER_VERBS) {
-    post(routes, `/v1/commands/${verb}`, orderBodySchema, async (body) => {
-      const { who, why, operator, once, ...rest } = body
-      const command = commandSchema.safeParse({ ...rest, verb })
-      if (!command.success) return errorResponse(400, badBody(command.error))
-      if (holder !== null && operator === null) return errorResponse(403, UNSIGNED_COMMAND)
-      const by = { who, why, operator: signedOf(operator), ...(once && { once }) }
-      return heard(await view.order(command.data, by))
-    })
-  }
-  post(routes, '/v1/errand/begin', errandBeginSchema, async (errand) => heard(await view.beginErrand(errand)))
-  post(routes, '/v1/errand/cancel', errandCancelSchema, ({ attempt }) => {
-    view.cancelErrand(attempt)
-    return heard(HEARD)
-  })
-  post(routes, '/v1/errand/over', errandOverSchema, ({ process, code }) => {
-    view.endErrand(process, code)
-    return heard(HEARD)
-  })
-  post(routes, '/v1/survey', surveyBodySchema, async ({ from, who, why }) =>
-    json(await view.survey(from, { who, why })),
-  )
-  post(routes, '/v1/recover', recoverBodySchema, async ({ era, operator }) => {
-    if (holder !== null && operator === null) return errorResponse(403, UNSIGNED_COMMAND)
-    return heard(await view.recover(era, eraSignatureOf(operator)))
-  })
-  post(routes, '/v1/notices/test', machineBodySchema, async () => heard(await view.testEvent()))
-  addBackupRoutes(routes, view.backups, holder === null)
-  addInquiryRoutes(routes, view)
-  return routes
+const get = row('GET', ANSWER_MS)
+const post = row('POST', COMMAND_MS)
+
+const text = (max: number) => z.string().min(1).max(max)
+const takenFileSchema = outcomeOf(z.object({ sha256: z.string() }))
+
+export const ROUTES = {
+  status: get('/v1/status', 'see', { answer: statusSchema }),
+  /** The oldest entry comes first. */
+  history: get('/v1/history', 'see', {
+    answer: documentOf({ history: z.array(historyEntrySchema) }).transform(({ history }) => history),
+  }),
+  /** The answer has Prometheus' text format. */
+  metrics: get('/metrics', 'see', {}),
+
+  /** These three ask the machine `node`, by default this one. A silent machine gives a 409. */
+  logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
+  notices: get('/v1/notices', 'read', { request: noticesQuerySchema, lines: noticeSchema }),
+  support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
+
+  traffic: get('/v1/traffic', 'read', {
+    answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
+  }),
+  health: get('/v1/health', 'read', { answer: healthSchema }),
+  /** Tells what became of each manifest, and with `objects` also the kinds and names of its objects. */
+  apps: get('/v1/apps', 'read', {
+    request: z.object({ objects: z.literal('1').optional().catch(undefined) }),
+    answer: appsSchema.transform(({ apps }) => apps),
+    timeoutMs: COMMAND_MS,
+  }),
+  /** Tells whether Kubernetes has objects of an app of this name that is not in the plan. */
+  hasLeftovers: get('/v1/leftovers', 'read', {
+    request: z.object({ app: z.string().default('') }),
+    answer: leftoversSchema.transform(({ hasLeftovers }) => hasLeftovers),
+    timeoutMs: COMMAND_MS,
+  }),
+
+  /** Gives the plan's settings, or a 404 before there is a plan. */
+  settings: get('/v1/settings', 'prepare', { answer: settingsSchema }),
+  /** Prepares an image for a rollout. */
+  image: post('/v1/images', 'prepare', {
+    request: z.strictObject({
+      source: text(1_024),
+      architectures: z.array(text(32)).max(8).default([]),
+      signature: z.string().max(1_024).nullable().default(null),
+    }),
+    answer: outcomeOf(osReleaseSchema),
+    timeoutMs: IMAGE_MS,
+  }),
+  /** Stores what Kubernetes is to apply, once the plan names its checksum. */
+  takeManifest: post('/v1/manifests', 'prepare', {
+    request: z.strictObject({ name: text(200), text: z.string().min(1) }),
+    answer: takenFileSchema,
+    // That is 8 MiB of text, whose line ends take two characters in JSON.
+    bytesMax: 10 * 1024 ** 2,
+  }),
+  /** Tells who survives, and which era could begin. `from` is the node whose datastore to keep. */
+  survey: post('/v1/survey', 'prepare', {
+    request: issuerSchema.extend({ from: text(128).nullable().default(null) }),
+    answer: surveySchema,
+    needsServer: true,
+    isFirstStep: true,
+  }),
+  /** A person agrees to that era. */
+  recover: post('/v1/recover', 'command', {
+    request: z.strictObject({ era: digestSchema, operator: eraSignatureSchema.nullable().default(null) }),
+    answer: commandAnswerSchema,
+    needsServer: true,
+  }),
+
+  /** `address` is `lan`, `mesh`, `vip`, or what else reaches a server. */
+  kubeconfig: get('/v1/kubeconfig', 'datastore', {
+    request: z.object({ address: z.string().default('lan') }),
+    answer: outcomeOf(z.object({ kubeconfig: z.string() })),
+    isSecret: true,
+    needsServer: true,
+  }),
+  backups: get('/v1/backups', 'datastore', {
+    answer: backupListSchema,
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  /** Without a name, the backup is named after the time. */
+  saveBackup: post('/v1/backups', 'datastore', {
+    request: z.strictObject({ name: text(4_096).nullable().default(null) }),
+    answer: backupAnswerSchema,
+    timeoutMs: BACKUP_MS,
+    needsServer: true,
+  }),
+  /** Unpacks a backup for the command `restore`. `token` has encrypted it, by default the network's. */
+  openBackup: post('/v1/backups/open', 'datastore', {
+    request: z.strictObject({ from: text(4_096), token: z.string().max(1_024).nullable().default(null) }),
+    answer: backupAnswerSchema,
+    timeoutMs: BACKUP_MS,
+    needsServer: true,
+    isFirstStep: true,
+  }),
+  /** `token` is null before the first rotation: it is still the configured one. */
+  networkToken: get('/v1/token', 'token', {
+    answer: z.object({ generation: z.number(), token: z.string().nullable() }),
+    isSecret: true,
+  }),
+
+  /** A command here waits to begin under an act. */
+  beginErrand: post('/v1/errand/begin', 'act', {
+    request: z.strictObject({ attempt: countSchema, process: processSchema, reboots: z.boolean() }),
+    answer: commandAnswerSchema,
+  }),
+  cancelErrand: post('/v1/errand/cancel', 'act', {
+    request: z.strictObject({ attempt: countSchema }),
+    answer: commandAnswerSchema,
+  }),
+  endErrand: post('/v1/errand/over', 'act', {
+    request: z.strictObject({ process: processSchema, code: z.number().int().min(0).max(255) }),
+    answer: commandAnswerSchema,
+  }),
+
+  /** This disk belongs to this machine. */
+  adopt: post('/v1/commands/adopt', 'machine', { answer: commandAnswerSchema }),
+  /** The daemon stops what it runs, moves its state aside, answers, and exits. */
+  reset: post('/v1/commands/reset', 'machine', { answer: commandAnswerSchema }),
+  /** Stores a bundle for all machines. */
+  loadBundle: post('/v1/bundles', 'machine', {
+    request: pathSchema,
+    answer: bundleAnswerSchema,
+    timeoutMs: IMAGE_MS,
+  }),
+  /** Gets a file of some machine's bundle. */
+  bundleFile: post('/v1/bundles/file', 'machine', {
+    request: fileWantedSchema,
+    answer: bundleFileAnswerSchema,
+    timeoutMs: IMAGE_MS,
+  }),
+  /** Stores a file for all machines. */
+  takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: takenFileSchema }),
+  /** The daemon's log, until the client leaves. */
+  events: get('/v1/events', 'machine', { lines: logEventSchema, isEndless: true }),
+  /** Sends a test event to this machine's webhook. */
+  testEvent: post('/v1/notices/test', 'machine', { answer: commandAnswerSchema }),
+} satisfies Record<string, Route>
+
+/** Each verb of the cluster's commands has a route of its own. */
+const VERB_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
+  approve: 'command',
+  revoke: 'command',
+  remove: 'command',
+  replace: 'command',
+  promote: 'command',
+  demote: 'command',
+  'act-break': 'command',
+  'act-run': 'act',
+  'run-all': 'command',
+  config: 'command',
+  manifest: 'command',
+  rotate: 'command',
+  restore: 'command',
+  upgrade: 'command',
+  rollout: 'command',
 }
 
-/** 8 MiB of text, whose line ends take two characters in JSON. */
-const MANIFEST_BODY_MAX = 10 * 1024 ** 2
+export const orderRoute = (verb: Command['verb']) =>
+  post(`/v1/commands/${verb}`, VERB_PERMISSIONS[verb], {
+    request: orderSchemaOf(verb),
+    answer: commandAnswerSchema,
+  })
 
-const SECRET = { 'cache-control': 'no-store' }
+export const ORDER_ROUTES = (Object.keys(VERB_PERMISSIONS) as Command['verb'][]).map(orderRoute)
 
-const answered = (answer: { readonly ok: boolean }): Response => json(answer, answer.ok ? 200 : 409)
+export const ALL_ROUTES: readonly Route[] = [...Object.values(ROUTES), ...ORDER_ROUTES]
 
-const heard = ({ ok, message, hint, later }: CommandAnswer): Response =>
-  json({ ok, message, hint, later } satisfies CommandAnswer, ok ? 200 : 409)
+export type RouteName = keyof typeof ROUTES
 
-const HEARD = yes('heard')
+/** One of a route's schemas, as it goes into the schema or comes out. It is `never` if the route has none. */
+export type PartOf<Name extends RouteName, Part extends keyof Route, Side extends 'input' | 'output'> =
+  (typeof ROUTES)[Name] extends Record<Part, infer Schema extends z.ZodType>
+    ? Side extends 'input'
+      ? DeepReadonly<z.input<Schema>>
+      : z.output<Schema>
+    : never
 
-const noPlan: ErrorDocument['error'] = {
-  code: 'MUSTER_E_API_NO_PLAN',
-  message: 'this node is not in a cluster yet',
-  hint: '`muster status` says what it is waiting for',
-}
+/** What a handler gets. */
+export type RequestOf<Name extends RouteName> = PartOf<Name, 'request', 'output'>
+/** What the client gets. */
+export type AnswerOf<Name extends RouteName> = PartOf<Name, 'answer', 'output'>

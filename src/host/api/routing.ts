@@ -3,43 +3,71 @@ import { Readable } from 'node:stream'
 import type { HttpBindings } from '@hono/node-server'
 import { type Context, Hono, type MiddlewareHandler } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
-import type { z } from 'zod'
+import * as z from 'zod'
 import type { ErrorDocument } from './answer-schemas.ts'
+import { isUnsigned, type KeyHolder, UNSIGNED_COMMAND } from './remote-access.ts'
+import type { PartOf, RequestOf, Route, RouteName } from './routes.ts'
 
 interface Env {
   readonly Bindings: HttpBindings
 }
 export type Routes = Hono<Env>
-export type RequestContext = Context<Env>
+type RequestContext = Context<Env>
 export type RouteMiddleware = MiddlewareHandler<Env>
 
+/** A handler may always give a whole response, such as an error. Lines come as a stream of bytes. */
+type Reply<Name extends RouteName> =
+  | PartOf<Name, 'answer', 'input'>
+  | ([PartOf<Name, 'lines', 'input'>] extends [never] ? never : Readable)
+  | Response
+
+/** The signal tells that the client has left. */
+export type Handlers = {
+  readonly [Name in RouteName]: (
+    request: RequestOf<Name>,
+    signal: AbortSignal,
+  ) => Reply<Name> | Promise<Reply<Name>>
+}
+
 const BODY_MAX = 64 * 1024
+const NO_BODY = z.strictObject({})
+const NO_STORE = { 'cache-control': 'no-store' }
 
 export function newRoutes(
-  onFailure: (error: unknown) => void,
+  onFailure: ((error: unknown) => void) | undefined,
   ...guards: readonly RouteMiddleware[]
 ): Routes {
   const routes: Routes = new Hono()
   for (const guard of guards) routes.use(guard)
   routes.notFound(() => errorResponse(404, notFound))
   routes.onError((error) => {
-    onFailure(error)
+    onFailure?.(error)
     return errorResponse(500, internal)
   })
   return routes
 }
 
-export function post<T>(
+/** @param holder null on the local socket */
+export function serve<Request>(
   routes: Routes,
-  path: string,
-  schema: z.ZodType<T>,
-  answer: (body: T, asked: RequestContext) => Response | Promise<Response>,
-  { bytesMax = BODY_MAX }: { readonly bytesMax?: number } = {},
+  route: Route & { readonly request?: z.ZodType<Request> },
+  handler: (request: Request, signal: AbortSignal) => object | Promise<object>,
+  holder: KeyHolder | null = null,
 ): void {
-  const limit = bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLarge(bytesMax)) })
-  routes.post(path, limit, async (asked) => {
-    const body = schema.safeParse(jsonOf(await asked.req.text()))
-    return body.success ? await answer(body.data, asked) : errorResponse(400, badBody(body.error))
+  const { method, path, bytesMax = BODY_MAX } = route
+  const isPost = method === 'POST'
+  const schema = route.request ?? (isPost ? NO_BODY : z.unknown())
+  if (isPost)
+    routes.post(path, bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLarge(bytesMax)) }))
+  routes.on(method, path, async (asked) => {
+    const request = schema.safeParse(isPost ? jsonOf(await asked.req.text()) : asked.req.query())
+    if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
+    if (holder !== null && isUnsigned(holder, route, request.data))
+      return errorResponse(403, UNSIGNED_COMMAND)
+    const reply = await handler(request.data as Request, asked.req.raw.signal)
+    if (reply instanceof Response) return reply
+    if (reply instanceof Readable) return ndjsonResponse(asked, reply)
+    return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE : {})
   })
 }
 
@@ -53,11 +81,11 @@ export const errorResponse = (status: number, { code, message, hint }: ErrorDocu
   json({ error: { code, message, hint } } satisfies ErrorDocument, status)
 
 /** A disconnect destroys the stream. */
-export function ndjsonResponse({ req }: RequestContext, bytes: Readable): Response {
+function ndjsonResponse({ req }: RequestContext, bytes: Readable): Response {
   // A HEAD request reads no body.
   if (req.method === 'HEAD') bytes.destroy()
   return new Response(req.method === 'HEAD' ? null : (Readable.toWeb(bytes) as ReadableStream), {
-    headers: { 'content-type': 'application/x-ndjson', 'cache-control': 'no-store' },
+    headers: { 'content-type': 'application/x-ndjson', ...NO_STORE },
   })
 }
 
@@ -78,7 +106,7 @@ const tooLarge = (bytesMax: number): Refusal => ({
   hint: 'send only the verb’s arguments',
 })
 
-export function badBody({ issues: [issue] }: z.ZodError): Refusal {
+function badBody({ issues: [issue] }: z.ZodError): Refusal {
   const what =
     issue === undefined || issue.path.length === 0 ? '' : ` (${issue.path.join('.')}: ${issue.message})`
   return {
@@ -87,6 +115,13 @@ export function badBody({ issues: [issue] }: z.ZodError): Refusal {
     hint: 'send the verb’s arguments; adopt and reset take {}',
   }
 }
+
+const badQuery = ({ issues: [issue] }: z.ZodError): Refusal => ({
+  code: 'MUSTER_E_API_QUERY',
+  message: `the query is not valid: ${issue?.path.join('.')} ${issue?.message}`,
+  hint: 'give node=NAME, and for logs age=MS, lines=NUMBER and of=muster, program or all',
+})
+
 const notFound: Refusal = {
   code: 'MUSTER_E_API_NOT_FOUND',
   message: 'this daemon has no such endpoint',

@@ -9,8 +9,8 @@ import { dirname } from 'node:path'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import { ApiServerError } from './errors.ts'
+import { allRoutes, type RouteOptions } from './handlers.ts'
 import { closeGently, httpServer } from './http.ts'
-import { allRoutes, type RouteOptions } from './routes.ts'
 
 export interface ApiServerOptions extends RouteOptions {
   readonly socketPath: string

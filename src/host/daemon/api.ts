@@ -1,5 +1,5 @@
 /** How people and programs reach this node: local socket, page and remote API. */
-import { kubeconfigOf, runMachineCommand, storedFile } from '../api/daemon-requests.ts'
+import { adoptDisk, kubeconfigOf, resetMachine, storedFile } from '../api/daemon-requests.ts'
 import { startPageServer } from '../api/page/page-server.ts'
 import { trackPreviousSettings } from '../api/previous-settings.ts'
 import { credentialsOf } from '../api/remote/certificate.ts'
@@ -66,11 +66,12 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     hasLeftovers: parts.hasLeftovers,
     settings: remembered.known,
     networkToken: () => token.shown(),
-    kubeconfig: (address) => kubeconfigOf(distribution, address),
+    kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     order,
     image,
-    bundles,
-    takeFile: (path) => storedFile(content.adoptLocal(path)),
+    loadBundle: ({ path }, signal) => bundles.load(path, signal),
+    bundleFile: bundles.get,
+    takeFile: ({ path }) => storedFile(content.adoptLocal(path)),
     takeManifest: async ({ name, text }) => {
       const taken = await storedFile(content.adoptText(name, text))
       const servers = { status: driver.status(), ask: inquiry.ask }
@@ -82,14 +83,13 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     beginErrand: driver.beginErrand,
     cancelErrand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
     endErrand: errands.ended,
-    survey: driver.survey,
+    survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
-    command: (command) =>
-      runMachineCommand(command, driver, config.stateDirectory, async () => {
+    adopt: () => adoptDisk(driver),
+    reset: () =>
+      resetMachine(driver, config.stateDirectory, async () => {
         keep.isOn = false
         await opened.disposeAsync()
-      }).finally(() => {
-        if (command.kind === 'reset') end('reset')
-      }),
+      }).finally(() => end('reset')),
   }
 }

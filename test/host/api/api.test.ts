@@ -101,8 +101,8 @@ describe('the API', () => {
     const process = '77 12345'
     daemon.errandAnswers.push({ ok: false, message: 'not yet', hint: null, later: true })
     expect(await client.beginErrand({ attempt: 7, process, reboots: true })).toMatchObject({ later: true })
-    await client.endErrand(process, 3)
-    await client.cancelErrand(7)
+    await client.endErrand({ process, code: 3 })
+    await client.cancelErrand({ attempt: 7 })
     expect(daemon.errands).toEqual([
       { attempt: 7, process, reboots: true },
       { process, code: 3 },
@@ -134,9 +134,9 @@ describe('the API', () => {
   it('passes commands on and says how they ended', async () => {
     await start()
     const client = connectTo(socketPath)
-    expect(await client.command('adopt')).toEqual({ ok: true, message: 'done', hint: null, later: false })
+    expect(await client.adopt()).toEqual({ ok: true, message: 'done', hint: null, later: false })
     daemon.answer = { ok: false, message: 'not blocked', hint: null, later: false }
-    expect(await client.command('reset')).toEqual({
+    expect(await client.reset()).toEqual({
       ok: false,
       message: 'not blocked',
       hint: null,

@@ -6,14 +6,11 @@ import type { RecoverySurvey } from '../../../src/core/eras/survey.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
-import type { ManifestText } from '../../../src/host/api/request-schemas.ts'
+import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
 import type {
-  CurrentNetworkToken,
   DaemonView,
   ImageAnswer,
   ImageRequest,
-  Kubeconfig,
-  MachineCommand,
   PlanSettings,
   TakenFile,
 } from '../../../src/host/api/view.ts'
@@ -24,6 +21,7 @@ import type { Takeover } from '../../../src/host/distribution/backups/takeover.t
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
 import type { AppReport } from '../../../src/host/observe/apps/app-report.ts'
 import { InquiryError, type InquiryQuestion } from '../../../src/host/observe/inquiry/protocol.ts'
+import type { Bundles } from '../../../src/host/os/bundles/loaded-bundles.ts'
 import type { CommandIssuer, ErrandBegin } from '../../../src/host/state/core-driver.ts'
 
 const ids = ['12D3KooWAlpha', '12D3KooWBravo', '12D3KooWCharlie', '12D3KooWDelta', '12D3KooWEcho'] as const
@@ -147,7 +145,7 @@ export class FakeDaemon implements DaemonView {
   planSettings: PlanSettings | null = null
   onOrder: () => void = () => undefined
   peers: readonly PeerTraffic[] = []
-  token: CurrentNetworkToken = { generation: 0, token: null }
+  token: AnswerOf<'networkToken'> = { generation: 0, token: null }
   surveyAnswer: RecoverySurvey = {
     era: null,
     nodes: [],
@@ -156,15 +154,19 @@ export class FakeDaemon implements DaemonView {
   }
   readonly surveys: { readonly from: string | null; readonly by: Pick<CommandIssuer, 'who' | 'why'> }[] = []
   readonly recoveries: { readonly era: Digest; readonly operator: Era['operator'] }[] = []
-  kubeconfigAnswer: Kubeconfig = { ok: false, message: 'this is no server', hint: 'ask on a server' }
+  kubeconfigAnswer: AnswerOf<'kubeconfig'> = {
+    ok: false,
+    message: 'this is no server',
+    hint: 'ask on a server',
+  }
   addresses: string[] = []
   imageAnswer: ImageAnswer = { ok: false, message: 'there is no such image', hint: 'check the reference' }
   images: ImageRequest[] = []
-  bundles: DaemonView['bundles'] = {
+  bundles: Pick<Bundles, 'load' | 'get'> = {
     load: async () => ({ ok: false, message: 'it is damaged', hint: 'copy it again' }),
     get: async () => ({ ok: false, message: 'nobody has it', hint: 'load it' }),
   }
-  readonly manifestsTaken: ManifestText[] = []
+  readonly manifestsTaken: RequestOf<'takeManifest'>[] = []
   filesTaken: string[] = []
   /** For commands under an act. */
   errands: ErrandSaid[] = []
@@ -263,21 +265,24 @@ export class FakeDaemon implements DaemonView {
     return this.planSettings
   }
 
-  takeFile(path: string): Promise<TakenFile> {
+  loadBundle: DaemonView['loadBundle'] = ({ path }, signal) => this.bundles.load(path, signal)
+  bundleFile: DaemonView['bundleFile'] = (wanted, signal) => this.bundles.get(wanted, signal)
+
+  takeFile({ path }: RequestOf<'takeFile'>): Promise<TakenFile> {
     this.filesTaken.push(path)
     return Promise.resolve({ ok: true, sha256: 'ef'.repeat(32) })
   }
 
-  takeManifest(manifest: ManifestText): Promise<TakenFile> {
+  takeManifest(manifest: RequestOf<'takeManifest'>): Promise<TakenFile> {
     this.manifestsTaken.push(manifest)
     return Promise.resolve({ ok: true, sha256: 'ef'.repeat(32) })
   }
 
-  networkToken(): CurrentNetworkToken {
+  networkToken(): AnswerOf<'networkToken'> {
     return this.token
   }
 
-  kubeconfig(address: string): Promise<Kubeconfig> {
+  kubeconfig({ address }: RequestOf<'kubeconfig'>): Promise<AnswerOf<'kubeconfig'>> {
     this.addresses.push(address)
     return Promise.resolve(this.kubeconfigAnswer)
   }
@@ -298,9 +303,14 @@ export class FakeDaemon implements DaemonView {
     return Promise.reject(new InquiryError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
   }
 
-  command({ kind }: MachineCommand): Promise<CommandAnswer> {
-    this.commands.push(kind)
-    return Promise.resolve(this.answer)
+  adopt(): CommandAnswer {
+    this.commands.push('adopt')
+    return this.answer
+  }
+
+  reset(): CommandAnswer {
+    this.commands.push('reset')
+    return this.answer
   }
 
   beginErrand(errand: ErrandBegin): Promise<CommandAnswer> {
@@ -321,7 +331,7 @@ export class FakeDaemon implements DaemonView {
     this.onErrand(said)
   }
 
-  survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey> {
+  survey({ from, ...by }: RequestOf<'survey'>): Promise<RecoverySurvey> {
     this.surveys.push({ from, by })
     return Promise.resolve(this.surveyAnswer)
   }

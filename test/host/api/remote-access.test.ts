@@ -1,7 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
+import { allRoutes, openRoutes } from '../../../src/host/api/handlers.ts'
 import { PERMISSIONS, whyRemoteDenied } from '../../../src/host/api/remote-access.ts'
-import { allRoutes, openRoutes } from '../../../src/host/api/routes.ts'
+import { ALL_ROUTES, type Route } from '../../../src/host/api/routes.ts'
 import type { Routes } from '../../../src/host/api/routing.ts'
 import { FakeDaemon } from './fixtures.ts'
 
@@ -16,13 +17,15 @@ const COLUMNS = ['server', 'agent', 'operator', 'reader', 'page', 'token'] as co
 describe('the table of rights', () => {
   it('has every route of the API once, and no other', () => {
     const view = new FakeDaemon()
-    expect(PERMISSIONS.flatMap(({ routes }) => routes).toSorted()).toEqual(namesOf(allRoutes({ view })))
-    const open = PERMISSIONS.filter(({ page }) => page === 'yes').flatMap(({ routes }) => routes)
-    expect(open.toSorted()).toEqual(namesOf(openRoutes({ view })))
+    const named = (rows: readonly Route[]): string[] =>
+      rows.map(({ method, path }) => `${method} ${path}`).toSorted()
+    expect(named(ALL_ROUTES)).toEqual(namesOf(allRoutes({ view })))
+    const open = ALL_ROUTES.filter(({ may }) => PERMISSIONS[may].page === 'yes')
+    expect(named(open)).toEqual(namesOf(openRoutes({ view })))
   })
 
   it('is the one in docs/security.md', () => {
-    const rows = PERMISSIONS.map(
+    const rows = Object.values(PERMISSIONS).map(
       (line) => `| ${[line.what, ...COLUMNS.map((name) => line[name])].join(' | ')} |`,
     )
     const page = readFileSync(new URL('../../../docs/security.md', import.meta.url), 'utf8')

@@ -10,7 +10,7 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
-import type { DaemonTransport } from '../client.ts'
+import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { KeyCredentials } from './certificate.ts'
 
@@ -36,9 +36,6 @@ const CONNECT_MS = 5_000
 /** It may be busy starting, and waits as long. */
 const HANDSHAKE_MS = 15_000
 const STAGGER_MS = 400
-const OF_SERVERS = /^\/v1\/(kubeconfig|backups|survey|recover)\b/
-/** Later requests must go to the same member: it has opened a backup, or drafted an era. */
-const FIRST_STEP = /^\/v1\/(backups\/open|survey)\b/
 /** The member does not know the key, or not yet. */
 const UNKNOWN_KEY = 401
 /** A member accepts more from one address before their keys are proved. */
@@ -60,11 +57,11 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
   const inTurn = turnsFor(CONNECTING_MAX)
   const pace = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
   return {
-    async open(path, signal, body) {
+    async open(request, signal) {
       const wanted: WantedMember = {
         bound,
         whyNot: (id) =>
-          OF_SERVERS.test(path) && !site.isServer(id)
+          request.route.needsServer && !site.isServer(id)
             ? 'is an agent, and only servers can answer this'
             : null,
       }
@@ -84,14 +81,8 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
           return refused
         }
         const { address, id, socket } = reached
-        const response = await ask(
-          socket,
-          `${site.name} at ${memberAddressText(address)}`,
-          path,
-          signal,
-          body,
-        )
-        if (FIRST_STEP.test(path) && response.statusCode !== UNKNOWN_KEY)
+        const response = await ask(socket, `${site.name} at ${memberAddressText(address)}`, request, signal)
+        if (request.route.isFirstStep && response.statusCode !== UNKNOWN_KEY)
           bound = { id, address: memberAddressText(address) }
         refused?.destroy()
         left = left.filter((other) => other !== address)
@@ -121,20 +112,18 @@ function turnsFor(most: number): <T>(work: () => Promise<T>) => Promise<T> {
 function ask(
   socket: TLSSocket,
   whom: string,
-  path: string,
+  { route: { method }, path, body, ...asked }: ApiRequest,
   signal: AbortSignal,
-  body: unknown,
 ): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
-    const method = body === undefined ? 'GET' : 'POST'
-    const headers = { host: 'muster', ...(body === undefined ? {} : { 'content-type': 'application/json' }) }
+    const headers = { host: 'muster', ...asked.headers }
     const request = httpRequest({ createConnection: () => socket, method, path, headers, signal }, resolve)
     request.once('error', (error) => {
       if (error.name === 'AbortError') return reject(error)
       const hint = 'try again; if it was a command, check `muster history` first'
       reject(new NoDaemonError(`${whom} ended the connection`, hint, { cause: error }))
     })
-    request.end(body === undefined ? undefined : JSON.stringify(body))
+    request.end(body)
   })
 }
 

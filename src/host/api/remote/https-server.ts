@@ -13,9 +13,9 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, rateLimitKey } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ErrorDocument } from '../answer-schemas.ts'
+import { allRoutes, type RouteOptions } from '../handlers.ts'
 import { httpServer } from '../http.ts'
 import type { AccessDenied, KeyHolder } from '../remote-access.ts'
-import { allRoutes, type RouteOptions } from '../routes.ts'
 import type { KeyCredentials } from './certificate.ts'
 
 export interface RemoteSettings {

@@ -3,8 +3,10 @@
  * that, what looks like one is redacted too.
  */
 import { pino } from 'pino'
+import type { Inferred } from '../../../core/base/inferred.ts'
 import { Secret } from '../../../core/base/secret.ts'
 import type { LogFields } from '../../../core/events.ts'
+import type { logEventSchema } from './log-event.ts'
 import { fileBehind } from './output-log.ts'
 
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
@@ -12,13 +14,7 @@ export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
 /** What a part of the host gets to log with. It never throws. */
 export type WriteLog = (level: LogLevel, event: string, fields: LogFields) => void
 
-export interface LogEvent {
-  readonly at: string
-  readonly level: LogLevel
-  /** Stable, such as `plan.committed`. */
-  readonly event: string
-  readonly fields: LogFields
-}
+export type LogEvent = Inferred<typeof logEventSchema>
 
 export interface LogOptions {
   readonly format: 'json' | 'text'

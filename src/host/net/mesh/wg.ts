@@ -4,7 +4,8 @@
  * `wg syncconf` sets the port each time: wireguard-go then reopens its sockets under running traffic.
  */
 import ipaddr from 'ipaddr.js'
-import type { NodeId } from '../../../core/base/ids.ts'
+import * as z from 'zod'
+import { nodeIdSchema } from '../../../core/base/record.ts'
 import { KEEPALIVE_S } from './mesh-timing.ts'
 
 export interface WireguardPeer {
@@ -23,12 +24,13 @@ export interface WireguardDump {
   readonly peers: ReadonlyMap<string, WireguardPeer>
 }
 
-export interface PeerTraffic {
-  readonly id: NodeId
-  readonly handshakeS: number | null
-  readonly receivedBytes: number
-  readonly sentBytes: number
-}
+export const peerTrafficSchema = z.object({
+  id: nodeIdSchema,
+  handshakeS: z.number().nullable(),
+  receivedBytes: z.number(),
+  sentBytes: z.number(),
+})
+export type PeerTraffic = Readonly<z.infer<typeof peerTrafficSchema>>
 
 const NOTHING = new Set(['', '(none)', 'off'])
 const textOrNull = (field: string | undefined): string | null =>

@@ -34,8 +34,6 @@ export const appsSchema = z.object({
   apps: z.array(appReportSchema).readonly(),
 })
 
-/** As in the plan. It becomes part of a path of Kubernetes' API. */
-export const appNameSchema = z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/)
 export const leftoversSchema = z.object({ hasLeftovers: z.boolean() })
 
 export const groupOf = (apiVersion: string): string =>

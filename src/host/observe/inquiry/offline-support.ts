@@ -18,7 +18,7 @@ import { CHECK_NAMES, type PreflightConfig, runCheck } from '../preflight/checks
 import { checkEnvironment } from '../preflight/environment.ts'
 import { type SupportFilePiece, supportFiles } from './support-files.ts'
 
-export { pieceSchema, type SupportFilePiece } from './support-files.ts'
+export type { SupportFilePiece } from './support-files.ts'
 
 export interface OfflineSupportOptions {
   readonly config: DaemonPaths &

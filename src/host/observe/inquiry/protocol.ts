@@ -7,10 +7,10 @@ import * as z from 'zod'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { artefactSchema } from '../../../core/file-sources.ts'
+import { fileNameSchema } from '../../../core/kubernetes/settings.ts'
 import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
 import type { RequestType } from '../../net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../net/p2p/streams/typed-stream.ts'
-import { appNameSchema } from '../apps/app-report.ts'
 import { LOG_LINES_MAX } from '../journal/journal.ts'
 
 const PROTOCOL = '/muster/inquiry/1'
@@ -39,7 +39,7 @@ export const questionSchema = z.discriminatedUnion('about', [
   /** What Kubernetes made of the plan's manifests (observe/apps). */
   z.object({ about: z.literal('manifests'), objects: z.boolean() }),
   /** Whether Kubernetes has objects of an app that is not in the plan. */
-  z.object({ about: z.literal('leftovers'), name: appNameSchema }),
+  z.object({ about: z.literal('leftovers'), name: fileNameSchema }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */
   z.object({ about: z.literal('program'), ...programRequestSchema.shape }),
   /** A server asks another to fetch and keep a manifest's text. One item says that it has. */

@@ -14,7 +14,15 @@ import type { LogAndCount } from '../../downloads/download-options.ts'
 import { ContentError } from '../../downloads/errors.ts'
 import { needSpace } from '../../downloads/store.ts'
 import { findIncompatibility } from './compatibility.ts'
-import { type BundledFile, type BundleManifest, filesOf, manifestSchema } from './manifest.ts'
+import {
+  type BundleAnswer,
+  type BundledFile,
+  type BundleFileAnswer,
+  type BundleManifest,
+  type FileWanted,
+  filesOf,
+  manifestSchema,
+} from './manifest.ts'
 import { readBundle } from './read.ts'
 
 const KEPT_MAX = 2
@@ -29,20 +37,6 @@ export interface BundlesOptions extends Pick<LogAndCount, 'log'> {
   planned(): ClusterSettings | null
   readonly room?: typeof needSpace
 }
-
-export type BundleAnswer =
-  | { readonly ok: true; readonly bundle: BundleManifest }
-  | { readonly ok: false; readonly message: string; readonly hint: string }
-
-export interface FileWanted {
-  readonly name: string
-  /** Null: as in the last bundle here. */
-  readonly sha256: string | null
-}
-
-export type BundleFileAnswer =
-  | { readonly ok: true; readonly path: string }
-  | { readonly ok: false; readonly message: string; readonly hint: string }
 
 export interface Bundles {
   /** Takes minutes. */

@@ -10,6 +10,7 @@
  */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
+import { outcomeOf } from '../../base/outcome.ts'
 
 export const MANIFEST = 'muster-bundle.json'
 /** Three programs, 16 image archives, 32 manifests, and some operating systems. */
@@ -58,3 +59,19 @@ export const filesOf = ({ files, muster = [] }: BundleManifest): readonly Bundle
   ...files,
   ...muster,
 ]
+
+export const bundleAnswerSchema = outcomeOf(z.object({ bundle: manifestSchema }))
+export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
+
+export const fileWantedSchema = z.strictObject({
+  name: z.string().min(1).max(200),
+  /** Null: as in the last bundle here. */
+  sha256: z
+    .string()
+    .regex(/^[0-9a-f]{64}$/)
+    .nullable(),
+})
+export type FileWanted = z.infer<typeof fileWantedSchema>
+
+export const bundleFileAnswerSchema = outcomeOf(z.object({ path: z.string() }))
+export type BundleFileAnswer = z.infer<typeof bundleFileAnswerSchema>
