@@ -10,7 +10,7 @@ import {
   type ClusterSettings,
 } from '../../src/core/base/settings.ts'
 import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
-import { type RemoteApi, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
+import { type RemoteApi, type RemoteOptions, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
 import { eventually } from '../eventually.ts'
 import { FakeDaemon, readyStatus } from '../host/api/fixtures.ts'
@@ -43,8 +43,15 @@ afterEach(async () => {
   for (const remote of running.splice(0)) await remote.close()
 })
 
+/** No slow machine runs into these. A test of one of the limits shortens it. */
+const PATIENT = { handshakeMs: 3_600_000, firstRequestMs: 3_600_000 }
+
 /** @param port of a former member, to take its place */
-export async function startMember(port?: number, host = '127.0.0.1'): Promise<RemoteMember> {
+export async function startMember(
+  port?: number,
+  host = '127.0.0.1',
+  limits: Pick<RemoteOptions, keyof typeof PATIENT> = {},
+): Promise<RemoteMember> {
   const { privateKey } = generateKeyPairSync('ed25519')
   const id = peerIdOf(privateKey)
   if (id === null) throw new Error('a key has an ID')
@@ -60,7 +67,15 @@ export async function startMember(port?: number, host = '127.0.0.1'): Promise<Re
   const log = (_: string, event: string): void => {
     isOpen ||= event === 'remote.opened'
   }
-  const remote = startRemoteApi({ view: daemon, port: at, listen: [host], credentials, log })
+  const remote = startRemoteApi({
+    view: daemon,
+    port: at,
+    listen: [host],
+    credentials,
+    log,
+    ...PATIENT,
+    ...limits,
+  })
   running.push(remote)
   await eventually(() => {
     if (!isOpen) throw new Error('it listens soon')

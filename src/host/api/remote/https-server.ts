@@ -27,6 +27,9 @@ export interface RemoteSettings {
 
 export interface RemoteOptions extends RouteOptions, RemoteSettings {
   readonly credentials: KeyCredentials
+  /** How long a client may take for its handshake, and may then be silent before its request is whole. */
+  readonly handshakeMs?: number
+  readonly firstRequestMs?: number
   readonly log: WriteLog
 }
 
@@ -56,6 +59,7 @@ const RECHECK_MS = 500
 
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const { port, listen, view, credentials, log } = options
+  const { handshakeMs = HANDSHAKE_MS, firstRequestMs = FIRST_REQUEST_MS } = options
   const roleOf = (id: NodeId): KeyHolder | null => {
     const planned = view.settings()
     if (planned === null) return null
@@ -84,7 +88,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     proven(socket)
     clients.set(socket, { id, role })
     socket.once('close', () => clients.delete(socket))
-    socket.setTimeout(FIRST_REQUEST_MS, () => socket.destroy())
+    socket.setTimeout(firstRequestMs, () => socket.destroy())
     httpServers[role].emit('connection', socket)
   }
   for (const each of Object.values(httpServers)) {
@@ -105,7 +109,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     {
       ...credentials,
       minVersion: 'TLSv1.3',
-      handshakeTimeout: HANDSHAKE_MS,
+      handshakeTimeout: handshakeMs,
       requestCert: true,
       // `admit` decides by the key.
       rejectUnauthorized: false,

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { request } from 'node:http'
 import { type AddressInfo, connect as connectPlainly, createServer, type Socket } from 'node:net'
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls'
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { clientOver } from '../../../../src/host/api/client.ts'
 import { credentialsOf } from '../../../../src/host/api/remote/certificate.ts'
@@ -12,7 +12,6 @@ import { startRemoteApi } from '../../../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
 import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
 import { eventually } from '../../../eventually.ts'
-import { slowLine } from '../../../slow-line.ts'
 import { FakeDaemon } from '../fixtures.ts'
 
 const newKey = async () => {
@@ -42,7 +41,7 @@ async function heard(socket: Socket): Promise<string> {
   socket.on('data', (bytes) => {
     text += bytes.toString()
   })
-  if (!socket.closed) await once(socket, 'close')
+  if (!socket.closed) await new Promise((resolve) => socket.once('close', resolve))
   return text
 }
 
@@ -75,17 +74,32 @@ describe('people outside the cluster', () => {
   it('are answered by a member whose handshake takes seconds', async ({ onTestFinished }) => {
     const [member, me] = [await startMember(), await newKey()]
     member.lets({ operators: [me.id] })
-    const line = await slowLine(portOf(member), 6_000)
-    onTestFinished(line.close)
+    // The client's timers see six seconds pass after its first bytes, and no other time.
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    const line = createServer((near) =>
+      near.once('data', (hello) => {
+        vi.advanceTimersByTime(6_000)
+        const far = connectPlainly(portOf(member), '127.0.0.1')
+        for (const socket of [near, far]) sockets.push(socket.on('error', () => undefined))
+        far.write(hello)
+        near.pipe(far).pipe(near)
+      }),
+    ).listen(0, '127.0.0.1')
+    onTestFinished(() => {
+      vi.useRealTimers()
+      line.close()
+    })
+    await once(line, 'listening')
     const way = overHttps({
       name: 'far-away',
-      addresses: () => [{ host: '127.0.0.1', port: line.port }],
+      addresses: () => [{ host: '127.0.0.1', port: (line.address() as AddressInfo).port }],
       credentials: Promise.resolve(me.credentials),
       isMember: (id) => id === member.id,
       isServer: () => true,
       reached: () => undefined,
     })
-    expect((await clientOver(way).status()).self.id).toBe(member.id)
+    // Unlike `status`, this route has minutes for its answer.
+    expect(await clientOver(way).apps({})).toEqual([])
   })
 
   it('are rejected with the reason, before any request is read, if the plan does not name their key', async () => {
@@ -118,20 +132,28 @@ describe('people outside the cluster', () => {
     const command = { node: 'rack-3', who: 'x', why: null, operator: null, once: null }
     const answer = await post(await secured(member, boss.credentials), '/v1/commands/revoke', command)
     expect(answer).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_UNSIGNED' } } })
+    const era = await post(await secured(member, boss.credentials), '/v1/recover', { era: 'ab'.repeat(32) })
+    expect(era).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_UNSIGNED' } } })
     const reset = await post(await secured(member, boss.credentials), '/v1/commands/reset', {})
     expect(reset).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_RIGHT' } } })
     expect([member.daemon.orders, member.daemon.commands]).toEqual([[], []])
   })
 
-  it('are disconnected if they send nothing, or half a request', async () => {
-    const member = await startMember()
+  it('are disconnected if they begin no handshake', async () => {
+    const member = await startMember(undefined, undefined, { handshakeMs: 200 })
+    const silent = connectPlainly(portOf(member), '127.0.0.1')
+    sockets.push(silent)
+    expect(await heard(silent)).toBe('')
+  })
+
+  it('are disconnected if they send no request, or half of one', async () => {
+    const member = await startMember(undefined, undefined, { firstRequestMs: 500 })
     const boss = await newKey()
     member.lets({ operators: [boss.id] })
-    const silent = connectPlainly(portOf(member), '127.0.0.1')
+    expect(await heard(await secured(member, boss.credentials))).toBe('')
     const halting = await secured(member, boss.credentials)
-    sockets.push(silent)
     halting.write('POST /v1/backups HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\n{')
-    await Promise.all([heard(silent), heard(halting)])
+    expect(await heard(halting)).toBe('')
     expect(member.daemon.backupsAsked).toEqual([])
   })
 
