@@ -5,7 +5,6 @@
  *     dist/muster.mjs            what is started; loads one of the next two
  *     dist/muster-daemon.mjs     `muster up`, and what else speaks with machines as they do
  *     dist/muster-command.mjs    all other verbs, which start faster without the daemon's code
- *     dist/muster-watch.mjs      Kubernetes' official client, which only the leader of a Kubernetes loads
  *     dist/muster-s3.mjs         AWS' official client, which only servers with a bucket for backups load
  *
  * Each is whole. A daemon may run on for days after its files were replaced, and must find nothing missing then.
@@ -22,9 +21,8 @@ const inDist = (name: string): string => join(ROOT, 'dist', name)
 export const BUNDLE = inDist('muster.mjs')
 const DAEMON_BUNDLE = inDist('muster-daemon.mjs')
 const COMMAND_BUNDLE = inDist('muster-command.mjs')
-const WATCH_BUNDLE = inDist('muster-watch.mjs')
 const S3_BUNDLE = inDist('muster-s3.mjs')
-export const BUNDLES: readonly string[] = [BUNDLE, DAEMON_BUNDLE, COMMAND_BUNDLE, WATCH_BUNDLE, S3_BUNDLE]
+export const BUNDLES: readonly string[] = [BUNDLE, DAEMON_BUNDLE, COMMAND_BUNDLE, S3_BUNDLE]
 /** Licences of all packages in the bundles. */
 export const LICENCES = inDist('THIRD-PARTY-LICENCES.txt')
 
@@ -34,7 +32,6 @@ const PLACES: Readonly<Record<string, string>> = {
   'src/host/daemon.ts': DAEMON_BUNDLE,
   'src/tools/pxe/members.ts': DAEMON_BUNDLE,
   'src/cli/command.ts': COMMAND_BUNDLE,
-  'src/host/api/rollout-resource/watch.ts': WATCH_BUNDLE,
   'src/host/distribution/backups/s3-client.ts': S3_BUNDLE,
 }
 

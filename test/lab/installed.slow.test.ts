@@ -151,7 +151,7 @@ describe('the packages', () => {
 
   it('have the licence of everything in them', () => {
     const licences = readFileSync(join(ROOT, 'dist/THIRD-PARTY-LICENCES.txt'), 'utf8')
-    for (const name of ['libp2p', 'zod', 'pino', '@peculiar/x509', 'hono', 'yaml', 'undici'])
+    for (const name of ['libp2p', 'zod', 'pino', '@peculiar/x509', 'hono', 'yaml'])
       expect(licences).toMatch(new RegExp(`^${name} \\d`, 'm'))
   })
 })

@@ -16,7 +16,6 @@ import {
   parseKubeconfig,
 } from '../../distribution/control-plane.ts'
 import {
-  type ClientCredentials,
   connectKubernetes,
   type KubernetesApi,
   KubernetesApiError,
@@ -93,7 +92,7 @@ class Term {
     const api = connectKubernetes(server, credentials)
     try {
       await define(api)
-      const watching = this.#watch(api, server, credentials)
+      const watching = this.#watch(api)
       await Promise.race([this.#lookAgainAndAgain(api), watching])
     } finally {
       this.#stop.abort()
@@ -101,16 +100,13 @@ class Term {
     }
   }
 
-  async #watch(api: KubernetesApi, server: string, credentials: ClientCredentials): Promise<void> {
-    const { watchResources } = await import('./watch.ts')
+  async #watch(api: KubernetesApi): Promise<void> {
     for (; !this.#signal.aborted; await sleep(LOOK_MS, undefined, { signal: this.#signal })) {
       const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
       this.#resources.clear()
       for (const item of items) this.#hear('ADDED', item)
-      const { resourceVersion } = metadata
-      const onEvent = (type: string, object: unknown): void => this.#hear(type, object)
-      const path = ROLLOUTS_PATH
-      await watchResources({ server, credentials, path, resourceVersion, signal: this.#signal, onEvent })
+      for await (const { type, object } of api.watch(ROLLOUTS_PATH, metadata.resourceVersion, this.#signal))
+        this.#hear(type, object)
     }
   }
 

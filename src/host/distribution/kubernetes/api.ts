@@ -1,7 +1,10 @@
 /** A client of the Kubernetes API, and of what shares its port. kubectl would be a process for each poll. */
-import { Agent } from 'node:https'
+import { once } from 'node:events'
+import type { IncomingMessage } from 'node:http'
+import { Agent, get } from 'node:https'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import { textLines } from '../../base/files/text-lines.ts'
 import { REQUEST_MS } from '../timing.ts'
 import { type HttpsRequest, type HttpsResponse, sendRequest } from './https-request.ts'
 import { type Pod, podListSchema } from './nodes/pods.ts'
@@ -66,6 +69,11 @@ export interface KubernetesApi {
   evict(pod: Pod): Promise<string | null>
   deleteNode(name: string): Promise<boolean>
   delete(path: string): Promise<boolean>
+  /**
+   * Yields the changes of the list at `path` after its `resourceVersion`. It never throws, but ends if the
+   * server refuses, ends the watch or is silent for long. The caller then lists again, which reports a fault.
+   */
+  watch(path: string, resourceVersion: string, signal: AbortSignal): AsyncGenerator<WatchEvent, void>
   close(): void
 }
 
@@ -141,6 +149,8 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
     },
     deleteNode: (name) => remove(nodePath(name)),
     delete: remove,
+    watch: (path, resourceVersion, signal) =>
+      watch(agent, `${url}${path}?${new URLSearchParams({ watch: 'true', resourceVersion })}`, signal),
     close: () => agent.destroy(),
   }
 }
@@ -181,6 +191,41 @@ async function exchange(
   } catch (cause) {
     const message = errorText(cause)
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_UNREACHABLE', message, null, { cause })
+  }
+}
+
+/** A connection that a cut line has left open looks like a list without changes. */
+const WATCH_SILENCE_MS = 30_000
+
+/** An event of the type ERROR, such as for a version that is too old, does not fit, and so ends the watch. */
+const watchEventSchema = z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: z.unknown() })
+type WatchEvent = z.infer<typeof watchEventSchema>
+
+async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGenerator<WatchEvent, void> {
+  const outgoing = get(url, {
+    agent,
+    signal,
+    timeout: WATCH_SILENCE_MS,
+    headers: { accept: 'application/json' },
+  })
+  outgoing.on('timeout', () => outgoing.destroy()).on('error', () => undefined)
+  try {
+    const [incoming] = (await once(outgoing, 'response')) as [IncomingMessage]
+    if (incoming.statusCode !== 200) return
+    for await (const line of textLines(bounded(incoming))) yield parse(watchEventSchema, line)
+  } catch {
+    // Every fault has the same cure as the regular end.
+  } finally {
+    outgoing.destroy()
+  }
+}
+
+async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void> {
+  let size = 0
+  for await (const chunk of chunks) {
+    size += chunk.length
+    if (size > ANSWER_MAX_BYTES) throw new Error('the answer is too long')
+    yield chunk
   }
 }
 

@@ -1,11 +1,17 @@
-/** Over real TLS, with the official client. */
+/** The controller and its client of Kubernetes, over real TLS. */
 import { describe, expect, it, type TestContext } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
 import type { Command, CommandAnswer } from '../../../../src/core/plan/commands.ts'
 import type { HistoryEntry, StatusDocument, StatusRollout } from '../../../../src/core/status/status.ts'
 import { startRolloutController } from '../../../../src/host/api/rollout-resource/controller.ts'
 import { type RolloutResource, resourceSchema } from '../../../../src/host/api/rollout-resource/resource.ts'
-import { ROLLOUTS_PATH } from '../../../../src/host/api/rollout-resource/resource-definition.ts'
+import {
+  DEFINITION,
+  DEFINITIONS_PATH,
+  ROLLOUTS_PATH,
+} from '../../../../src/host/api/rollout-resource/resource-definition.ts'
+import { parseKubeconfig } from '../../../../src/host/distribution/control-plane.ts'
+import { connectKubernetes } from '../../../../src/host/distribution/kubernetes/api.ts'
 import type { CommandIssuer } from '../../../../src/host/state/core-driver.ts'
 import { readyStatus } from '../fixtures.ts'
 import { ApiServerDouble } from './api-server.ts'
@@ -128,6 +134,47 @@ describe('a server that leads a Kubernetes', () => {
       by: { who: 'Kubernetes, Rollout os (2)' },
     })
     expect(said.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
+  })
+})
+
+describe('a watch', () => {
+  async function listed(server: ApiServerDouble, { onTestFinished }: TestContext) {
+    const { server: url, credentials } = parseKubeconfig(server.kubeconfig())
+    const api = connectKubernetes(url, credentials)
+    onTestFinished(api.close)
+    await api.request('POST', DEFINITIONS_PATH, DEFINITION)
+    const version: string = JSON.parse(await api.request('GET', ROLLOUTS_PATH)).metadata.resourceVersion
+    await create(server, 'os')
+    const leaving = new AbortController()
+    return { leaving, watch: (path = ROLLOUTS_PATH) => api.watch(path, version, leaving.signal) }
+  }
+  const event = (type: string) => ({ value: { type, object: { metadata: { name: 'os' } } } })
+
+  it('tells each change since the list, until the caller leaves', async (test) => {
+    await using server = await ApiServerDouble.start()
+    const { watch, leaving } = await listed(server, test)
+    const events = watch()
+    expect(await events.next()).toMatchObject(event('ADDED'))
+    await server.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    expect(await events.next()).toMatchObject(event('MODIFIED'))
+    await server.ask('DELETE', `${ROLLOUTS_PATH}/os`)
+    expect(await events.next()).toMatchObject(event('DELETED'))
+    const last = events.next()
+    leaving.abort()
+    expect(await last).toMatchObject({ done: true })
+    expect(await Array.fromAsync(watch())).toEqual([])
+  })
+
+  it('ends if the connection breaks, the server refuses, or the version is too old', async (test) => {
+    await using server = await ApiServerDouble.start()
+    const { watch } = await listed(server, test)
+    const events = watch()
+    expect(await events.next()).toMatchObject(event('ADDED'))
+    server.breakConnections()
+    expect(await events.next()).toMatchObject({ done: true })
+    expect(await Array.fromAsync(watch('/apis/none/v1/things'))).toEqual([])
+    server.store.forget()
+    expect(await Array.fromAsync(watch())).toEqual([])
   })
 })
 
