@@ -53,11 +53,11 @@ export function allRoutes({ view, onFailure }: RouteOptions, holder: KeyHolder |
     return fault ? errorResponse(403, fault) : await next()
   })
   const own = handlersOver(view, holder === null)
-  for (const [name, route] of Object.entries(ROUTES)) {
-    const handler =
-      name in own ? own[name as keyof typeof own] : view[name as keyof DaemonHandlers].bind(view)
-    // The types above make sure that the handler of this name takes this route's request.
-    serve(routes, route, handler as Parameters<typeof serve>[2], holder)
+  for (const name of Object.keys(ROUTES) as RouteName[]) {
+    const owner: object = name in own ? own : view
+    // `Handlers` has made sure that the method of this name takes this route's request.
+    const handlers = owner as Record<RouteName, (request: unknown, signal: AbortSignal) => object>
+    serve<unknown>(routes, ROUTES[name], (request, signal) => handlers[name](request, signal), holder)
   }
   for (const route of ORDER_ROUTES)
     serve(routes, route, ({ command, ...by }) => view.order(command, by), holder)

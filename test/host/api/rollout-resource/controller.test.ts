@@ -13,6 +13,7 @@ import {
 import { parseKubeconfig } from '../../../../src/host/distribution/control-plane.ts'
 import { connectKubernetes } from '../../../../src/host/distribution/kubernetes/api.ts'
 import type { CommandIssuer } from '../../../../src/host/state/core-driver.ts'
+import { eventually } from '../../../eventually.ts'
 import { readyStatus } from '../fixtures.ts'
 import { ApiServerDouble } from './api-server.ts'
 
@@ -143,7 +144,8 @@ describe('a watch', () => {
     const api = connectKubernetes(url, credentials)
     onTestFinished(api.close)
     await api.request('POST', DEFINITIONS_PATH, DEFINITION)
-    const version: string = JSON.parse(await api.request('GET', ROLLOUTS_PATH)).metadata.resourceVersion
+    const version: string = JSON.parse(await eventually(() => api.request('GET', ROLLOUTS_PATH))).metadata
+      .resourceVersion
     await create(server, 'os')
     const leaving = new AbortController()
     return { leaving, watch: (path = ROLLOUTS_PATH) => api.watch(path, version, leaving.signal) }
