@@ -39,6 +39,7 @@ import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
 import type { TurnTimes } from './rollouts/turns.ts'
 import type { AddressState } from './shared-address/lease.ts'
+import type { SinceClock } from './status/since.ts'
 import type { SharedProblemsState } from './status/shared-problems.ts'
 
 /** Written whole, and fsynced before any message that depends on it is sent. */
@@ -227,6 +228,5 @@ export interface NodeState extends StateOfEra {
     network: string
   }
   problemsAt: Millis
-  /** By the code of a problem, or of a thing waited for. */
-  readonly since: Map<string, Millis>
+  readonly since: SinceClock
 }

@@ -39,6 +39,7 @@ import { farFounders, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
+import { noteSeen, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
@@ -210,7 +211,7 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
   const { key, text } = waitingToFound(state, now)
   // Whichever others come and go.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
-  const since = isEnough ? (state.since.get(`waiting.${key}`) ?? now) : state.startedAt
+  const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
   // With `expect` 1 the machine looks for others for as long, too.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
@@ -309,7 +310,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   const problems: HostProblem[] = []
   // A relayed path takes some seconds, and a machine that has just lost power looks the same at first.
   const unreachable = unreachablePeers(state, now).filter(
-    (id) => now - (state.since.get(pathless(id)) ?? now) >= MESH_PATIENCE_MS,
+    (id) => now - sinceOf(state.since, pathless(id), now) >= MESH_PATIENCE_MS,
   )
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
     problems.push({
@@ -416,7 +417,7 @@ export function tickProblems(step: Step): void {
   guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
 }
 
-/** Keeps since when each problem and each wait has lasted. Nothing is decided by these times. */
+/** Tells the clock what the core sees, and logs the problems that came or went. */
 function noteProblems(step: Step, onBug: OnBug): void {
   const { state, now } = step
   const problems = problemsOf(state, now, onBug)
@@ -427,19 +428,10 @@ function noteProblems(step: Step, onBug: OnBug): void {
     ),
     ...unreachablePeers(state, now).map(pathless),
   ])
-  for (const problem of problems) {
-    if (state.since.has(problem.code)) continue
-    log(step, problem.severity === 'info' ? 'info' : 'warn', 'problem.appeared', {
-      code: problem.code,
-      message: problem.message,
-    })
-  }
-  for (const code of current) if (!state.since.has(code)) state.since.set(code, beganAt(state, code, now))
-  for (const code of [...state.since.keys()]) {
-    if (current.has(code)) continue
-    state.since.delete(code)
-    if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
-  }
+  const { appeared, gone } = noteSeen(state.since, 'core', current, (key) => beganAt(state, key, now))
+  for (const { code, severity, message } of problems)
+    if (appeared.includes(code)) log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
+  for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 
 /** The silence may have begun before this run of the daemon. */

@@ -17,6 +17,7 @@ import { guarded, type OnBug, rethrow } from './guard.ts'
 import { problemsOf, waitingFor } from './problems.ts'
 import { restoreOf } from './restore-status.ts'
 import { rolloutsOf } from './rollout-status.ts'
+import { sinceOf } from './since.ts'
 import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
 /** Others by the leader's view. */
@@ -31,11 +32,10 @@ const NO_OS = { slot: null, version: null, digest: null } as const
 export interface HostReport {
   /** Of store and network, not of mesh and distribution. */
   readonly problems: readonly HostProblem[]
-  readonly since: ReadonlyMap<string, Millis>
   readonly onBug: OnBug
 }
 
-const NO_HOST: HostReport = { problems: [], since: new Map(), onBug: rethrow }
+const NO_HOST: HostReport = { problems: [], onBug: rethrow }
 
 /** Where a part fails, its stand-in claims nothing good: not ready, not healthy, degraded. */
 export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
@@ -44,16 +44,8 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
   const plan = planOf(state)
   const certified = certifiedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
-  const since = (code: string): string =>
-    part('since', () => wallTime(state, state.since.get(code) ?? host.since.get(code) ?? now), NO_TIME)
-  const problems: StatusProblem[] = [...problemsOf(state, now, host.onBug), ...host.problems].map(
-    (problem) => ({
-      code: problem.code,
-      severity: problem.severity,
-      since: since(problem.code),
-      message: problem.message,
-      hint: problem.hint,
-    }),
+  const problems = [...problemsOf(state, now, host.onBug), ...host.problems].map((problem) =>
+    shownProblem(state, problem, now, host.onBug),
   )
   const kind = plan?.settings.distribution ?? state.settings.cluster.distribution
   return {
@@ -85,11 +77,21 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
     ...part('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
     waitingFor: part('waiting', () => waitingFor(state, now), []).map(
-      (item) => `${item.text} (since ${since(`waiting.${item.key}`)})`,
+      (item) => `${item.text} (since ${sinceText(state, `waiting.${item.key}`, now, host.onBug)})`,
     ),
     problems,
   }
 }
+
+export const shownProblem = (
+  state: NodeState,
+  { code, severity, message, hint }: HostProblem,
+  now: Millis,
+  onBug: OnBug,
+): StatusProblem => ({ code, severity, since: sinceText(state, code, now, onBug), message, hint })
+
+const sinceText = (state: NodeState, key: string, now: Millis, onBug: OnBug): string =>
+  guarded(onBug, 'status.since', () => wallTime(state, sinceOf(state.since, key, now)), NO_TIME)
 
 const NO_TIME = '1970-01-01T00:00:00.000Z'
 const NO_DATASTORE = { version: null, healthy: false, members: [] } as const

@@ -2,13 +2,13 @@
 import { errorText } from '../../core/base/error-text.ts'
 import { redactedText } from '../../core/base/redact.ts'
 import type { OnBug } from '../../core/status/guard.ts'
-import type { StatusProblem } from '../../core/status/status.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import { stackOf } from './as-error.ts'
 import type { WriteLog } from './log/log.ts'
 
 export interface Bugs {
   readonly note: OnBug
-  problems(): StatusProblem[]
+  problems(): HostProblem[]
 }
 
 /** A bug is shown for this long after it last happened: that of a page happens only when somebody looks. */
@@ -16,7 +16,7 @@ export const BUG_SHOWN_MS = 10 * 60_000
 const TEXT_MAX = 300
 
 export function createBugs(log: WriteLog, withoutSecrets: (text: string) => string): Bugs {
-  const seen = new Map<string, { readonly problem: StatusProblem; lastAt: number }>()
+  const seen = new Map<string, { readonly problem: HostProblem; lastAt: number }>()
   const forgetOld = (): void => {
     for (const [part, { lastAt }] of seen) if (performance.now() - lastAt >= BUG_SHOWN_MS) seen.delete(part)
   }
@@ -29,10 +29,9 @@ export function createBugs(log: WriteLog, withoutSecrets: (text: string) => stri
         return
       }
       const why = redactedText(withoutSecrets(errorText(error))).slice(0, TEXT_MAX)
-      const problem: StatusProblem = {
+      const problem: HostProblem = {
         code: `bug.${part}`,
         severity: 'warning',
-        since: new Date().toISOString(),
         message: `a bug in muster keeps it from showing a part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
         hint: 'the cluster goes on; please report this with the event `bug.found` of `muster logs`',
       }

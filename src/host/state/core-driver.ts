@@ -42,7 +42,8 @@ import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import { guarded } from '../../core/status/guard.ts'
-import { type HostReport, historyOf, otherMembers, statusOf } from '../../core/status/report.ts'
+import { historyOf, otherMembers, shownProblem, statusOf } from '../../core/status/report.ts'
+import { noteHostProblems } from '../../core/status/since.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { Bugs } from '../base/bugs.ts'
 import type { WriteLog } from '../base/log/log.ts'
@@ -165,9 +166,14 @@ function noteWallClock(state: NodeState): void {
   if (Math.abs(wallOffsetMs - state.wallOffsetMs) >= CLOCK_SET_MS) state.wallOffsetMs = wallOffsetMs
 }
 
-function statusWithBugs(state: NodeState, bugs: Bugs, host: Omit<HostReport, 'onBug'>): StatusDocument {
-  const status = statusOf(state, clock(), { ...host, onBug: bugs.note })
-  return { ...status, problems: [...status.problems, ...bugs.problems()] }
+/** Bugs come last, because making the status may find one. */
+function statusWithBugs(state: NodeState, bugs: Bugs, problems: readonly HostProblem[]): StatusDocument {
+  const now = clock()
+  const status = statusOf(state, now, { problems, onBug: bugs.note })
+  const found = bugs.problems()
+  noteHostProblems(state.since, [...problems, ...found], now)
+  const shown = found.map((problem) => shownProblem(state, problem, now, bugs.note))
+  return { ...status, problems: [...status.problems, ...shown] }
 }
 
 export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeStart): CoreDriver {
@@ -189,16 +195,13 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     ...(storeProblem === null ? [] : [storeProblem]),
     ...guarded(bugs.note, 'status.problems.machine', () => machine.problems(), []),
   ]
-  /** The loop updates this even if nobody asks. */
-  const hostSince = new Map<string, Millis>()
   let shown: { readonly at: Millis; readonly status: StatusDocument } | null = null
   let lookedAt = clock()
+  /** Problems get their time even if nobody asks for the status. */
   const lookAtHost = (now: Millis): void => {
     if (now - lookedAt < PROBLEMS_MS) return
     lookedAt = now
-    const codes = new Set<string>(hostProblems().map(({ code }) => code))
-    for (const code of codes) if (!hostSince.has(code)) hostSince.set(code, now)
-    for (const code of hostSince.keys()) if (!codes.has(code)) hostSince.delete(code)
+    noteHostProblems(state.since, [...hostProblems(), ...bugs.problems()], now)
   }
 
   const handle = (event: Event): void => {
@@ -274,6 +277,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
         machine.count('store.failed')
         storeProblem = problem
+        lookAtHost(clock())
         const step = { now: clock(), crypto, state, effects: [], dirty: false }
         const order = rollbackWhileDiskFull(step, since, queue)
         if (order !== null) machine.orderOs(order)
@@ -392,7 +396,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const now = clock()
       if (shown !== null && now - shown.at < MOMENT_MS) return shown.status
       noteWallClock(state)
-      shown = { at: now, status: statusWithBugs(state, bugs, { problems: hostProblems(), since: hostSince }) }
+      shown = { at: now, status: statusWithBugs(state, bugs, hostProblems()) }
       return shown.status
     },
     history: () => historyOf(state, bugs.note),
@@ -454,7 +458,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
   return {
     handle: () => undefined,
     receive: () => undefined,
-    status: () => statusWithBugs(state, bugs, { problems: [], since: new Map() }),
+    status: () => statusWithBugs(state, bugs, []),
     history: () => [],
     settings: () => null,
     members: () => [],

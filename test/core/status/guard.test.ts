@@ -14,7 +14,6 @@ test('a part of the status that cannot be made costs only that part, and the mem
   const parts: string[] = []
   const status = statusOf(leader.state, stage.now, {
     problems: [],
-    since: new Map(),
     onBug: (part) => parts.push(part),
   })
   expect(parts).toContain('status.nodes')

@@ -171,6 +171,18 @@ describe('the driver', () => {
     expect(node.status().problems.map(({ code }) => code)).not.toContain('store.failed')
   })
 
+  it('says since when the disk refuses, although the core stands still meanwhile', async () => {
+    machine.disk = async () => {
+      throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')
+    }
+    const node = run()
+    const since = () => node.status().problems.find(({ code }) => code === 'store.failed')?.since
+    await eventually(() => expect(since()).toBeDefined())
+    const [first, shown] = [since(), node.status()]
+    await eventually(() => expect(node.status()).not.toBe(shown))
+    expect(since()).toBe(first)
+  })
+
   it('refuses commands while the disk refuses, and does not carry them out weeks later', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')

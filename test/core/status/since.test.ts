@@ -1,0 +1,28 @@
+import { expect, it } from 'vitest'
+import { millis } from '../../../src/core/base/ids.ts'
+import { noteSeen, type SinceClock, sinceOf } from '../../../src/core/status/since.ts'
+
+const CODE = 'mesh.range-overlap'
+const LATER = millis(100)
+
+const see = (clock: SinceClock, observer: 'core' | 'host', at: number, ...keys: string[]) =>
+  noteSeen(clock, observer, new Set(keys), () => millis(at))
+
+it('a problem keeps its time while it passes from the host to the core', () => {
+  const clock: SinceClock = new Map()
+  see(clock, 'host', 1, CODE)
+  expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [] })
+  expect(see(clock, 'core', 3, CODE)).toEqual({ appeared: [CODE], gone: [] })
+  see(clock, 'host', 4)
+  expect(see(clock, 'core', 5, CODE)).toEqual({ appeared: [], gone: [] })
+  expect(sinceOf(clock, CODE, LATER)).toBe(1)
+})
+
+it('a problem that nobody saw in between begins anew', () => {
+  const clock: SinceClock = new Map()
+  see(clock, 'core', 1, CODE)
+  expect(see(clock, 'core', 2)).toEqual({ appeared: [], gone: [CODE] })
+  expect(clock.size).toBe(0)
+  see(clock, 'host', 3, CODE)
+  expect(sinceOf(clock, CODE, LATER)).toBe(3)
+})
