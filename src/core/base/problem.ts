@@ -21,7 +21,9 @@ export type ProblemCode = CodesOf<ProblemRow>
 export interface ReportedProblem {
   readonly code: string
   readonly severity: 'info' | 'warning' | 'error'
+  /** May quote a program's output. */
   readonly message: string
+  /** What to do, in muster's own words. It is redacted less strictly, so it must not quote any output. */
   readonly hint: string
 }
 

@@ -19,11 +19,29 @@ const SECRET_PATTERNS: readonly RegExp[] = [
   // postgres://user:password@host, user:password@tcp(host).
   /(:\/\/[^\s/@:]{0,256}:)(?!\d+\/)[^\s"']{1,128}(?=@)/g,
   /((?<![\w.-])[\w.-]{1,64}:)[^\s"'@]{1,128}(?=@(?:tcp|unix)\()/g,
-  /((?:token|password|passwd|passphrase|secret|psk|(?:private|secret|access|preshared)[-_ ]?key|client-key-data)\\?["']?\s*[=:]\s*)(?:\\?"[^"]*"?|'[^']*'?|[^\s,;&"'}]+)/gi,
 ]
 
-export const redactSecrets = (text: string): string =>
+/** A value after a name such as `token`. Group 1 is kept. */
+const NAMED_SECRET =
+  /((?:token|password|passwd|passphrase|secret|psk|(?:private|secret|access|preshared)[-_ ]?key|client-key-data)\\?["']?\s*[=:]\s*)(?:\\?"[^"]*"?|'[^']*'?|[^\s,;&"'}]+)/gi
+
+const withoutShapes = (text: string): string =>
   SECRET_PATTERNS.reduce((shown, shape) => shown.replace(shape, `$1${REDACTED}`), text)
+
+export const redactSecrets = (text: string): string =>
+  withoutShapes(text).replace(NAMED_SECRET, `$1${REDACTED}`)
+
+/** After a colon, a short word or the start of a command, with more to follow. */
+const SENTENCE_GOES_ON = /^: `?[a-z]{1,12},? /
+
+/**
+ * Like {@link redactSecrets}, but keeps the words of “… prints the token: write it into …”. Never use it for a
+ * program's output, where a password may look like such a word.
+ */
+export const redactOwnSentence = (text: string): string =>
+  withoutShapes(text).replace(NAMED_SECRET, (found, name: string, at: number, whole: string) =>
+    SENTENCE_GOES_ON.test(whole.slice(at + name.length - 2)) ? found : `${name}${REDACTED}`,
+  )
 
 const SPACE = /[\s\p{Zl}\p{Zp}]+/gu
 /** Control and format characters. */

@@ -3,6 +3,7 @@
  * webhooks.
  */
 import type { HostProblem } from '../../../core/base/problem.ts'
+import { redactOwnSentence } from '../../../core/base/redact.ts'
 import type { OsFacts } from '../../../core/plan/os.ts'
 import { Redactor } from './redactor.ts'
 
@@ -25,7 +26,7 @@ export class FactRedactor {
     return problems.map((problem) => ({
       ...problem,
       message: this.#censor.redact(problem.message),
-      hint: this.#censor.redact(problem.hint),
+      hint: this.#censor.redact(problem.hint, redactOwnSentence),
     }))
   }
 

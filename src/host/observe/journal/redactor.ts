@@ -21,10 +21,11 @@ export class Redactor {
     this.#known = long.sort((a, b) => b.length - a.length)
   }
 
-  redact(text: string): string {
+  /** @param byShape redacts what is not known, but looks like a secret */
+  redact(text: string, byShape = redactSecrets): string {
     let shown = text
     for (const secret of this.#known) if (shown.includes(secret)) shown = shown.replaceAll(secret, REDACTED)
-    return redactSecrets(shown)
+    return byShape(shown)
   }
 
   redactLine(stream: string, text: string): string {

@@ -58,3 +58,25 @@ it('a secret that was cut with the text is struck out, too', () => {
   expect(cut('failed: curl -u admin:correct-hor')).toMatch(/^failed: curl -u admin:\[secret\]/)
   expect(cut('rse-battery is refused')).toMatch(/\[secret\] is refused$/)
 })
+
+const shown = (text: string) =>
+  said.problems([{ code: 'token.refused', severity: 'error', message: text, hint: text }])[0]
+
+it.each([
+  '`muster token pin` prints the current token: write it into the configuration',
+  'once all servers have the new token: see `muster rollout status`',
+  'make a new token: `muster token new`',
+])('a hint keeps its words, while a message, which may be a program’s, does not: %s', (text) => {
+  expect(shown(text)).toMatchObject({ hint: text, message: expect.stringContaining('token: [secret] ') })
+})
+
+it.each([
+  [`use the token: ${SECRET} here`, 'use the token: [secret] here'],
+  ['use the token: x7Kq9z here', 'use the token: [secret] here'],
+  ['use the token: "hunter" here', 'use the token: [secret] here'],
+  ['use the token: hunter', 'use the token: [secret]'],
+  ['run it with --password=hunter again', 'run it with --password=[secret] again'],
+  ['check https://me:hunter@example.org/k3s', 'check https://me:[secret]@example.org/k3s'],
+])('a hint loses what is a secret, or looks like one: %s', (text, hint) => {
+  expect(shown(text)?.hint).toBe(hint)
+})

@@ -253,14 +253,14 @@ export const tokenMismatch = (kind: KubernetesKind): HostProblem =>
 export const tokenRefused = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.token-refused`,
-    `the servers refuse this node’s token: ${output}`,
+    `the servers refuse the token of this node: ${output}`,
     'during a token rotation, this ends by itself once all servers have the new token: see `muster rollout status`',
   ).problem
 
 export const tokenNotRotated = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
     `${kind}.token-not-rotated`,
-    `could not give ${kind} its new token: ${output}`,
+    `could not give the new token to ${kind}: ${output}`,
     `muster keeps trying, and ${kind} keeps running; its datastore needs its quorum`,
   )
 

@@ -41,7 +41,7 @@ export class FormerTokenDetector {
         code: 'token.former-there',
         severity: 'warning',
         message: `${late.join(', ')} still ${late.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${late.length === 1 ? 'it' : 'them'}`,
-        hint: 'if that machine is yours, `muster token pin` prints the current token; write it into the configuration there, and restart muster there',
+        hint: 'if that machine is yours, `muster token pin` prints the current token: write it into the configuration there, and restart muster there',
       })
     const closed = recent(this.#closed, TURNED_AWAY_MIN, now).filter((ip) => !connected.has(ip))
     if (closed.length > 0)
@@ -49,7 +49,7 @@ export class FormerTokenDetector {
         code: 'token.refused',
         severity: 'error',
         message: `this machine has an old token, or was revoked: ${closed.join(', ')} of the same network ${closed.length === 1 ? 'rejects' : 'reject'} it`,
-        hint: 'on a server of the cluster, `muster token pin` prints the current token; write it into this machine’s configuration, and restart muster',
+        hint: 'on a server of the cluster, `muster token pin` prints the current token: write it into this machine’s configuration, and restart muster',
       })
     return problems
   }
