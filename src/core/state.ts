@@ -39,8 +39,8 @@ import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
 import type { TurnTimes } from './rollouts/turns.ts'
 import type { AddressState } from './shared-address/lease.ts'
-import type { SinceClock } from './status/since.ts'
 import type { SharedProblemsState } from './status/shared-problems.ts'
+import type { SinceClock } from './status/since.ts'
 
 /** Written whole, and fsynced before any message that depends on it is sent. */
 export const durableSchema = z.strictObject({

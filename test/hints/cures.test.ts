@@ -5,9 +5,12 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { ProblemRow } from '../../src/core/base/problem.ts'
 import { PROBLEMS } from '../../src/core/base/problem-table.ts'
-import { type HintMachine, machineAt, PLAYS } from './plays.ts'
+import { CONFIG_PLAYS } from './config-plays.ts'
+import { type HintMachine, MACHINE_PLAYS, machineAt } from './plays.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
+
+const PLAYS = { ...MACHINE_PLAYS, ...CONFIG_PLAYS }
 
 /** By the test. */
 const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
@@ -82,6 +85,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'KIND.server-unreachable',
     'KIND.token-not-rotated',
     'config.differs',
+    'config.network-name',
     'datastore.change-refused',
     'datastore.etcd-slow',
     'datastore.moved-aside',
@@ -206,28 +210,6 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'token.refused',
   ],
   'only a change to muster ends it': ['bug.PART'],
-  'the tests in test/config provoke it': [
-    'config.address-ipv6',
-    'config.backup-keys',
-    'config.cut-token',
-    'config.edgevpn-token',
-    'config.ignored',
-    'config.manifest',
-    'config.minimum-nodes',
-    'config.network-name',
-    'config.no-program',
-    'config.one-lan',
-    'config.public-range',
-    'config.role',
-    'config.secret-in-plan',
-    'config.secret-readable',
-    'config.servers',
-    'config.template',
-    'config.token-readable',
-    'config.vpn',
-    'config.weak-token',
-    'listen.ingress',
-  ],
   'a person has to find out first which machine is right: its hint says how, and no command is right for all':
     [
       'datastore.backup-missing',
@@ -255,7 +237,7 @@ describe('a problem', () => {
   it('has a cure that a test plays, or a reason why nobody can', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
-      'play its hint in test/hints/plays.ts, or list it in PLAYED_ELSEWHERE or NOT_PLAYED of this file',
+      'play its hint in plays.ts or config-plays.ts, or list it in PLAYED_ELSEWHERE or NOT_PLAYED of this file',
     ).toEqual([])
   })
 

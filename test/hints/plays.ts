@@ -182,7 +182,7 @@ const dropIn =
     }
   }
 
-export const PLAYS: Plays = {
+export const MACHINE_PLAYS: Plays = {
   'KIND.no-binary': wrongProgram(null),
   'KIND.wrong-version': wrongProgram(script('v1.32.1+k3s1')),
   'KIND.no-program': wrongProgram('<html>403 Forbidden, and no program at all</html>'),

@@ -430,7 +430,8 @@ function noteProblems(step: Step, onBug: OnBug): void {
   ])
   const { appeared, gone } = noteSeen(state.since, 'core', current, (key) => beganAt(state, key, now))
   for (const { code, severity, message } of problems)
-    if (appeared.includes(code)) log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
+    if (appeared.includes(code))
+      log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 

@@ -1,8 +1,8 @@
 /** Shows exceptions in what only describes (core/status/guard.ts) as problems, and logs each once. */
 import { errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
 import { redactedText } from '../../core/base/redact.ts'
 import type { OnBug } from '../../core/status/guard.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
 import { stackOf } from './as-error.ts'
 import type { WriteLog } from './log/log.ts'
 
