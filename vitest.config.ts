@@ -1,7 +1,7 @@
 /**
  * `npm test` is what a person waits for: some minutes on two cores, with the best tests of each part. The others are in
  * files named `*.slow.test.ts`, and `npm run test:all` has these too. There belongs what takes long and repeats a claim
- * for more cases: every step of a power cut, every kind of router, the rarer troubles of a whole cluster.
+ * for more cases: every step of a power cut, every kind of router, the rarer problems of a whole cluster.
  *
  * Two kinds of tests. `unit` runs anywhere. `machine` needs root: it makes network namespaces, mounts and real
  * datastores, and mostly waits for what happens there. Where machines cannot be made it is left out and said so; in CI
@@ -29,9 +29,9 @@ const MACHINE = [
 const isQuick = process.env.MUSTER_QUICK === '1'
 const LEFT_OUT = [...configDefaults.exclude, ...(isQuick ? ['**/*.slow.test.ts'] : [])]
 
-const obstacle = whyNoNamespaces()
-if (obstacle !== null) {
-  const message = `The tests that make machines were left out: ${obstacle}.`
+const reason = whyNoNamespaces()
+if (reason !== null) {
+  const message = `The tests that make machines were left out: ${reason}.`
   if (process.env.CI !== undefined) throw new Error(message)
   // Below the summary, where it is seen.
   process.on('exit', () => process.stderr.write(`${message}\n`))
@@ -57,7 +57,7 @@ export default defineConfig({
           sequence: { groupOrder: 0 },
         },
       },
-      ...(obstacle === null
+      ...(reason === null
         ? [
             {
               test: {

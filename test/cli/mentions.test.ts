@@ -2,6 +2,7 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Visitor } from 'oxc-parser'
 import { expect, it } from 'vitest'
+import { musterKeys } from '../../src/config/schema.ts'
 import { readSources, type SourceFile } from '../house/source.ts'
 import { run } from './run.ts'
 
@@ -100,4 +101,25 @@ it.each([
   ['rollout …', null],
 ])('of `muster %s` it finds %j', async (mention, unknown) => {
   expect(await unknownIn(mention)).toBe(unknown)
+})
+
+const KEYS = musterKeys().map((key) => `muster.${key}.`)
+const isKey = (name: string): boolean =>
+  KEYS.some((key) => key.startsWith(`${name}.`) || `${name}.`.startsWith(key))
+
+/** Only below a key that exists, because a name such as `muster.service` is a file's. */
+const unknownKeysIn = (text: string): string[] =>
+  [...text.matchAll(/\b(muster\.\w+)(?:\.\w+)+/g)].flatMap(([name, top = '']) =>
+    isKey(top) && !isKey(name) ? [name] : [],
+  )
+
+it('every key below a section that a hint, a message or a page names exists', () => {
+  const paths = globSync(['src/**/*.ts', 'README.md', 'docs/*.md'], { cwd: ROOT })
+  const faults = paths.flatMap((path) =>
+    unknownKeysIn(readFileSync(join(ROOT, path), 'utf8')).map((key) => `${path}: there is no ${key}`),
+  )
+  expect(faults).toEqual([])
+  expect(unknownKeysIn('set muster.vpn.range or muster.vpn.cidr in muster.told.yaml')).toEqual([
+    'muster.vpn.range',
+  ])
 })

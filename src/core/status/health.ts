@@ -1,6 +1,6 @@
 /**
  * Not in the plan: members ask each other while a person is looking (host/health). Null never counts as
- * trouble.
+ * a problem.
  */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'

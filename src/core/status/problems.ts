@@ -413,6 +413,7 @@ export function tickProblems(step: Step): void {
   if (now < state.problemsAt) return
   state.problemsAt = after(step, PROBLEMS_MS)
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
+  // The part's name is in the code of its bug, which stays as released.
   guarded(onBug, 'status.troubles', () => tickSharedProblems(step), undefined)
   guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
 }

@@ -1,5 +1,5 @@
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
-import type { HostProblem } from '../base/problem.ts'
+import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
@@ -151,7 +151,11 @@ function clusterState(
   return hurt ? 'degraded' : 'formed'
 }
 
-const CONFLICTS: ReadonlySet<string> = new Set(['genesis.conflict', 'plan.conflict', 'era.conflict'])
+const CONFLICTS: ReadonlySet<string> = new Set<ProblemCode>([
+  'genesis.conflict',
+  'plan.conflict',
+  'era.conflict',
+])
 
 function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
   const listed = plan.members.map(

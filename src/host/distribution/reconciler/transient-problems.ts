@@ -1,15 +1,15 @@
 /** Holds problems back until they last: most of those during a start vanish by themselves. */
-import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
+import type { HostProblem, ProblemCode, ProblemRow } from '../../../core/base/problem.ts'
 import { ANSWER_PATIENCE_MS, LEADER_PATIENCE_MS, PATIENCE_MS } from '../timing.ts'
 
-const OF_KUBERNETES: Readonly<Record<string, number>> = {
-  'interface-missing': PATIENCE_MS,
-  'no-server': PATIENCE_MS,
-  'no-agent-secret': PATIENCE_MS,
-  'no-authority': PATIENCE_MS,
-  'server-unreachable': PATIENCE_MS,
-  'learner-waits': LEADER_PATIENCE_MS,
-  'not-ready': ANSWER_PATIENCE_MS,
+const OF_KUBERNETES: Readonly<Partial<Record<ProblemRow, number>>> = {
+  'KIND.interface-missing': PATIENCE_MS,
+  'KIND.no-server': PATIENCE_MS,
+  'KIND.no-agent-secret': PATIENCE_MS,
+  'KIND.no-authority': PATIENCE_MS,
+  'KIND.server-unreachable': PATIENCE_MS,
+  'KIND.learner-waits': LEADER_PATIENCE_MS,
+  'KIND.not-ready': ANSWER_PATIENCE_MS,
 }
 
 /** By code. Others are shown at once. */
@@ -21,7 +21,7 @@ const PATIENCE: Readonly<Partial<Record<ProblemCode, number>>> = {
   'datastore.not-answering': ANSWER_PATIENCE_MS,
   ...Object.fromEntries(
     ['k3s', 'k0s'].flatMap((kind) =>
-      Object.entries(OF_KUBERNETES).map(([name, ms]) => [`${kind}.${name}`, ms]),
+      Object.entries(OF_KUBERNETES).map(([row, ms]) => [row.replace('KIND', kind), ms]),
     ),
   ),
 }
