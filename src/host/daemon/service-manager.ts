@@ -1,7 +1,7 @@
 /** What systemd and `ps` see of the daemon. */
 import { writeFileSync } from 'node:fs'
-import { execa } from 'execa'
 import type { Log } from '../base/log/log.ts'
+import { runProgram } from '../base/run-program.ts'
 
 /** Node's own is MainThread. */
 export function nameProcess(): void {
@@ -23,8 +23,7 @@ export function takeNotifySocket(environment: NodeJS.ProcessEnv, log: Log): () =
     if (socket === undefined) return
     // Node has no Unix datagram sockets.
     const env = { NOTIFY_SOCKET: socket, PATH }
-    const said = await execa('systemd-notify', ['--ready'], { env, extendEnv: false, reject: false })
-    if (said.failed)
-      log.write('warn', 'daemon.unannounced', { message: said.stderr || (said.shortMessage ?? '') })
+    const said = await runProgram('systemd-notify', ['--ready'], { env, isEnvWhole: true })
+    if (!said.ok) log.write('warn', 'daemon.unannounced', { message: said.why })
   }
 }

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { open, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { GRUB_MODULES, runTool } from './tools.ts'
+import { GRUB_MODULES, runDiskTool } from './tools.ts'
 
 const MODULES =
   'part_gpt ext2 normal configfile search search_label loopback linux gzio loadenv test echo boot reboot sleep squash4 minicmd serial terminal'
@@ -51,7 +51,7 @@ export async function installGrub(
   const early = join(work, 'early.cfg')
   await writeFile(early, grub.early)
   const volume = ['-i', `${disk}@@${efi.at}`]
-  await runTool('mformat', [
+  await runDiskTool('mformat', [
     ...volume,
     '-F',
     '-T',
@@ -64,13 +64,13 @@ export async function installGrub(
     grub.label,
     '::',
   ])
-  await runTool('mmd', [...volume, '::/EFI', '::/EFI/BOOT'])
+  await runDiskTool('mmd', [...volume, '::/EFI', '::/EFI/BOOT'])
   for (const { name, modules, file } of platforms) {
     const made = join(work, file ?? 'core.img')
     const options = ['-O', name, '-o', made, '-c', early, '-p', '/grub']
-    await runTool('grub-mkimage', [...options, ...modulesOf(modules, grub.modules)])
+    await runDiskTool('grub-mkimage', [...options, ...modulesOf(modules, grub.modules)])
     if (file === null) await installForBios(disk, made, core)
-    else await runTool('mcopy', [...volume, made, `::/EFI/BOOT/${file}`])
+    else await runDiskTool('mcopy', [...volume, made, `::/EFI/BOOT/${file}`])
   }
 }
 

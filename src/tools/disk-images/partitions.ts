@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { formatEnvBlock } from '../../host/os/engines/kairos/grub-env.ts'
 import { installGrub, PLATFORMS } from './grub.ts'
 import { GRUB_CONFIG } from './grub-config.ts'
-import { runTool } from './tools.ts'
+import { runDiskTool } from './tools.ts'
 
 const MIB = 1024 * 1024
 const SECTORS = MIB / 512
@@ -70,7 +70,6 @@ export async function writeDiskImage(
   path: string,
   { trees, sizes, arch, work, signal }: Disk,
 ): Promise<void> {
-  const cancel = signal === undefined ? {} : { cancelSignal: signal }
   const file = await open(path, 'wx', 0o600)
   await file.truncate(diskBytes(sizes)).finally(() => file.close())
   const table = ['label: gpt', 'unit: sectors']
@@ -84,13 +83,15 @@ export async function writeDiskImage(
   const core = place('bios', BIOS_MIB, TYPES.bios) * SECTORS
   const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB }
   const places = FILLED.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))
-  await runTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], { input: `${table.join('\n')}\n` })
+  await runDiskTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], {
+    input: `${table.join('\n')}\n`,
+  })
   for (const { name, at } of places) {
     const [size, tree] = [sizes[name] * (MIB / 4096), trees[name]]
     const label = `COS_${name.toUpperCase()}`
     const extended = `offset=${at * MIB}${name === 'persistent' ? GROWTH : ''}`
     const options = [...USUAL, '-J', `size=${JOURNALS[name]}`, '-E', extended, '-L', label, '-d', tree]
-    await runTool('mke2fs', ['-q', '-F', ...options, path, String(size)], cancel)
+    await runDiskTool('mke2fs', ['-q', '-F', ...options, path, String(size)], { signal })
   }
   await installGrub(path, work, { core, efi }, PLATFORMS[arch] ?? [])
 }

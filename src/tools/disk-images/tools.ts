@@ -1,7 +1,7 @@
 /** The programs that make disks, with their Debian packages. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { execa, type Options } from 'execa'
+import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from './errors.ts'
 
 const TOOLS = {
@@ -42,15 +42,18 @@ export function needTools(platforms: readonly string[], more: Readonly<Record<st
   )
 }
 
-export async function runTool(tool: Tool, args: readonly string[], options: Options = {}): Promise<void> {
-  const { failed, isCanceled, stderr, shortMessage } = await execa(tool, args, {
+export async function runDiskTool(
+  tool: Tool,
+  args: readonly string[],
+  options: Pick<RunProgramOptions, 'input' | 'signal'> = {},
+): Promise<void> {
+  const { ok, why } = await runProgram(tool, args, {
     ...options,
-    reject: false,
     env: { LC_ALL: 'C', MTOOLS_SKIP_CHECK: '1' },
   })
-  if (!failed) return
-  const said = String(stderr).trim().slice(-500) || (shortMessage ?? tool)
-  if (isCanceled) options.cancelSignal?.throwIfAborted()
+  if (ok) return
+  options.signal?.throwIfAborted()
+  const said = why.slice(-500)
   throw /No space left|Could not allocate block/.test(said)
     ? new DiskError(
         'MUSTER_E_DISK_SPACE',

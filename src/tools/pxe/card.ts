@@ -2,8 +2,8 @@ import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import ipaddr from 'ipaddr.js'
+import { runProgram } from '../../host/base/run-program.ts'
 import { ServeError } from './errors.ts'
 
 export interface Card {
@@ -58,7 +58,7 @@ export async function findDhcpServer(
   const script = join(work, 'offered')
   await writeFile(script, '#!/bin/sh\n[ "$1" != bound ] || echo "offered by $serverid"\n', { mode: 0o755 })
   const options = ['-i', name, '-n', '-q', '-f', '-t', '5', '-T', '2', '-s', script]
-  const { stdout } = await execa('busybox', ['udhcpc', ...options], { reject: false, cancelSignal: signal })
+  const { stdout } = await runProgram('busybox', ['udhcpc', ...options], { signal })
   signal.throwIfAborted()
   return /^offered by (\S+)$/m.exec(stdout)?.[1] ?? null
 }

@@ -1,4 +1,4 @@
-import { runTool } from '../disk-images/tools.ts'
+import { runDiskTool } from '../disk-images/tools.ts'
 
 /**
  * Skips links and what is missing. @param image with `?offset=` if the file system begins later in the file
@@ -9,6 +9,5 @@ export async function copyOut(
   signal?: AbortSignal,
 ): Promise<void> {
   const requests = files.map(([from, to]) => `dump "${from}" "${to}"\n`)
-  const cancel = signal === undefined ? {} : { cancelSignal: signal }
-  await runTool('debugfs', ['-f', '-', image], { input: requests.join(''), ...cancel })
+  await runDiskTool('debugfs', ['-f', '-', image], { input: requests.join(''), signal })
 }

@@ -1,9 +1,9 @@
 /** A file of `muster image make`, for those that copy it. */
 import { access, constants } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import * as z from 'zod'
 import { errorCode } from '../../core/base/error-text.ts'
+import { runProgram } from '../../host/base/run-program.ts'
 import { readSuperblock } from '../../host/os/engines/kairos/superblock.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { PLATFORMS } from '../disk-images/grub.ts'
@@ -46,8 +46,8 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
     const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
     throw notADisk(`${path} ${why}`)
   })
-  const { failed, stdout } = await execa('sfdisk', ['--json', path], { reject: false, env: { LC_ALL: 'C' } })
-  const table = failed ? null : (Table.safeParse(JSON.parse(stdout)).data?.partitiontable ?? null)
+  const { ok, stdout } = await runProgram('sfdisk', ['--json', path], { env: { LC_ALL: 'C' } })
+  const table = ok ? (Table.safeParse(JSON.parse(stdout)).data?.partitiontable ?? null) : null
   const begins = new Map(table?.partitions.map(({ name, start }) => [name ?? '', start * SECTOR_BYTES]))
   const at = begins.get('state')
   const state = at === undefined ? null : await readSuperblock(path, at)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Token } from '../../core/base/token.ts'
 import { modulesOf } from '../disk-images/grub.ts'
 import { workBeside } from '../disk-images/output.ts'
-import { needTools, runTool } from '../disk-images/tools.ts'
+import { needTools, runDiskTool } from '../disk-images/tools.ts'
 import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './card.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
@@ -206,7 +206,7 @@ async function writeBootFiles(
   await writeFile(early, [...lines, `set root=${media}`, 'configfile /grub.cfg', ''].join('\n'))
   for (const { file, format, modules } of programs) {
     const options = ['-O', format, '-o', join(tftp, file), '-c', early, '-p', '/grub']
-    await runTool('grub-mkimage', [...options, ...modulesOf(modules, 'tftp')])
+    await runDiskTool('grub-mkimage', [...options, ...modulesOf(modules, 'tftp')])
   }
   for (const name of await readdir(tftp)) await chmod(join(tftp, name), 0o644)
 }

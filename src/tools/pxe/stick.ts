@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { installGrub, PLATFORMS } from '../disk-images/grub.ts'
 import { refuseExisting, unwritten, workBeside } from '../disk-images/output.ts'
-import { runTool } from '../disk-images/tools.ts'
+import { runDiskTool } from '../disk-images/tools.ts'
 import { copyTo, isDevice, openStick } from './device.ts'
 import { type DiskImage, MIB, readDiskImage } from './disk-image.ts'
 import { type Installer, makeInstaller } from './installer.ts'
@@ -86,7 +86,9 @@ async function writeStick(path: string, { image, pieces, installer, work, wipe }
     `start=${2 * SECTORS}, size=${boot * SECTORS}, type=C12A7328-F81F-11D2-BA4B-00A0C93EC93B, name=boot`,
     `start=${(2 + boot) * SECTORS}, size=${carried * SECTORS}, type=0FC63DAF-8483-4772-8E79-3D69D8477DE4, name=muster-image`,
   ]
-  await runTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], { input: `${table.join('\n')}\n` })
+  await runDiskTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], {
+    input: `${table.join('\n')}\n`,
+  })
 
   const places = { core: SECTORS, efi: { at: 2 * MIB, size: boot * MIB } }
   const grub = { label: LABEL, early: EARLY, modules: 'fat cpuid' }
@@ -94,8 +96,8 @@ async function writeStick(path: string, { image, pieces, installer, work, wipe }
   const config = join(work, 'grub.cfg')
   await writeFile(config, grubConfigOf(image, wipe))
   const volume = ['-i', `${path}@@${places.efi.at}`]
-  await runTool('mmd', [...volume, '::/muster'])
-  await runTool('mcopy', [...volume, kernel, initrd, config, '::/muster'])
+  await runDiskTool('mmd', [...volume, '::/muster'])
+  await runDiskTool('mcopy', [...volume, kernel, initrd, config, '::/muster'])
   await copyPieces(image.path, path, (2 + boot) * MIB, sent)
 }
 

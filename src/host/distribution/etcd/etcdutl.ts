@@ -1,24 +1,22 @@
 /** Runs etcdutl, or etcdctl before etcd 3.6: only they can turn a snapshot into a member's data. */
 import { dirname, join } from 'node:path'
-import { execa } from 'execa'
 import * as z from 'zod'
+import { runProgram } from '../../base/run-program.ts'
 import { noEtcdutl, restoreFailed } from '../datastore-problems.ts'
 import { SNAPSHOT_MS } from '../timing.ts'
 
 const TOOLS = ['etcdutl', 'etcdctl'] as const
 
 /** @param binary etcd: the tool may lie beside it */
-async function runTool(binary: string, args: readonly string[]): Promise<string> {
+async function runEtcdutl(binary: string, args: readonly string[]): Promise<string> {
   for (const tool of [...TOOLS.map((name) => join(dirname(binary), name)), ...TOOLS]) {
-    const result = await execa(tool, args, {
-      reject: false,
-      timeout: SNAPSHOT_MS,
+    const result = await runProgram(tool, args, {
+      timeoutMs: SNAPSHOT_MS,
       env: { PATH: process.env.PATH, ETCDCTL_API: '3' },
-      extendEnv: false,
-      stdin: 'ignore',
+      isEnvWhole: true,
     })
-    if (result.code === 'ENOENT') continue
-    if (result.failed) throw restoreFailed(result.stderr || (result.shortMessage ?? result.stdout))
+    if (result.errno === 'ENOENT') continue
+    if (!result.ok) throw restoreFailed(result.why)
     return result.stdout
   }
   throw noEtcdutl()
@@ -32,7 +30,7 @@ export interface SnapshotStatus {
 }
 
 export async function snapshotStatus(binary: string, path: string): Promise<SnapshotStatus> {
-  const text = await runTool(binary, ['snapshot', 'status', path, '--write-out=json'])
+  const text = await runEtcdutl(binary, ['snapshot', 'status', path, '--write-out=json'])
   const { revision, totalKey: keys } = statusSchema.parse(JSON.parse(text))
   return { revision, keys }
 }
@@ -51,7 +49,7 @@ export async function restoreSnapshot(
   snapshot: string,
   { name, peerUrl, token, dataDirectory }: RestoredMember,
 ): Promise<void> {
-  await runTool(binary, [
+  await runEtcdutl(binary, [
     ...['snapshot', 'restore', snapshot, `--data-dir=${dataDirectory}`, `--name=${name}`],
     `--initial-cluster=${name}=${peerUrl}`,
     `--initial-advertise-peer-urls=${peerUrl}`,

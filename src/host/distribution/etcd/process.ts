@@ -5,7 +5,7 @@
 import { constants, existsSync } from 'node:fs'
 import { access } from 'node:fs/promises'
 import { basename } from 'node:path'
-import { execa } from 'execa'
+import { runProgram } from '../../base/run-program.ts'
 import {
   brokenEtcd,
   type DatastoreError,
@@ -29,17 +29,16 @@ const KNOWN_SERIES: readonly string[] = ['3.4', '3.5']
 const VERSION_MS = 60_000
 
 export async function etcdVersion(binary: string): Promise<string> {
-  const result = await execa(binary, ['--version'], {
-    reject: false,
-    timeout: VERSION_MS,
+  const result = await runProgram(binary, ['--version'], {
+    timeoutMs: VERSION_MS,
     env: ETCD_ENVIRONMENT,
-    extendEnv: false,
+    isEnvWhole: true,
   })
-  if (result.code === 'ENOENT' && !existsSync(binary)) throw noEtcd(binary)
-  if (result.timedOut) throw slowEtcd(binary, VERSION_MS / 1_000)
+  if (result.errno === 'ENOENT' && !existsSync(binary)) throw noEtcd(binary)
+  if (result.isTimedOut) throw slowEtcd(binary, VERSION_MS / 1_000)
   const version = /^etcd Version: (\S{1,32})/m.exec(result.stdout)?.[1]
-  if (result.failed || version === undefined)
-    throw await whyUnusable(binary, result.stderr || result.stdout || (result.shortMessage ?? ''))
+  if (!result.ok || version === undefined)
+    throw await whyUnusable(binary, result.stderr || result.stdout || result.why)
   const series = version.split('.').slice(0, 2).join('.')
   if (!KNOWN_SERIES.includes(series)) throw unknownEtcd(binary, version, KNOWN_SERIES)
   return version

@@ -1,10 +1,10 @@
 /** Backups by `k0s backup` and `k0s restore`: datastore and CA keys in one archive (k0s: docs/backup.md). */
 import { mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import type { Digest } from '../../../core/base/ids.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { runProgram } from '../../base/run-program.ts'
 import { namesIn } from '../data-directory.ts'
 import { foreignData, restoreFailed } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
@@ -52,14 +52,13 @@ export async function makeBackup(
   paths: K0sPaths,
   path: string,
 ): Promise<string> {
-  const result = await execa(binary, ['backup', '--save-path', directory, '--data-dir', paths.data], {
-    reject: false,
-    timeout: SNAPSHOT_MS,
+  const result = await runProgram(binary, ['backup', '--save-path', directory, '--data-dir', paths.data], {
+    timeoutMs: SNAPSHOT_MS,
     // k0s collects everything in TMPDIR first, images too, and /tmp may be small or a tmpfs.
     env: { PATH: path, TMPDIR: directory },
-    extendEnv: false,
+    isEnvWhole: true,
   })
-  if (result.failed) throw snapshotFailed('k0s', result.stderr || (result.shortMessage ?? result.stdout))
+  if (!result.ok) throw snapshotFailed('k0s', result.why)
   const file = (await readdir(directory)).sort().at(-1)
   if (file === undefined) throw snapshotFailed('k0s', `k0s reported success, but ${directory} is empty`)
   return join(directory, file)
@@ -105,19 +104,17 @@ export async function restoreBackup(
   const temporary = join(paths.state, 'restoring')
   await mkdir(temporary, { recursive: true, mode: 0o700 })
   const args = ['restore', archive, '--data-dir', paths.data, '--config-out', join(temporary, 'k0s.yaml')]
-  const result = await execa(binary, args, {
-    reject: false,
-    timeout: RESET_MS,
+  const result = await runProgram(binary, args, {
+    timeoutMs: RESET_MS,
     env: { PATH: path, TMPDIR: temporary },
-    extendEnv: false,
-    stdin: 'ignore',
-    cancelSignal: loop.stopped,
+    isEnvWhole: true,
+    signal: loop.stopped,
   })
   await rm(temporary, { recursive: true, force: true })
-  if (result.failed || !readData(paths).hasLog) {
+  if (!result.ok || !readData(paths).hasLog) {
     await takeBack(paths, aside)
     await rm(cutOff, { force: true })
-    throw restoreFailed(result.stderr || (result.shortMessage ?? result.stdout))
+    throw restoreFailed(result.why || result.stderr || result.stdout)
   }
   const why = await renewClusterId(paths.etcd, order)
   if (why !== null) note('datastore.cluster-id-kept', { why })

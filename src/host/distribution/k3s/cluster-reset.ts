@@ -7,8 +7,8 @@
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { runProgram } from '../../base/run-program.ts'
 import { copyAside, copyNameBeforeRestore, restoreCopy, undoRestore } from '../data-directory.ts'
 import { foreignData, noData } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
@@ -59,15 +59,13 @@ export async function resetDatastore(
   const how = snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`]
   // People may log into a file, and we need the output.
   const flags = ['--cluster-reset', '--alsologtostderr', ...how]
-  const result = await execa(binary, k3sArguments(order, paths, flags), {
-    reject: false,
-    timeout: RESET_MS,
+  const result = await runProgram(binary, k3sArguments(order, paths, flags), {
+    timeoutMs: RESET_MS,
     env: k3sEnvironment(order, PATH),
-    extendEnv: false,
-    stdin: 'ignore',
-    cancelSignal: loop.stopped,
+    isEnvWhole: true,
+    signal: loop.stopped,
   })
-  const output = result.stderr || result.stdout || result.shortMessage || ''
+  const output = result.stderr || result.stdout || result.why
   if (!wasReset(output)) {
     if (backup !== null) await restoreCopy(server, kept)
     throw resetFailed('k3s', k3sExitReason(output).text)

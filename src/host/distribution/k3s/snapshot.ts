@@ -1,7 +1,7 @@
 /** Snapshots before a rollout, by `k3s etcd-snapshot`. The plan names them. */
 import { mkdir, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
+import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { snapshotFailed, snapshotMissing } from '../kubernetes/problems/restore-problems.ts'
 import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
@@ -18,14 +18,13 @@ export async function ensureSnapshot(
   await mkdir(directoryOf(paths), { recursive: true, mode: 0o700 })
   // Else a person's --etcd-snapshot-dir would count. All releases know this flag as --dir.
   const where = ['--data-dir', paths.data, '--dir', directoryOf(paths)]
-  const result = await execa(binary, ['etcd-snapshot', 'save', '--name', name, ...where], {
-    reject: false,
-    timeout: SNAPSHOT_MS,
+  const result = await runProgram(binary, ['etcd-snapshot', 'save', '--name', name, ...where], {
+    timeoutMs: SNAPSHOT_MS,
     // Our config.yaml may say `server: https://another`, and the command would ask that one.
     env: { PATH: path, K3S_CONFIG_FILE: '/dev/null', K3S_DATA_DIR: paths.data },
-    extendEnv: false,
+    isEnvWhole: true,
   })
-  if (result.failed) throw snapshotFailed('k3s', result.stderr || (result.shortMessage ?? result.stdout))
+  if (!result.ok) throw snapshotFailed('k3s', result.why)
   const file = await newestOf(name, paths)
   if (file === null)
     throw snapshotFailed(

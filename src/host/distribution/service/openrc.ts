@@ -1,9 +1,9 @@
 /** OpenRC, whose supervise-daemon restarts the program. */
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { execa } from 'execa'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
+import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import { pidByOutput } from './detached-service.ts'
@@ -54,7 +54,7 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     enable: (role) => tool(kind, 'rc-update', 'add', services[role], 'default'),
     async disable(role) {
       if (await exists(services[role]))
-        await execa('rc-update', ['del', services[role], 'default'], { reject: false, timeout: TOOL_MS })
+        await runProgram('rc-update', ['del', services[role], 'default'], { timeoutMs: TOOL_MS })
     },
     output: async () => log.tail(offset),
     rotate: () => log.rotate(),
@@ -65,21 +65,19 @@ const TOOL_MS = 120_000
 /** openrc-run's exit code for a service that is starting. */
 const STARTING = 8
 
-async function statusOf(name: string): Promise<number | undefined> {
+async function statusOf(name: string): Promise<number | null> {
   const args = ['--ifexists', name, 'status']
-  return (await execa('rc-service', args, { reject: false, timeout: TOOL_MS })).exitCode
+  return (await runProgram('rc-service', args, { timeoutMs: TOOL_MS })).exitCode
 }
 
 async function exists(name: string): Promise<boolean> {
-  const { exitCode } = await execa('rc-service', ['--exists', name], {
-    reject: false,
-    timeout: TOOL_MS,
+  const { exitCode } = await runProgram('rc-service', ['--exists', name], {
+    timeoutMs: TOOL_MS,
   })
   return exitCode === 0
 }
 
 async function tool(kind: KubernetesKind, program: string, ...args: string[]): Promise<void> {
-  const result = await execa(program, args, { reject: false, timeout: TOOL_MS })
-  if (result.failed)
-    throw serviceFailed(kind, [program, ...args].join(' '), result.stderr || (result.shortMessage ?? ''))
+  const result = await runProgram(program, args, { timeoutMs: TOOL_MS })
+  if (!result.ok) throw serviceFailed(kind, [program, ...args].join(' '), result.why)
 }

@@ -1,8 +1,8 @@
 /** systemd, by `systemctl` and `journalctl`. */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { execa } from 'execa'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
+import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import { environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
@@ -36,10 +36,13 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     dropIn: (launch) => ({ path: dropIn(launch.role), text: systemdCommand(placed(launch)) }),
     reload: () => systemctl(kind, 'daemon-reload'),
     async status(role) {
-      const { stdout } = await execa('systemctl', ['show', unit(role), `--property=${PROPERTIES.join()}`], {
-        reject: false,
-        timeout: TOOL_MS,
-      })
+      const { stdout } = await runProgram(
+        'systemctl',
+        ['show', unit(role), `--property=${PROPERTIES.join()}`],
+        {
+          timeoutMs: TOOL_MS,
+        },
+      )
       return parseShow(stdout)
     },
     // Does not wait: systemd counts a server as started only when it is ready.
@@ -54,13 +57,13 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
       await systemctl(kind, 'disable', unit(role))
     },
     async output(role) {
-      const { stdout } = await execa(
+      const { stdout } = await runProgram(
         'journalctl',
         [
           ...['--unit', unit(role), '--since', `@${sinceS}`],
           ...['--lines', '200', '--output', 'cat', '--no-pager', '--quiet'],
         ],
-        { reject: false, timeout: TOOL_MS },
+        { timeoutMs: TOOL_MS },
       )
       return stdout
     },
@@ -75,14 +78,10 @@ const PROPERTIES = ['LoadState', 'ActiveState', 'MainPID', 'NRestarts', 'Result'
 const TOOL_MS = 120_000
 
 async function systemctl(kind: KubernetesKind, verb: string, ...args: string[]): Promise<void> {
-  const result = await execa('systemctl', [verb, ...args], { reject: false, timeout: TOOL_MS })
+  const result = await runProgram('systemctl', [verb, ...args], { timeoutMs: TOOL_MS })
   const isMissing = /not loaded|does not exist|No such file/.test(result.stderr)
-  if (result.failed && !((verb === 'stop' || verb === 'disable') && isMissing))
-    throw serviceFailed(
-      kind,
-      `systemctl ${verb} ${args.join(' ')}`,
-      result.stderr || (result.shortMessage ?? ''),
-    )
+  if (!result.ok && !((verb === 'stop' || verb === 'disable') && isMissing))
+    throw serviceFailed(kind, `systemctl ${verb} ${args.join(' ')}`, result.why)
 }
 
 export function parseShow(text: string): ServiceStatus {

@@ -15,7 +15,8 @@ import * as z from 'zod'
 import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import type { MeshOrder } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { runTool, type ToolResult } from './run-tool.ts'
+import type { ProgramOutcome } from '../../base/run-program.ts'
+import { runNetworkTool } from './network-tools.ts'
 
 /** Tailscale's rules begin at 5210. */
 const PRIORITY = 5_100
@@ -46,7 +47,7 @@ export class KernelRoutes {
     const isDue = isNew || now >= this.#nextAt
     if (!isDue && (this.#changedNothing || (await this.#areThere(order)))) return
     this.#nextAt = now + APART_MS
-    this.#hasTables ??= (await runTool('ip', ['rule', 'show'])).ok
+    this.#hasTables ??= (await runNetworkTool('ip', ['rule', 'show'])).ok
     if (this.#hasTables) await this.#mend(order)
     this.#changedNothing = !(await this.#areThere(order))
   }
@@ -66,21 +67,21 @@ export class KernelRoutes {
       `route get ${neighbourOf(address)}\n`,
     ].join('')
     // Also for a route that forbids the range; some VPNs have one while they are off.
-    const way = await orNull(runTool('ip', ['-json', '-force', '-batch', '-'], { text }))
+    const way = await orNull(runNetworkTool('ip', ['-json', '-force', '-batch', '-'], { text }))
     const device = way === null ? 'prohibit' : deviceIn(way.stdout)
     if (device === null || device === interfaceName) return
     const own = podsBypassMesh() ? ['iif', 'lo'] : []
     const rule = ['rule', 'add', ...own, ...policyRuleFor(cidr)]
-    const marked = await orNull(runTool('ip', [...rule, 'protocol', 'kernel']))
+    const marked = await orNull(runNetworkTool('ip', [...rule, 'protocol', 'kernel']))
     // An older `ip` does not know the mark.
     const isUnknown = marked?.ok === false && !marked.stderr.includes('File exists')
-    const added = isUnknown ? await orNull(runTool('ip', rule)) : marked
+    const added = isUnknown ? await orNull(runNetworkTool('ip', rule)) : marked
     // If the rule was there already, a route of the main table is in the way, which status reports.
     if (added?.ok === true) log('warn', 'mesh.range.claimed', { range: cidr, by: device })
   }
 }
 
-const orNull = (run: Promise<ToolResult>): Promise<ToolResult | null> => run.catch(() => null)
+const orNull = (run: Promise<ProgramOutcome>): Promise<ProgramOutcome | null> => run.catch(() => null)
 
 export const policyRuleFor = (cidr: string): string[] => [
   ...['to', networkOf(cidr), 'lookup', 'main'],

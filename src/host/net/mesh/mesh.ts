@@ -8,6 +8,7 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
 import { backOffMs, ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
+import type { ProgramOutcome } from '../../base/run-program.ts'
 import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { ownEndpoints } from './endpoints.ts'
@@ -29,13 +30,13 @@ import {
 } from './mesh-timing.ts'
 import type { TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
 import { type IpLink, linkCommands, linkNamed } from './network-survey.ts'
+import { type NetworkTool, runNetworkTool } from './network-tools.ts'
 import { uplinksIn } from './path-mtu.ts'
 import type { NatTypeOf, RouteChange } from './peer-path.ts'
 import { PeerPaths } from './peer-paths.ts'
 import { type PodRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
 import { freeMeshRange } from './range-conflict.ts'
 import { addressesOutsideMesh, Roaming } from './roaming.ts'
-import { type NetworkTool, runTool, type ToolResult } from './run-tool.ts'
 import { interfaceOrderKey, trafficOf, usablePeers } from './usable-peers.ts'
 import {
   beaconArguments,
@@ -325,7 +326,7 @@ class MeshReconciler implements Mesh {
     await this.#inTurn(() => this.#poll())
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
     const lines = linkCommands(this.#name, link, order, endpoints, seen)
-    if (lines !== '') this.#expect('ip', await runTool('ip', ['-batch', '-'], { text: lines }))
+    if (lines !== '') this.#expect('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))
     await this.#kernelRoutes.look(order, true)
     // Only now is the port WireGuard's, so no other program gets what comes through the tunnels.
     this.#paths.allowTunnels(true)
@@ -400,7 +401,7 @@ class MeshReconciler implements Mesh {
   }
 
   async #tell(args: readonly string[], stdin?: { readonly secret: string }): Promise<void> {
-    this.#expect('wg', await runTool('wg', ['set', this.#name, ...args], stdin))
+    this.#expect('wg', await runNetworkTool('wg', ['set', this.#name, ...args], stdin))
   }
 
   #pollMs(now: number): number {
@@ -409,7 +410,7 @@ class MeshReconciler implements Mesh {
     return since < FAST_PHASE_MS ? POLL_FAST_MS : since < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
   }
 
-  #expect(tool: NetworkTool, outcome: ToolResult): void {
+  #expect(tool: NetworkTool, outcome: ProgramOutcome): void {
     if (outcome.ok) return
     if (outcome.stderr.includes('Address already in use')) {
       this.#paths.allowTunnels(false)

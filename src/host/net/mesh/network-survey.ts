@@ -5,7 +5,7 @@ import { prefixLength } from '../../../core/plan/mesh-addresses.ts'
 import { isPodInterface } from '../p2p/addresses/interfaces.ts'
 import { toolFailed } from './mesh-problems.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
-import { runTool } from './run-tool.ts'
+import { runNetworkTool } from './network-tools.ts'
 
 const linkSchema = z.object({
   ifname: z.string(),
@@ -32,7 +32,7 @@ export interface NetworkSurvey {
 }
 
 export async function surveyNetwork(): Promise<NetworkSurvey> {
-  const outcome = await runTool('ip', ['-json', '-details', '-batch', '-'], {
+  const outcome = await runNetworkTool('ip', ['-json', '-details', '-batch', '-'], {
     text: 'address show\nroute show table main\n',
   })
   const result = parseSurvey(outcome.stdout)

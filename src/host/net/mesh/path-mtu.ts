@@ -5,9 +5,9 @@
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
+import { runNetworkTool } from './network-tools.ts'
 import type { DatagramRoute } from './peer-path.ts'
 import { parseKernelRoutes, podRoutesIn, readKernelRoutes } from './pod-routes.ts'
-import { runTool } from './run-tool.ts'
 import { hostOfEndpoint } from './usable-peers.ts'
 
 /** UDP `discard`: nobody offers it, so the peer's kernel answers "port unreachable". */
@@ -93,7 +93,7 @@ export class PathMtu {
         this.#narrow = ''
         return
       }
-      await runTool('ip', ['route', 'delete', `${address}/32`, 'dev', name])
+      await runNetworkTool('ip', ['route', 'delete', `${address}/32`, 'dev', name])
       await this.#tellPods([])
       this.#narrow = null
     }
@@ -115,7 +115,7 @@ export class PathMtu {
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (this.#tried !== way) return
     this.#ports.log('info', 'mesh.path.narrow', { address, mtu: MTU_MIN })
-    await runTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...NARROW])
+    await runNetworkTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...NARROW])
     this.#narrow = ''
     await this.#tellPods()
   }
@@ -128,7 +128,7 @@ export class PathMtu {
     if (size === NARROW && ranges.join() === this.#narrow) return
     this.#narrow = ranges.join()
     for (const range of ranges)
-      await runTool('ip', ['route', 'change', range, 'via', address, 'dev', name, ...size])
+      await runNetworkTool('ip', ['route', 'change', range, 'via', address, 'dev', name, ...size])
   }
 }
 

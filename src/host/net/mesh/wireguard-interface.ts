@@ -24,7 +24,7 @@ import {
 } from './mesh-problems.ts'
 import { USERSPACE_END_MS, USERSPACE_START_MS } from './mesh-timing.ts'
 import { type IpLink, linkNamed, surveyNetwork } from './network-survey.ts'
-import { runTool, toolEnvironment } from './run-tool.ts'
+import { runNetworkTool, toolEnvironment } from './network-tools.ts'
 import { parseDump, type WireguardDump } from './wg.ts'
 
 export type WireguardKind = 'kernel' | 'userspace'
@@ -50,7 +50,7 @@ const RECEIVED_PACKETS = 1
 const SENT_PACKETS = 9
 
 export async function readDump(name: string): Promise<WireguardDump | null> {
-  const outcome = await runTool('wg', ['show', name, 'dump'])
+  const outcome = await runNetworkTool('wg', ['show', name, 'dump'])
   return outcome.ok ? parseDump(outcome.stdout) : null
 }
 
@@ -71,7 +71,7 @@ export async function makeInterface(
     if ((await findUserspace(name)) === null) throw nameTaken(name, kind)
     await removeInterface(name)
   }
-  const added = await runTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
+  const added = await runNetworkTool('ip', ['link', 'add', 'dev', name, 'type', 'wireguard'])
   if (added.ok) return { kind: 'kernel', fresh: true }
   // Any other error means a kernel without WireGuard. This one: another program was quicker.
   if (added.stderr.includes('File exists')) throw toolFailed('ip link add', added.stderr)
@@ -85,10 +85,10 @@ export async function removeInterface(name: string): Promise<void> {
   const kind = link?.linkinfo?.info_kind
   const pid = await findUserspace(name)
   if (kind === 'wireguard' || (kind === 'tun' && pid !== null)) {
-    await runTool('ip', ['link', 'delete', 'dev', name])
+    await runNetworkTool('ip', ['link', 'delete', 'dev', name])
     for (const { family, local, prefixlen } of link?.addr_info ?? [])
       if (family === 'inet')
-        await runTool('ip', ['rule', 'delete', ...policyRuleFor(`${local}/${prefixlen}`)])
+        await runNetworkTool('ip', ['rule', 'delete', ...policyRuleFor(`${local}/${prefixlen}`)])
   }
   if (pid !== null) await endUserspace(name, pid)
 }

@@ -10,7 +10,7 @@ import { execa } from 'execa'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { ipv4FromNumber, ipv4ToNumber } from '../../../core/base/ipv4.ts'
-import { runTool, toolEnvironment } from '../mesh/run-tool.ts'
+import { runNetworkTool, toolEnvironment } from '../mesh/network-tools.ts'
 import { isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
 
 /** Discard protocol (RFC 863). */
@@ -45,7 +45,7 @@ const neighboursSchema = z.array(
 )
 
 async function ask<T>(schema: z.ZodType<T>, ...args: string[]): Promise<T | null> {
-  const { ok, stdout } = await runTool('ip', ['-json', ...args])
+  const { ok, stdout } = await runNetworkTool('ip', ['-json', ...args])
   // Without a result, some releases print nothing.
   return ok ? schema.parse(stdout.trim() === '' ? [] : JSON.parse(stdout)) : null
 }
@@ -88,7 +88,7 @@ export async function setAddress(
   // The kernel then tells the neighbours, after duplicate address detection.
   if (isIPv6(address))
     await writeFile(`/proc/sys/net/ipv6/conf/${card}/ndisc_notify`, '1').catch(() => undefined)
-  const { ok, stderr } = await runTool('ip', commandLine(address, card, seconds))
+  const { ok, stderr } = await runNetworkTool('ip', commandLine(address, card, seconds))
   return ok ? null : stderr.trim()
 }
 
@@ -144,7 +144,7 @@ export class Renewals {
 
 /** @throws if the card still has it: no other server may take it then */
 export async function removeAddress(address: string, card: string): Promise<void> {
-  const { ok, stderr } = await runTool('ip', ['address', 'delete', asRange(address), 'dev', card])
+  const { ok, stderr } = await runNetworkTool('ip', ['address', 'delete', asRange(address), 'dev', card])
   if (ok) return
   // It expired before, or the card is gone.
   const held = (await ask(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', card)) ?? []
@@ -157,7 +157,7 @@ const LOOK_MS = 100
 
 /** The MAC address of whoever has this address now, or null. */
 export async function answererOf(address: string, card: string): Promise<string | null> {
-  await runTool('ip', ['neighbour', 'delete', address, 'dev', card])
+  await runNetworkTool('ip', ['neighbour', 'delete', address, 'dev', card])
   await sendFrom(null, address)
   // `ip` takes a second on a very busy machine.
   for (const end = performance.now() + ANSWER_MS; performance.now() < end; ) {
@@ -191,10 +191,10 @@ export async function rivalOf(address: string, card: string): Promise<string | n
   // Packets to an own address never leave this machine. But the kernel probes an entry that somebody wrote,
   // at the MAC address written there: here, broadcast.
   const place = [address, 'dev', card]
-  await runTool('ip', ['neighbour', 'replace', ...place, 'lladdr', EVERYBODY, 'nud', 'probe'])
+  await runNetworkTool('ip', ['neighbour', 'replace', ...place, 'lladdr', EVERYBODY, 'nud', 'probe'])
   await sleep(RIVAL_MS)
   const [found] = (await ask(neighboursSchema, 'neighbour', 'show', 'to', ...place)) ?? []
-  await runTool('ip', ['neighbour', 'delete', ...place])
+  await runNetworkTool('ip', ['neighbour', 'delete', ...place])
   return found?.lladdr === undefined || found.lladdr === EVERYBODY ? null : found.lladdr
 }
 
@@ -241,7 +241,7 @@ async function askInItsName(address: string, card: string): Promise<void> {
   if (quiet === undefined) return
   await sendFrom(address, quiet)
   // The kernel keeps such entries for long, and one day no neighbour would be unknown.
-  await runTool('ip', ['neighbour', 'delete', quiet, 'dev', card])
+  await runNetworkTool('ip', ['neighbour', 'delete', quiet, 'dev', card])
 }
 
 const NEIGHBOURS = 64

@@ -2,9 +2,9 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { join } from 'node:path'
-import { execa } from 'execa'
+import { runProgram } from '../../base/run-program.ts'
 import { TOOL_TIMEOUT_MS } from '../../net/mesh/mesh-timing.ts'
-import { toolEnvironment } from '../../net/mesh/run-tool.ts'
+import { toolEnvironment } from '../../net/mesh/network-tools.ts'
 
 /** True only if certain: a container cannot see its kernel's modules. */
 export async function lacksKernelModule(name: string, root = '/'): Promise<boolean> {
@@ -25,12 +25,11 @@ export async function lacksKernelWireguard(): Promise<boolean> {
   const add = ['ip', 'link', 'add', 'dev', 'probe', 'type', 'wireguard']
   const options = {
     env: toolEnvironment(),
-    extendEnv: false,
-    reject: false,
-    timeout: TOOL_TIMEOUT_MS,
+    isEnvWhole: true,
+    timeoutMs: TOOL_TIMEOUT_MS,
   } as const
-  const { failed, stderr } = await execa('unshare', [...asRoot, '--net', ...add], options)
-  if (!failed) return false
+  const { ok, stderr } = await runProgram('unshare', [...asRoot, '--net', ...add], options)
+  if (ok) return false
   const isUnknown = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(stderr)
   return isUnknown || (await lacksKernelModule('wireguard'))
 }

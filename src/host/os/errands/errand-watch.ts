@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { execa } from 'execa'
+import { runProgram } from '../../base/run-program.ts'
 import { isProcessAlive } from './process-identity.ts'
 
 export interface ErrandWatch {
@@ -69,12 +69,12 @@ export async function isShuttingDown(root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'run/systemd/shutdown/scheduled'))) return true
   if (existsSync(join(root, 'run/openrc/rc.stopping'))) return true
   if (!existsSync(join(root, 'run/systemd/system'))) return false
-  const asking = { timeout: ASK_MS, reject: false } as const
+  const asking = { timeoutMs: ASK_MS } as const
   // `reboot` returns once logind has the order. logind hands it to systemd only when programs have released
   // their delay locks, which may take half a minute or more. So logind is asked first.
-  const ordered = await execa('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
+  const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
   if (ordered.stdout.trim() === 'b true') return true
   // Exits with 0 only for `running`. Without an answer it may well be shutting down, and is asked again.
-  const said = await execa('systemctl', ['is-system-running'], asking)
-  return said.timedOut || said.stdout.trim() === 'stopping'
+  const said = await runProgram('systemctl', ['is-system-running'], asking)
+  return said.isTimedOut || said.stdout.trim() === 'stopping'
 }

@@ -1,6 +1,6 @@
 /** Reads and changes an ext image without mounting it, so no symlink in it leads outside. */
 import { posix } from 'node:path'
-import { execa } from 'execa'
+import { runProgram } from '../../base/run-program.ts'
 import { SlotError } from '../slot-engine.ts'
 
 const LINKS_MAX = 16
@@ -49,11 +49,11 @@ export async function changeImage(image: string, requests: readonly string[]): P
 }
 
 async function run(image: string, args: readonly string[], input: string): Promise<string> {
-  const result = await execa('debugfs', args, { reject: false, input, env: { LC_ALL: 'C' } })
-  if (!result.failed) return result.stdout
+  const result = await runProgram('debugfs', args, { input, env: { LC_ALL: 'C' } })
+  if (result.ok) return result.stdout
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `debugfs cannot open ${image}: ${result.stderr.slice(0, 200) || result.shortMessage}`,
+    `debugfs cannot open ${image}: ${result.why.slice(0, 200)}`,
     'e2fsprogs must be installed; the slots are unchanged',
   )
 }

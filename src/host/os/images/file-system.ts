@@ -2,8 +2,8 @@
 import { lstatSync, type Stats } from 'node:fs'
 import { opendir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { execa } from 'execa'
 import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
+import { runProgram } from '../../base/run-program.ts'
 import { LABELS } from '../engines/kairos/layout.ts'
 import { SlotError } from '../slot-engine.ts'
 
@@ -41,16 +41,15 @@ export async function makeFileSystem(tree: string, path: string, signal?: AbortS
     '-L',
     LABELS.active,
   ]
-  const result = await execa('mke2fs', ['-q', '-F', ...options, '-d', tree, path, `${size}M`], {
-    reject: false,
+  const result = await runProgram('mke2fs', ['-q', '-F', ...options, '-d', tree, path, `${size}M`], {
     env: { LC_ALL: 'C' },
-    ...(signal && { cancelSignal: signal }),
+    signal,
   })
-  if (!result.failed) return
+  if (result.ok) return
   signal?.throwIfAborted()
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `mke2fs cannot make a file system from ${tree}: ${result.stderr.slice(0, 500) || result.shortMessage}`,
+    `mke2fs cannot make a file system from ${tree}: ${result.why.slice(0, 500)}`,
     'e2fsprogs must be installed, and the disk must have room; the slots are unchanged',
   )
 }

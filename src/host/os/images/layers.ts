@@ -12,9 +12,9 @@ import { join, posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
-import { execa } from 'execa'
 import { errorText } from '../../../core/base/error-text.ts'
 import { tarEntries } from '../../base/files/tar.ts'
+import { runProgram } from '../../base/run-program.ts'
 import { SlotError } from '../slot-engine.ts'
 import { unpackedFrames } from './zstd.ts'
 
@@ -211,13 +211,12 @@ async function untar(
 ): Promise<void> {
   const options = ['--numeric-owner', '--same-owner', '-p', '--xattrs', '--xattrs-include=*', '--acls']
   const names = [...[...through].map(changedPath), '--exclude=.wh.*']
-  const result = await execa('tar', ['-x', '-f', '-', '-C', tree, ...options, ...names], {
+  const result = await runProgram('tar', ['-x', '-f', '-', '-C', tree, ...options, ...names], {
     input: await uncompressed(path),
-    reject: false,
     env: { LC_ALL: 'C' },
-    ...(signal && { cancelSignal: signal }),
+    signal,
   })
-  if (!result.failed) return
+  if (result.ok) return
   if (/No space left on device/.test(result.stderr)) {
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
@@ -225,5 +224,5 @@ async function untar(
       'make room there; the slots are unchanged',
     )
   }
-  throw new Error(result.stderr.slice(0, 500) || result.shortMessage)
+  throw new Error(result.why.slice(0, 500))
 }

@@ -2,13 +2,14 @@
  * Removes the nftables rules that a killed daemon of b34da5e0 left on this machine. They would steal packets
  * until the next reboot.
  */
-import { execa } from 'execa'
-import { toolEnvironment } from '../run-tool.ts'
+
+import { runProgram } from '../../../base/run-program.ts'
+import { toolEnvironment } from '../network-tools.ts'
 
 const NFT_TIMEOUT_MS = 5_000
 
 export async function removeNftablesRules(interfaceName: string): Promise<void> {
-  const { stdout = '' } = await nft(['list', 'tables'])
+  const { stdout } = await nft(['list', 'tables'])
   for (const line of stdout.split('\n')) {
     const [, family, table] = /^table (ip6?) (muster-\S+)$/.exec(line) ?? []
     if (family === undefined || table === undefined) continue
@@ -18,10 +19,9 @@ export async function removeNftablesRules(interfaceName: string): Promise<void> 
 }
 
 const nft = (args: readonly string[]) =>
-  execa('nft', args, {
+  runProgram('nft', args, {
     env: toolEnvironment(),
-    extendEnv: false,
-    reject: false,
-    timeout: NFT_TIMEOUT_MS,
+    isEnvWhole: true,
+    timeoutMs: NFT_TIMEOUT_MS,
     killSignal: 'SIGKILL',
   })

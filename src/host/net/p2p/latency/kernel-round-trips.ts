@@ -2,8 +2,8 @@
  * The kernel's round trips of TCP connections: kernels answer at once, busy daemons perhaps after a second.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { execa } from 'execa'
-import { toolEnvironment } from '../../mesh/run-tool.ts'
+import { runProgram } from '../../../base/run-program.ts'
+import { toolEnvironment } from '../../mesh/network-tools.ts'
 
 const PATIENCE_MS = 5_000
 /** So that one run of `ss` serves all askers. */
@@ -24,8 +24,8 @@ export function kernelRoundTrips(): Promise<KernelRoundTrips> {
 }
 
 async function look(): Promise<KernelRoundTrips> {
-  const options = { env: toolEnvironment(), extendEnv: false, reject: false, timeout: PATIENCE_MS } as const
-  return roundTripsIn((await execa('ss', ['-Htin'], options)).stdout)
+  const options = { env: toolEnvironment(), isEnvWhole: true, timeoutMs: PATIENCE_MS } as const
+  return roundTripsIn((await runProgram('ss', ['-Htin'], options)).stdout)
 }
 
 export function roundTripsIn(text: string): KernelRoundTrips {

@@ -9,6 +9,7 @@ import { execa } from 'execa'
 import { errorCode } from '../../../../core/base/error-text.ts'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../base/files/durable-file.ts'
 import { freeBytes } from '../../../base/files/free-space.ts'
+import { runProgram } from '../../../base/run-program.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readSuperblock, type Superblock } from './superblock.ts'
 
@@ -150,18 +151,18 @@ async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
 
 /** tune2fs also updates the superblock's copies and checksums. */
 export async function seal(path: string, { label, uuid }: Superblock): Promise<void> {
-  const options = { reject: false, timeout: TUNE_TIMEOUT_MS, input: '', env: { LC_ALL: 'C' } }
-  const tune = () => execa('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
+  const options = { timeoutMs: TUNE_TIMEOUT_MS, env: { LC_ALL: 'C' } }
+  const tune = () => runProgram('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
   let result = await tune()
-  if (result.failed) {
+  if (!result.ok) {
     // An ext4 that has been mounted must be checked before its UUID can change.
-    await execa('e2fsck', ['-f', '-p', path], options)
+    await runProgram('e2fsck', ['-f', '-p', path], options)
     result = await tune()
   }
-  if (result.failed) {
+  if (!result.ok) {
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
-      `tune2fs cannot label ${path}: ${result.stderr || result.shortMessage}`,
+      `tune2fs cannot label ${path}: ${result.why}`,
       'the image must be an ext2, ext3 or ext4 file system, and e2fsprogs must be installed',
     )
   }
@@ -184,7 +185,7 @@ async function whileWritable<T>(mountPoint: string, act: () => Promise<T>): Prom
   } finally {
     // Fails while the running slot's deleted file is in use; the partition then stays writable until the
     // reboot.
-    if (mode === 'ro') await execa('mount', ['-o', 'remount,ro', mountPoint], { reject: false })
+    if (mode === 'ro') await runProgram('mount', ['-o', 'remount,ro', mountPoint])
   }
 }
 
@@ -205,21 +206,19 @@ export async function whileMounted<T>(
 ): Promise<T> {
   await mkdir(mountPoint, { recursive: true })
   // A daemon killed during `act` left it mounted.
-  await execa('umount', [mountPoint], { reject: false })
-  const { failed, stderr, shortMessage } = await execa('mount', ['-o', mode, device, mountPoint], {
-    reject: false,
-  })
-  if (failed) {
+  await runProgram('umount', [mountPoint])
+  const { ok, why } = await runProgram('mount', ['-o', mode, device, mountPoint])
+  if (!ok) {
     throw new SlotError(
       'MUSTER_E_SLOT_IO',
-      `cannot mount ${device}: ${stderr || shortMessage}`,
+      `cannot mount ${device}: ${why}`,
       'look at `dmesg` for errors of that disk; it is unchanged',
     )
   }
   try {
     return await act()
   } finally {
-    await execa('umount', [mountPoint], { reject: false })
+    await runProgram('umount', [mountPoint])
   }
 }
 
@@ -239,7 +238,7 @@ async function checkpoint(mountPoint: string): Promise<void> {
 
 /** Also ends a freeze that a killed daemon left: it would block writes for ever. */
 async function thaw(mountPoint: string): Promise<void> {
-  await execa('fsfreeze', ['--unfreeze', mountPoint], { reject: false, timeout: FREEZE_TIMEOUT_MS })
+  await runProgram('fsfreeze', ['--unfreeze', mountPoint], { timeoutMs: FREEZE_TIMEOUT_MS })
 }
 
 async function mountMode(mountPoint: string): Promise<'ro' | 'rw' | null> {
@@ -253,11 +252,11 @@ async function mountMode(mountPoint: string): Promise<'ro' | 'rw' | null> {
 }
 
 async function remount(mountPoint: string): Promise<void> {
-  const result = await execa('mount', ['-o', `remount,rw`, mountPoint], { reject: false })
-  if (!result.failed) return
+  const result = await runProgram('mount', ['-o', `remount,rw`, mountPoint])
+  if (result.ok) return
   throw new SlotError(
     'MUSTER_E_SLOT_IO',
-    `cannot remount ${mountPoint} for writing: ${result.stderr || result.shortMessage}`,
+    `cannot remount ${mountPoint} for writing: ${result.why}`,
     'muster must run as root; look at `dmesg` for errors of that disk',
   )
 }

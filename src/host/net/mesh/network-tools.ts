@@ -2,50 +2,43 @@
 
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, openSync, unlinkSync, writeSync } from 'node:fs'
-import { execa } from 'execa'
+import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import { notPermitted, toolFailed, toolMissing } from './mesh-problems.ts'
 import { TOOL_TIMEOUT_MS } from './mesh-timing.ts'
 
 export type NetworkTool = 'ip' | 'wg'
 
-export interface ToolResult {
-  readonly ok: boolean
-  /** `wg show … dump` prints the private key: parse it, and never log it. */
-  readonly stdout: string
-  readonly stderr: string
-}
-
-/** The daemon's own may hold a secret. */
+/** The daemon's own environment may hold a secret. */
 export const toolEnvironment = (): Record<string, string> => ({
   PATH: process.env.PATH ?? '/usr/sbin:/usr/bin:/sbin:/bin',
   LC_ALL: 'C',
 })
 
-/** @throws MeshError if the tool is missing, not permitted, or hangs */
-export async function runTool(
+/**
+ * `wg show … dump` prints the private key: parse its output, and never log it.
+ *
+ * @throws MeshError if the tool is missing, not permitted, or hangs
+ */
+export async function runNetworkTool(
   tool: NetworkTool,
   args: readonly string[],
   stdin?: { readonly text: string } | { readonly secret: string },
-): Promise<ToolResult> {
+): Promise<ProgramOutcome> {
   const key = stdin !== undefined && 'secret' in stdin ? namelessFile(stdin.secret) : null
   try {
-    const result = await execa(tool, args, {
+    const result = await runProgram(tool, args, {
       env: toolEnvironment(),
-      extendEnv: false,
-      reject: false,
-      timeout: TOOL_TIMEOUT_MS,
+      isEnvWhole: true,
+      input: key ?? (stdin !== undefined && 'text' in stdin ? stdin.text : undefined),
+      timeoutMs: TOOL_TIMEOUT_MS,
       killSignal: 'SIGKILL',
-      // execa's types know descriptors 3 to 9 only.
-      ...(key === null ? {} : { stdin: key as 3 }),
-      ...(stdin !== undefined && 'text' in stdin ? { input: stdin.text } : {}),
     })
-    const cause = result.failed && 'cause' in result ? (result.cause as NodeJS.ErrnoException) : undefined
-    if (cause?.code === 'ENOENT') throw toolMissing(tool)
-    if (cause?.code === 'EACCES') throw notPermitted(tool)
+    if (result.errno === 'ENOENT') throw toolMissing(tool)
+    if (result.errno === 'EACCES') throw notPermitted(tool)
     const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
-    if (result.timedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
+    if (result.isTimedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
     if (/Operation not permitted|Permission denied/.test(result.stderr)) throw notPermitted(what)
-    return { ok: result.exitCode === 0, stdout: result.stdout, stderr: result.stderr }
+    return result
   } finally {
     if (key !== null) closeSync(key)
   }
