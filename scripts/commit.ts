@@ -17,10 +17,9 @@ export function commitOf(root: string): Commit | null {
   if (!existsSync(join(root, '.git'))) return null
   const git = (...args: string[]): string =>
     execaSync('git', args, { cwd: root, env: { TZ: 'UTC' }, reject: false }).stdout ?? ''
-  const [hash, time] = git('log', '-1', '--format=%H %cd', '--date=format-local:%Y%m%d%H%M%S').split(' ')
-  if (hash === undefined || time === undefined) return null
-  const isChanged = git('status', '--porcelain', '--untracked-files=no') !== ''
-  const name = `${hash.slice(0, 8)}${isChanged ? '.dirty' : ''}`
+  const time = git('log', '-1', '--format=%cd', '--date=format-local:%Y%m%d%H%M%S')
+  if (time === '') return null
+  const name = execaSync(join(import.meta.dirname, 'commit-name'), [root]).stdout
   return { name, time, count: Number(git('rev-list', '--count', 'HEAD')) }
 }
 
