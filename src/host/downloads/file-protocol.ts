@@ -55,7 +55,7 @@ export const grantSchema = z.object({ more: z.number().int().min(1).max(ARTEFACT
 const WORD_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
-  form: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: WAITING_BYTES_MAX }),
+  codec: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: WAITING_BYTES_MAX }),
   question: questionSchema,
   answer: answerSchema,
   streamsMax: STREAMS_MAX,

@@ -18,7 +18,7 @@ import {
 
 /** For the other side to read the rest. */
 const CLOSE_MS = 10_000
-const QUESTION_FORM = { ...INQUIRY.form, frameBytesMax: QUESTION_BYTES_MAX }
+const QUESTION_CODEC = { ...INQUIRY.codec, frameBytesMax: QUESTION_BYTES_MAX }
 const OPEN_MAX = 32
 /** A support archive asks everybody once. */
 const QUESTIONS_PER_SECOND = 1
@@ -119,7 +119,7 @@ export function serveInquiries({
   return {
     take(from, stream) {
       if (!isMember(from)) return stream.abort(new Error('no member'))
-      const asked = new TypedStream(stream, QUESTION_FORM)
+      const asked = new TypedStream(stream, QUESTION_CODEC)
       if (open.size >= OPEN_MAX || !questions.take(from, performance.now())) {
         complain(from, 'inquiry.refused')
         return void refuse(asked, BUSY).then(() => stream.abort(new Error('too many questions')))

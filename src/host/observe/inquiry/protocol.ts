@@ -63,7 +63,7 @@ export type InquiryReply = z.infer<typeof replySchema>
 
 export const INQUIRY: RequestType<InquiryQuestion, InquiryReply> = {
   protocol: PROTOCOL,
-  form: jsonCodec({ frameBytesMax: ANSWER_BYTES_MAX }),
+  codec: jsonCodec({ frameBytesMax: ANSWER_BYTES_MAX }),
   question: questionSchema,
   answer: replySchema,
   streamsMax: STREAMS_MAX,

@@ -42,7 +42,7 @@ const answerSchema = z.object({
 })
 const OBSERVED_ADDRESS: RequestType<z.infer<typeof questionSchema>, z.infer<typeof answerSchema>> = {
   protocol: '/muster/seen/1',
-  form: jsonCodec({ frameBytesMax: 512 }),
+  codec: jsonCodec({ frameBytesMax: 512 }),
   question: questionSchema,
   answer: answerSchema,
   streamsMax: 2,

@@ -14,7 +14,7 @@ export const peerIdSchema = z.string().transform((text) => peerIdFromString(text
 
 export const relayRequest = (protocol: string): RequestType<string, string> => ({
   protocol,
-  form: RELAY_CODEC,
+  codec: RELAY_CODEC,
   question: textSchema,
   answer: textSchema,
   streamsMax: 8,

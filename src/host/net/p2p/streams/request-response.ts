@@ -8,7 +8,7 @@ import { type MessageCodec, TypedStream } from './typed-stream.ts'
 
 export interface RequestType<Question, Answer> {
   readonly protocol: string
-  readonly form: MessageCodec
+  readonly codec: MessageCodec
   readonly question: z.ZodType<Question>
   readonly answer: z.ZodType<Answer>
   readonly streamsMax: number
@@ -56,7 +56,7 @@ export interface StartedResponse<Answer> {
 /** For several messages as the answer. The caller ends the stream. */
 export async function startRequest<Question, Answer>(
   open: OpenStream,
-  { protocol, form, answer: schema, streamsMax, answerMs }: RequestType<Question, Answer>,
+  { protocol, codec, answer: schema, streamsMax, answerMs }: RequestType<Question, Answer>,
   question: Question,
   ending?: AbortSignal,
 ): Promise<StartedResponse<Answer>> {
@@ -64,7 +64,7 @@ export async function startRequest<Question, Answer>(
   const signal = ending === undefined ? timeout : AbortSignal.any([ending, timeout])
   const stream = await open(protocol, streamsMax, signal)
   try {
-    const conversation = new TypedStream(stream, form)
+    const conversation = new TypedStream(stream, codec)
     const askedAt = performance.now()
     await conversation.send(question)
     const answer = await conversation.receive(schema, signal)
@@ -77,12 +77,12 @@ export async function startRequest<Question, Answer>(
 
 export async function respond<Question, Answer>(
   stream: Stream,
-  { form, question: schema, answerMs }: RequestType<Question, Answer>,
+  { codec, question: schema, answerMs }: RequestType<Question, Answer>,
   give: (question: Question) => Answer | Promise<Answer>,
 ): Promise<void> {
   const signal = AbortSignal.timeout(answerMs)
   try {
-    const conversation = new TypedStream(stream, form)
+    const conversation = new TypedStream(stream, codec)
     await conversation.send(await give(await conversation.receive(schema, signal)))
     await stream.close({ signal })
   } catch (error) {

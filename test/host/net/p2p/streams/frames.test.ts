@@ -87,7 +87,7 @@ it('a peer over its rate limit waits at once, and no longer than necessary', asy
 })
 
 const DOUBLE: RequestType<number, number> = {
-  ...{ protocol: '/double/1', form: jsonCodec(LIMITS), question: z.number(), answer: z.number() },
+  ...{ protocol: '/double/1', codec: jsonCodec(LIMITS), question: z.number(), answer: z.number() },
   ...{ streamsMax: 1, answerMs: MS },
 }
 
