@@ -3,6 +3,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { NodeId } from '../../../../src/core/base/ids.ts'
 import { MESSAGE_BYTES_MAX } from '../../../../src/core/protocol.ts'
 import { NetworkError } from '../../../../src/host/net/p2p/errors.ts'
+import { deliver } from './deliver.ts'
 import { bytes, freePort, makePeers, newKey, pskOf, type TestPeer, text } from './peers.ts'
 
 const peers = makePeers()
@@ -133,8 +134,7 @@ describe('the network', { timeout: 300_000 }, () => {
     await vi.waitFor(() => expect(a.count('network.frame.malformed')).toBe(1), SOON)
     expect(a.log).toContainEqual({ level: 'warn', event: 'network.frame.malformed' })
     const friend = await peers.start({ peers: [a.address] })
-    friend.network.send(a.id, bytes('hello'))
-    await vi.waitFor(() => expect(heard(a)).toContain('hello'), SOON)
+    await deliver(friend, a, 'hello')
     expect(a.log.filter(({ level }) => level === 'error')).toEqual([])
   })
 
@@ -145,6 +145,7 @@ describe('the network', { timeout: 300_000 }, () => {
       },
     })
     const b = await peers.start({ peers: [a.address] })
+    await vi.waitFor(() => expect(connectedTo(b)).toEqual(ids(a)), SOON)
     b.network.send(a.id, bytes('x'))
     await vi.waitFor(
       () => expect(a.log).toContainEqual({ level: 'error', event: 'network.handler.failed' }),

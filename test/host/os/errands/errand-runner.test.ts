@@ -146,7 +146,10 @@ it('is through only once the machine’s own checks pass, and says which one doe
   writeFileSync(note('up'), '')
   await expect.poll(() => verdicts).toEqual([[7, null]])
   rmSync(note('up'))
-  const sick = start({ watchHealth: watch, patienceMs: 200 })
+  // The check has failed before the runner's patience begins, however long its shell takes to start.
+  const failing = watch()
+  await expect.poll(() => failing.failure()).toContain('test -e')
+  const sick = start({ watchHealth: () => failing, patienceMs: 50 })
   sick.part.apply(order('true', { attempt: 8 }))
   await expect.poll(() => sick.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
 })

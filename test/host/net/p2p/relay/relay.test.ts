@@ -5,6 +5,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { NodeId } from '../../../../../src/core/base/ids.ts'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
 import { drained } from '../../../../../src/host/net/p2p/streams/backpressure.ts'
+import { deliver } from '../deliver.ts'
 import { bytes, makePeers, pskOf, type TestPeer, text } from '../peers.ts'
 
 const peers = makePeers()
@@ -16,14 +17,14 @@ const behind = (relay: TestPeer, options: Parameters<typeof peers.start>[0] = {}
   peers.start({ listen: [], peers: [relay.address], ...options })
 const isConnected = (one: TestPeer, other: TestPeer): boolean => one.network.connected().includes(other.id)
 
-/** Two peers behind routers, connected with the relay. The first sends a message. */
+/** Two peers behind routers, connected with the relay. The second has heard the first's hello. */
 async function meet(
   relay: TestPeer,
   more: Parameters<typeof peers.start>[0] = {},
 ): Promise<[TestPeer, TestPeer]> {
   const [a, b] = [await behind(relay, more), await behind(relay)]
   await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
-  a.network.send(b.id, bytes('hello'))
+  await deliver(a, b, 'hello')
   return [a, b]
 }
 
@@ -31,9 +32,8 @@ describe('two peers that nobody can dial', () => {
   it('talk through a third that both reach', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
-    await vi.waitFor(() => expect(heard(b)).toEqual(['hello']), SOON)
-    b.network.send(a.id, bytes('you too'))
-    await vi.waitFor(() => expect(heard(a)).toEqual(['you too']), SOON)
+    await deliver(b, a, 'you too')
+    expect([heard(a), heard(b)]).toEqual([['you too'], ['hello']])
     expect(relay.received).toEqual([])
     expect(relay.count('network.relay.carried')).toBeGreaterThan(0)
     const measured = expect.any(Number)
@@ -71,14 +71,12 @@ describe('two peers that nobody can dial', () => {
     const b = await peers.start({ peers: [relay.address], isInside: () => false })
     await vi.waitFor(() => expect(relay.network.connected()).toHaveLength(2), SOON)
     // It does not know the other's address yet.
-    a.network.send(b.id, bytes('through the relay'))
-    await vi.waitFor(() => expect(heard(b)).toEqual(['through the relay']), SOON)
+    await deliver(a, b, 'through the relay')
     a.network.dial(b.id, [`/ip4/127.0.0.1/tcp/${b.address.split(':')[1]}`])
     await vi.waitFor(() => expect(a.network.known().map(({ id }) => id)).toContain(b.id), SOON)
     await relay.network.stop()
     await vi.waitFor(() => expect(a.network.connected()).toEqual([b.id]), SOON)
-    a.network.send(b.id, bytes('directly'))
-    await vi.waitFor(() => expect(heard(b)).toContain('directly'), SOON)
+    await deliver(a, b, 'directly')
   })
 
   it('find another relay when theirs is gone', async () => {
@@ -86,8 +84,7 @@ describe('two peers that nobody can dial', () => {
     const both = { peers: [first.address, second.address] }
     const [a, b] = [await behind(first, both), await behind(first, both)]
     await vi.waitFor(() => expect(second.network.connected()).toHaveLength(2), SOON)
-    a.network.send(b.id, bytes('one'))
-    await vi.waitFor(() => expect(heard(b)).toEqual(['one']), SOON)
+    await deliver(a, b, 'one')
     await first.network.stop()
     await vi.waitFor(() => {
       if (!heard(b).includes('two')) a.network.send(b.id, bytes('two'))
@@ -100,14 +97,12 @@ describe('a blocked peer', () => {
   it('stays out, also through a relay that does not know of it yet', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
-    await vi.waitFor(() => expect(heard(b)).toEqual(['hello']), SOON)
     b.network.setRevoked([a.id])
     await vi.waitFor(() => expect(isConnected(b, a)).toBe(false), SOON)
     const honest = await behind(relay)
     a.network.send(b.id, bytes('let me in'))
     await vi.waitFor(() => expect(isConnected(relay, honest)).toBe(true), SOON)
-    honest.network.send(b.id, bytes('I may'))
-    await vi.waitFor(() => expect(heard(b)).toContain('I may'), SOON)
+    await deliver(honest, b, 'I may')
     expect(heard(b)).toEqual(['hello', 'I may'])
     expect(isConnected(b, a)).toBe(false)
   })
@@ -115,7 +110,6 @@ describe('a blocked peer', () => {
   it('relays for nobody', async () => {
     const relay = await peers.start()
     const [a, b] = await meet(relay)
-    await vi.waitFor(() => expect(heard(b)).toEqual(['hello']), SOON)
     b.network.setRevoked([relay.id])
     await vi.waitFor(() => expect(b.network.connected()).toEqual([]), SOON)
     await vi.waitFor(() => expect(isConnected(a, b)).toBe(false), SOON)
@@ -132,8 +126,8 @@ describe('a blocked peer', () => {
     await a.network.renew(pskOf(NEW), '_renewed._udp.local')
     stranger.network.send(a.id, bytes('I am new'))
     await vi.waitFor(() => expect(relay.count('network.relay.carried')).toBeGreaterThan(0), SOON)
-    member.network.send(a.id, bytes('I slept'))
-    await vi.waitFor(() => expect(heard(a)).toEqual(['I slept']), SOON)
+    await deliver(member, a, 'I slept')
+    expect(heard(a)).toEqual(['I slept'])
     expect(isConnected(a, stranger)).toBe(false)
   })
 })

@@ -1,0 +1,22 @@
+import { expect, vi } from 'vitest'
+import { bytes, type TestPeer, text } from './peers.ts'
+
+/**
+ * Sends a message, and waits until it is heard. A message waits only five seconds for its connection, which
+ * may take longer on a busy machine. So it is sent again whenever the sender has given one up, as the core would.
+ */
+export async function deliver(from: TestPeer, to: TestPeer, words: string): Promise<void> {
+  const lost = (): number => from.count('network.queue.expired') + from.count('network.send.failed')
+  let lostBefore: number | null = null
+  await vi.waitFor(
+    () => {
+      const heard = to.received.map((each) => text(each.bytes))
+      if (!heard.includes(words) && lost() !== lostBefore) {
+        lostBefore = lost()
+        from.network.send(to.id, bytes(words))
+      }
+      expect(heard).toContain(words)
+    },
+    { timeout: 120_000, interval: 20 },
+  )
+}
