@@ -71,11 +71,12 @@ muster:
     # member can read them.
     kind: k3s
 
-    # The release. Without it each machine runs the binary that it has. A newer one, applied, is rolled out:
-    # servers one by one, then agents.
+    # The release. Machines that lack it get it from a server, or download the official one (only k3s). Without it each
+    # machine runs the binary that it has, else that of the servers; if none has one, the k3s that muster was tested with.
+    # A newer one, applied, is rolled out: servers one by one, then agents.
     # version: v1.33.10+k3s1
 
-    # Where to download that version; only valid together with it. A checksum is the hash itself, the release's file of
+    # Your own address and checksum for that version; only valid with it. A checksum is the hash itself, the release's file of
     # checksums, or that file's lines. One machine downloads it, and the others get it from there. Without a url some
     # machine must have it. `muster bundle` brings it, and the images below, to sites without internet: offline.yaml. For
     # the kind etcd this belongs to the machine, and needs no `version`: etcd.yaml.
@@ -135,6 +136,7 @@ muster:
   origin:
     # This machine: certificates of a private authority (PEM), trusted for downloads beside the usual ones. Proxies are those
     # of the daemon's environment, which systemd reads from /etc/default/muster: HTTPS_PROXY, HTTP_PROXY, NO_PROXY.
+    # There MUSTER_K3S_MIRROR names a mirror of k3s' releases, or is `off`.
     # ca_file: /etc/ssl/shop-ca.pem
 
   content:

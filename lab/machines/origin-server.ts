@@ -2,13 +2,13 @@
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { createServer, type ServerResponse } from 'node:http'
-import { basename, join } from 'node:path'
+import { join, normalize } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 
 const [, , directory = '', port = '', address = '0.0.0.0'] = process.argv
 
 async function give(url: string, range: string, response: ServerResponse): Promise<void> {
-  const path = join(directory, basename(new URL(url, 'http://origin').pathname))
+  const path = join(directory, normalize(decodeURIComponent(new URL(url, 'http://origin').pathname)))
   const { size } = await stat(path)
   const start = Number(/^bytes=(\d+)-$/.exec(range)?.[1] ?? '0')
   const part = { 'content-range': `bytes ${start}-${size - 1}/${size}` }

@@ -1,8 +1,10 @@
 /** A lab machine without a daemon, which serves files and counts the bytes. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { copyFile, mkdir } from 'node:fs/promises'
+import { copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { K3S_FILES } from '../../src/core/kubernetes/k3s-release.ts'
+import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import type { LabHost } from './host.ts'
 import type { Lab } from './lab.ts'
 import { SHARED_PATH } from './lab-machine.ts'
@@ -19,11 +21,11 @@ export interface Published {
 
 export class OriginServer {
   readonly #lab: Lab
-  readonly #host: LabHost
+  readonly host: LabHost
 
   private constructor(lab: Lab, host: LabHost) {
     this.#lab = lab
-    this.#host = host
+    this.host = host
   }
 
   static async start(lab: Lab): Promise<OriginServer> {
@@ -39,12 +41,28 @@ export class OriginServer {
 
   async publish(path: string, name: string): Promise<Published> {
     await copyFile(path, join(this.#lab.directory, 'shared', DIRECTORY, name))
-    return { url: `http://${this.#host.address}:${PORT}/${name}`, checksum: await checksumOf(path) }
+    return { url: `http://${this.host.address}:${PORT}/${name}`, checksum: await checksumOf(path) }
+  }
+
+  /**
+   * In the layout of k3s' releases, with its list of checksums.
+   * @returns the environment of a muster that was tested with this release, and downloads from here
+   */
+  async publishK3s(path: string, version: string): Promise<Record<string, string>> {
+    const arch = ownArchitecture() ?? 'amd64'
+    const directory = join(this.#lab.directory, 'shared', DIRECTORY, version)
+    await mkdir(directory)
+    const { checksum } = await this.publish(path, `${version}/${K3S_FILES[arch]}`)
+    await writeFile(join(directory, `sha256sum-${arch}.txt`), `${checksum}  ${K3S_FILES[arch]}\n`)
+    return {
+      MUSTER_K3S_MIRROR: `http://${this.host.address}:${PORT}`,
+      MUSTER_K3S_TESTED: `${version} ${arch}=${checksum}`,
+    }
   }
 
   /** So far, with headers. */
   sent(): number {
-    return this.#host.bytes()?.sent ?? 0
+    return this.host.bytes()?.sent ?? 0
   }
 }
 

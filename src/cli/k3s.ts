@@ -23,7 +23,7 @@ const binaryText = (kind: KubernetesKind): string =>
 const helpOf = (kind: KubernetesKind): string => `${COMMAND_HELP}
 First it backs the datastore up, as before-change-TIME in \`muster snapshot list\`. Then it upgrades the servers one by one, then
 the agents. At the first failure it halts. A file must be on this machine, which gives it to all others. For machines of several architectures, name a file for
-each, also for this machine. A version is enough if distribution.download is set.
+each, also for this machine. ${kind === 'k3s' ? 'Given a version, machines download that release.' : 'A version is enough if distribution.download is set.'}
 
 ${binaryText(kind)}
 An older release needs --allow-downgrade, and an older minor version is refused.
@@ -77,11 +77,12 @@ async function upgrade(
     if (first === running) return await change(settings)
     const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]
     const release = await downloadsOfRelease(settings, edits, context)
-    if (release.remark !== null)
+    if (release.remark !== null && kind === 'k0s')
       throw new UsageError(
         `the address of ${first} is unknown, because ${kind} was installed as a file on each machine`,
         `give the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
       )
+    if (release.remark !== null && options.json !== true) context.remark(release.remark)
     return await change(applyEdits(settings, [...edits, ...release.edits]).settings)
   }
   if (context.cluster() !== null)

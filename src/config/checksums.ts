@@ -1,5 +1,5 @@
 /** Reads a checksum: the hash, or a release's file of them, inline or as a path (`sha256sum-amd64.txt`). */
-import { basename } from 'node:path'
+import { CHECKSUM_LINE, checksumIn } from '../host/base/files/checksum-list.ts'
 import { type ConfigFault, type ConfigLocation, shown } from './config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 
@@ -7,7 +7,6 @@ const LIST_BYTES_MAX = 65_536
 /** GitHub writes `sha256:…`. */
 const HASH = /^(?:sha256:)?([0-9a-fA-F]{64})$/i
 const ALMOST = /^(?:sha256:)?([0-9a-fA-F]{40,80})$/i
-const LINE = /^([0-9a-fA-F]{64})[ \t]+\*?(\S+)$/
 const HINT = 'write the 64 hexadecimal digits, or the name of the checksum file that comes with the release'
 
 export function readChecksum(
@@ -23,26 +22,12 @@ export function readChecksum(
     faults.push({ ...place, message, hint: HINT })
     return null
   }
-  const list = LINE.test(value.split('\n')[0]?.trim() ?? '') ? value : readList(value, place, faults)
+  const list = CHECKSUM_LINE.test(value.split('\n')[0]?.trim() ?? '') ? value : readList(value, place, faults)
   if (list === null) return null
   const found = checksumIn(list, name)
   if ('sha256' in found) return found.sha256
-  faults.push({ ...place, message: found.fault, hint: HINT })
+  faults.push({ ...place, message: `${found.fault} for ${shown(name)}`, hint: HINT })
   return null
-}
-
-export function checksumIn(
-  list: string,
-  name: string,
-): { readonly sha256: string } | { readonly fault: string } {
-  const found = list
-    .split('\n')
-    .map((line) => LINE.exec(line.trim()))
-    .filter((line) => line !== null)
-    .filter((line) => basename(line[2] ?? '') === name)
-  const [sha256, ...others] = new Set(found.map((line) => (line[1] ?? '').toLowerCase()))
-  if (sha256 !== undefined && others.length === 0) return { sha256 }
-  return { fault: `${sha256 === undefined ? 'has no line' : 'has several lines'} for ${shown(name)}` }
 }
 
 function faultOf(value: string): string | null {

@@ -2,6 +2,7 @@
 import { resolve } from 'node:path'
 import type { HostProblem } from '../core/base/problem.ts'
 import { Secret } from '../core/base/secret.ts'
+import type { ReleaseSource } from '../core/kubernetes/k3s-release.ts'
 import type { KubernetesSettings } from '../core/kubernetes/settings.ts'
 import { listenFault } from './addresses.ts'
 import { type BackupConfig, readBackups } from './backups.ts'
@@ -10,6 +11,7 @@ import { isKairos } from './config-files.ts'
 import { type EventSettings, readEvents } from './events.ts'
 import { readExternalDb } from './external-db.ts'
 import { readArtefacts } from './k3s.ts'
+import { readReleaseSource } from './k3s-release.ts'
 import type { KairosReading } from './kairos-blocks.ts'
 import type { MergedConfig } from './merged-config.ts'
 import { type OsSettings, readCaCertificates, readOs } from './os.ts'
@@ -63,6 +65,8 @@ export interface OriginSettings {
   readonly caFile: string | null
   /** URLs may contain passwords. */
   readonly proxies: Secret<Readonly<Record<string, string>>>
+  /** So may that of a mirror. */
+  readonly k3s: Secret<ReleaseSource>
 }
 
 /** Never in the plan. */
@@ -154,7 +158,11 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     },
     os: readOs(inputs),
     events: readEvents(inputs),
-    origin: { caFile: readCaFile(inputs), proxies: new Secret(proxiesIn(env)) },
+    origin: {
+      caFile: readCaFile(inputs),
+      proxies: new Secret(proxiesIn(env)),
+      k3s: new Secret(readReleaseSource(env, faults)),
+    },
     contentRate: content?.rate ?? null,
     backups: readBackups(inputs),
     page: { port: page?.port ?? DEFAULTS.page.port, listen: page?.listen ?? DEFAULTS.page.listen },

@@ -2,6 +2,7 @@
 import ipaddr from 'ipaddr.js'
 import type { HostProblem } from '../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../core/base/settings.ts'
+import { K3S_FILES } from '../core/kubernetes/k3s-release.ts'
 import { releasesWith } from '../core/kubernetes/releases.ts'
 import {
   type K3sArguments,
@@ -39,8 +40,6 @@ export interface KubernetesInputs {
 
 type Arch = KubernetesSettings['artefacts'][number]['arch']
 
-/** As in k3s' releases and checksum files. */
-const RELEASE_NAMES: Readonly<Record<Arch, string>> = { amd64: 'k3s', arm64: 'k3s-arm64', arm: 'k3s-armhf' }
 export const ARCHES = ['amd64', 'arm64', 'arm'] as const satisfies readonly Arch[]
 
 export function readK3s(
@@ -54,7 +53,7 @@ export function readK3s(
   const settings: KubernetesSettings = {
     ...plainKubernetes(),
     version: given.version ?? null,
-    artefacts: readArtefacts(inputs, (arch) => RELEASE_NAMES[arch]),
+    artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
     images: readImages(inputs),
     ...readManifests(inputs),
     server: roleArguments(given, fromKairos.server),

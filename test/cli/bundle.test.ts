@@ -129,6 +129,25 @@ describe('muster bundle make', () => {
     expect(await run(['bundle', 'check', bundlePath()])).toMatchObject({ code: 0, stderr: '' })
   })
 
+  it('adds the release of k3s for a configuration with only the token, if asked', async () => {
+    const [version, other] = ['v1.36.9+k3s1', Buffer.from('k3s for arm64')]
+    const release = `/${encodeURIComponent(version)}`
+    files.set(`${release}/k3s`, PROGRAM).set(`${release}/k3s-arm64`, other)
+    files.set(`${release}/sha256sum-arm64.txt`, Buffer.from(`${digestOf(other)}  k3s-arm64\n`))
+    const config = join(lab().directory, 'token.yaml')
+    writeFileSync(config, stringify({ muster: { token: TOKEN } }), { mode: 0o600 })
+    const env = { MUSTER_K3S_MIRROR: at(''), MUSTER_K3S_TESTED: `${version} amd64=${digestOf(PROGRAM)}` }
+    const made = await run(['bundle', 'make', config, '--k3s', '--output', bundlePath()], { env })
+    expect(made.code, made.stderr).toBe(0)
+    await lab().start()
+    const bundles = await startMachine(config)
+    expect((await load()).code).toBe(0)
+    expect(bundles.k3s()).toEqual([
+      { version, arch: 'amd64', sha256: digestOf(PROGRAM) },
+      { version, arch: 'arm64', sha256: digestOf(other) },
+    ])
+  })
+
   it('names everything that is missing at once, and then fetches nothing twice', async () => {
     const gone = ['/images.tar', '/os-v2.img'].map(
       (path) => [path, files.get(path) ?? Buffer.alloc(0)] as const,

@@ -142,12 +142,6 @@ describe('muster k3s upgrade', () => {
       'is not executable',
       'chmod +x',
     ],
-    [
-      'a version without an address',
-      () => 'v1.36.3+k3s1',
-      'the address of v1.36.3+k3s1 is unknown',
-      'muster k3s upgrade ./k3s',
-    ],
   ])('refuses %s', async (_, word, message, hint) => {
     const { code, stderr } = await muster('k3s', 'upgrade', word(), '--yes')
     expect([code, stderr]).toEqual([2, expect.stringContaining(message)])
@@ -162,6 +156,21 @@ describe('muster k3s upgrade', () => {
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     const { stderr } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--yes')
     expect(stderr).toContain(`the cluster has machines with ${other}`)
+  })
+
+  it('takes a version alone, and says where the machines get it', async () => {
+    const { code, stderr } = await muster('k3s', 'upgrade', 'v1.36.3+k3s1', '--yes')
+    expect([code, stderr]).toEqual([0, expect.stringContaining('from the official release')])
+    expect(lab().daemon.orders[0]?.command).toMatchObject({
+      settings: { k3s: { version: 'v1.36.3+k3s1', artefacts: [] } },
+    })
+  })
+
+  it('takes a version alone for k0s only where its address is known', async () => {
+    lab().daemon.planSettings = { index: 4, settings: { ...settings, distribution: 'k0s' } }
+    const { code, stderr } = await muster('k0s', 'upgrade', 'v1.36.3+k0s.0', '--yes')
+    expect([code, stderr]).toEqual([2, expect.stringContaining('muster k0s upgrade ./k0s')])
+    expect(lab().daemon.orders).toEqual([])
   })
 
   it('is not for a cluster of another kind', async () => {

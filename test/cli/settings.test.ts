@@ -253,9 +253,10 @@ describe('muster config set distribution.version', () => {
     }
   })
 
-  it('asks for the file where the program of before came as one', async () => {
+  it('leaves the download to the machines where the program of before came as a file', async () => {
     const { code, stderr } = await config(['set', '--yes', 'distribution.version', 'v1.36.3+k3s1'])
-    expect([code, stderr]).toEqual([1, expect.stringContaining('muster k3s upgrade ./k3s')])
+    expect(code, stderr).toBe(0)
+    expect(ordered()).toMatchObject({ settings: { k3s: { version: 'v1.36.3+k3s1', artefacts: [] } } })
   })
 })
 

@@ -92,6 +92,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'datastore.no-member-reachable',
     'datastore.not-answering',
     'founding.far',
+    'k3s.on-its-way',
     'members.pods-range',
     'os.datastore-returns',
     'rendezvous.alone',

@@ -23,7 +23,7 @@ export const FILES = {
 
 export const BLOCKS = {
   onLaptop: block(README, 'npm run build &&'),
-  install: block(README, 'sudo install -m 755 k3s'),
+  install: block(README, 'sudo apt install ./muster_'),
   getKubeconfig: block(README, 'sudo muster status --wait'),
   backUpAndRestore: block(BACKUPS, 'muster snapshot save'),
   allowKey: block(REMOTE, 'sudo muster operator add'),

@@ -3,6 +3,7 @@ import { appendFileSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from 'vitest'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
+import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { DebianMachine, type Screen } from '../../lab/manual/debian-machine.ts'
 import { type DocCommand, filled } from '../../lab/manual/pages.ts'
@@ -67,6 +68,16 @@ export class Shop {
 
   get machines(): readonly DebianMachine[] {
     return [...this.racks, this.laptop]
+  }
+
+  /** A web server on the LAN takes the place of k3s' releases, and this one that of the tested release. */
+  async offerK3s(path: string, version: string): Promise<void> {
+    const variables = await (await OriginServer.start(this.#lab)).publishK3s(path, version)
+    const words = Object.entries(variables)
+      .map(([name, value]) => `"${name}=${value}"`)
+      .join(' ')
+    const script = `cat >/etc/systemd/system.conf.d/mirror.conf; systemctl set-environment ${words}`
+    for (const rack of this.racks) await this.shell(rack, script, `[Manager]\nDefaultEnvironment=${words}\n`)
   }
 
   /** As the person, who has sudo. @returns what the terminal shows. @throws if the command fails */

@@ -48,6 +48,7 @@ beforeAll(async () => {
   ;[rack1, rack2, rack3, rack4] = shop.racks
   laptop = shop.laptop
   releases = await supply(shop)
+  await shop.offerK3s(releases.first.path, releases.first.version)
 })
 beforeEach(({ task }) => shop.note(`\n=== ${task.name}`))
 afterEach(() => shop.expectNoFailure())
@@ -72,7 +73,6 @@ async function built(command: string): Promise<string> {
 async function install(machine: DebianMachine, token: string): Promise<void> {
   machine.write('my-cluster.yaml', filled(FILES.tokenOnly, { 'muster1…': token }))
   machine.receive(debianPackage, basename(debianPackage))
-  machine.receive(releases.first.path, 'k3s')
   await typeAll(machine, BLOCKS.install)
 }
 

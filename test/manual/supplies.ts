@@ -1,5 +1,5 @@
 /**
- * What the person downloads or writes before the story: two releases of k3s, and an app. With the real k3s
+ * What the story needs beforehand: two releases of k3s, and an app. With the real k3s
  * the machines also need what they would otherwise pull from a registry.
  */
 import { constants, copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'

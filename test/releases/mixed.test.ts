@@ -1,16 +1,21 @@
 /** The previous release and this one, in one cluster. */
 import { rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { installK3s } from '../../lab/k3s/install.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { OriginServer } from '../../lab/machines/origin.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
 import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
 import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
+import { FIRST_VERSION, NEXT_VERSION } from '../k3s/machines.ts'
 import {
   type Cluster,
   counted,
   createCluster,
   expectServes,
   genesisOf,
+  logged,
   startAll,
   theProgram,
   untilReady,
@@ -128,6 +133,35 @@ it('applies changed manifests while its machines go over to this release, whiche
     await expectUnderstood(hosts)
   }
 })
+
+it.for([
+  ['has k3s, which the others get', true],
+  ['has none, and gets what the others download', false],
+] as const)(
+  'forms a k3s with a server of the previous release that %s',
+  async ([, hasK3s], { onTestFinished }) => {
+    const cluster = await createK3sCluster({
+      name: `mixed-k3s-${hasK3s}`,
+      hosts: 3,
+      settings: { bin: undefined },
+    })
+    const { lab } = cluster
+    onTestFinished(() => lab.destroy())
+    const hosts = [...lab.hosts]
+    const tested = await installK3s(join(lab.directory, 'tested'), { version: NEXT_VERSION })
+    const env = await (await OriginServer.start(lab)).publishK3s(tested, NEXT_VERSION)
+    const old = cluster.host(1)
+    old.install(bringRelease(lab, made))
+    await old.startDaemon(hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : {})
+    for (const host of hosts.slice(1)) await host.startDaemon({ env })
+    const view = await untilReady(hosts)
+    const versions = [...view.values()].map(({ distribution }) => distribution.version)
+    expect(versions).toEqual(hosts.map(() => (hasK3s ? FIRST_VERSION : NEXT_VERSION)))
+    expect(hosts.some((host) => logged(host, 'content.origin.asked').length > 0)).toBe(!hasK3s)
+    expect(logged(old, 'inquiry.failed')).toEqual([])
+    await expectUnderstood(hosts)
+  },
+)
 
 const FAILED = /core\.failed|bug in muster/
 

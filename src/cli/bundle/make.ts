@@ -3,10 +3,13 @@ import type { Command } from 'commander'
 import { ARCHES } from '../../config/k3s.ts'
 import { inManual } from '../../config/manual.ts'
 import { type NodeConfig, readConfig } from '../../config.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { ReleaseArchitecture } from '../../core/kubernetes/k3s-release.ts'
 import type { BundleManifest } from '../../host/os/bundles/manifest.ts'
 import { makeBundle } from '../../tools/bundles/make.ts'
 import { musterParts, type PackageSearch } from '../../tools/bundles/muster-packages.ts'
 import { architecturesOf, type BundlePart, partsOf, systemPart } from '../../tools/bundles/parts.ts'
+import { withRelease } from '../../tools/bundles/release.ts'
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT, UsageError } from '../framework/errors.ts'
 import { sizeText } from '../snapshot/backup-text.ts'
@@ -15,6 +18,7 @@ import { bundleBytes, bundleTable } from './bundle-text.ts'
 
 interface Options extends JsonOption {
   readonly os?: readonly string[]
+  readonly k3s?: true
   readonly arch?: readonly string[]
   readonly from?: readonly string[]
   readonly output?: string
@@ -24,7 +28,8 @@ const HELP = `
 Give it the configuration file of the machines. The bundle contains what that names: k3s or k0s (distribution.version and
 download), or a release of etcd (distribution.download), and archives of container images (distribution.images). It also
 contains muster itself: its packages, if they are beside the configuration or in a folder of --from, or else the muster that
-is installed here.
+is installed here. If the configuration names no download, --k3s adds the official release that the machines would download:
+that of distribution.version, else the one that this muster was tested with.
 
 Add operating systems with --os, as for \`muster upgrade\`: ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file
 on this computer.
@@ -37,6 +42,7 @@ Exit codes: 0 fine, 1 something is missing or the disk is full, 2 wrong usage or
 
 Examples:
   muster bundle make my-cluster.yaml
+  muster bundle make my-cluster.yaml --k3s --arch arm64
   muster bundle make my-cluster.yaml --arch amd64 --os docker://registry.example.org/shop/os:v2
   muster bundle make my-cluster.yaml --from ~/Downloads --output /media/stick/next.tar`
 
@@ -48,6 +54,7 @@ export function addBundleMake(bundle: Command, context: Context): void {
     )
     .summary('download what a cluster needs into one file')
     .description('Downloads everything that machines without internet need, into one file.')
+    .option('--k3s', 'include the official release of k3s, if the configuration names no download')
     .option('--os <image>', 'also include this operating system; can be repeated', collectValues)
     .option(
       '--arch <arch>',
@@ -70,11 +77,22 @@ export function addBundleMake(bundle: Command, context: Context): void {
 async function make(files: readonly string[], options: Options, context: Context): Promise<void> {
   const { io, remark, terminal, end } = context
   const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
-  const { network, cluster } = config.settings
+  const { network } = config.settings
+  const origin = { caFile: config.origin.caFile, env: config.origin.proxies.reveal() }
+  const architectures = architecturesIn(options)
+  const leaving = io.leaving()
+  if (options.k3s && config.settings.cluster.distribution !== 'k3s')
+    throw new UsageError(
+      `--k3s is for clusters of k3s, but distribution.kind is ${config.settings.cluster.distribution}`,
+      'leave it out, and name the release in distribution.download',
+    )
+  const cluster = options.k3s
+    ? await withRelease(config.settings.cluster, architectures, config.origin.k3s.reveal(), origin, leaving)
+    : config.settings.cluster
   const folders = [
     ...new Set([...(options.from ?? []), ...config.sources.map(dirname)].map((path) => resolve(path))),
   ]
-  const { parts, remarks } = partsToBundle(config, options, {
+  const { parts, remarks } = partsToBundle(cluster, config.etcd, options, {
     version: context.version,
     folders,
     program: process.argv[1] ?? '',
@@ -83,14 +101,13 @@ async function make(files: readonly string[], options: Options, context: Context
   const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
   const output = resolve(options.output ?? fileName(network, distribution))
   const progress = progressOn(context)
-  const leaving = io.leaving()
   const bundle = await makeBundle(
     parts,
     { network, distribution },
     {
       output,
       folders,
-      origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+      origin,
       registries: config.os.registries,
       signal: leaving,
       now: io.now,
@@ -125,20 +142,24 @@ async function make(files: readonly string[], options: Options, context: Context
 /** FAT32 takes files up to 4 GiB, and new sticks have it. */
 const FAT_MAX = 4 * 1024 ** 3 - 1024 ** 2
 
+const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
+  [...new Set(arch)].map((word) => {
+    const known = ARCHES.find((each) => each === word)
+    if (known !== undefined) return known
+    throw new UsageError(
+      `unknown architecture --arch ${JSON.stringify(word)}`,
+      `write ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
+    )
+  })
+
 function partsToBundle(
-  config: NodeConfig,
+  cluster: ClusterSettings,
+  etcd: NodeConfig['etcd'],
   { os = [], arch = [] }: Options,
   search: Omit<PackageSearch, 'architectures'>,
 ): { parts: BundlePart[]; remarks: readonly string[] } {
-  const { cluster } = config.settings
-  const unknown = arch.find((each) => !ARCHES.some((known) => known === each))
-  if (unknown !== undefined)
-    throw new UsageError(
-      `unknown architecture --arch ${JSON.stringify(unknown)}`,
-      `write ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
-    )
-  const kinds = arch.length > 0 ? arch : architecturesOf(cluster, config.etcd)
-  const named = partsOf(cluster, config.etcd, arch)
+  const kinds = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
+  const named = partsOf(cluster, etcd, arch)
   const muster = musterParts({ ...search, architectures: kinds })
   const systems = os.map((word) => {
     const part = systemPart(word, kinds)
@@ -158,7 +179,7 @@ function partsToBundle(
   if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration names no downloads, and you gave no --os',
-    `set version, download and images below distribution, as ${inManual('config/offline.yaml')} does`,
+    `add --k3s, or set version, download and images below distribution, as ${inManual('config/offline.yaml')} does`,
   )
 }
 

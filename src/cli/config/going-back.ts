@@ -27,7 +27,11 @@ export async function checkVersionChange(
   if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
   const { distribution, rollout } = await client.status()
   const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
-  const running = [distribution.version, isUnderWay ? null : current.version].filter((each) => each !== null)
+  // A mistyped version in the first configuration has never run, and is nothing to go back from.
+  const hasBegun = distribution.version !== null || distribution.members.length > 0
+  const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(
+    (each) => each !== null,
+  )
   const newer = running.find((each) => wanted.version !== null && isStepBack(each, wanted.version))
   if (newer !== undefined)
     throw new VerbError(

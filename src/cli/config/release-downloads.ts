@@ -2,13 +2,14 @@
  * Finds the downloads of a new k3s or k0s by its version: puts it into the old addresses, and reads the
  * release's checksums.
  */
-import { checksumIn, fileNameOf } from '../../config/checksums.ts'
+import { fileNameOf } from '../../config/checksums.ts'
 import type { SettingEdit } from '../../config/cluster-edits.ts'
 import { proxiesIn } from '../../config/host-settings.ts'
 import { readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
+import { checksumIn } from '../../host/base/files/checksum-list.ts'
 import { fetchText } from '../../host/downloads/fetch-text.ts'
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
@@ -31,8 +32,16 @@ export async function downloadsOfRelease(
   const [before, version] = [k3s.version, wanted.value.trim()]
   // Values that are no release are refused later.
   if (version === before || k3sVersion(version)?.kind !== distribution) return NOTHING
+  if (distribution === 'k3s' && k3s.artefacts.every(({ url }) => url === null)) {
+    // Checksums of files from an earlier upgrade would not fit the new version.
+    const edits = k3s.artefacts.length === 0 ? [] : [{ kind: 'unset' as const, key: 'distribution.download' }]
+    return {
+      edits,
+      remark: `Machines that do not have ${version} get it from a server that has, else from the official release.`,
+    }
+  }
   if (before === null || k3s.artefacts.length === 0) {
-    const remark = `distribution.download is not set, so every machine must have ${version} already. \`muster k3s upgrade FILE\` brings it to them.`
+    const remark = `distribution.download is not set, so every machine must have ${version} already. \`muster ${distribution} upgrade FILE\` brings it to them.`
     return { edits: [], remark }
   }
   const next = new ReleaseFiles(before, version, distribution, context)
@@ -102,7 +111,9 @@ class ReleaseFiles {
     this.#lists.set(list, fetched)
     const found = checksumIn(await fetched, fileNameOf(url))
     if ('sha256' in found) return found.sha256
-    throw this.#refused(`the list of checksums of ${this.#version} ${found.fault}`)
+    throw this.#refused(
+      `the list of checksums of ${this.#version} ${found.fault} for ${JSON.stringify(fileNameOf(url))}`,
+    )
   }
 
   async #fetch(url: string): Promise<string> {

@@ -21,8 +21,8 @@ ${CHANGE_HELP}`
 
 const SET_HELP = `${COMMAND_HELP}${KEYS}
 
-To upgrade k3s, set \`distribution.version\`: addresses and checksums follow, if \`distribution.download\` is set. From a
-file, use \`muster k3s upgrade ./k3s\`.
+To upgrade k3s, set \`distribution.version\`: machines download that release, and \`distribution.download\` follows if it
+is set. From a file, use \`muster k3s upgrade ./k3s\`.
 
 Lists and maps are written as YAML, such as '[a, b]'; any other value is taken as it is typed. To add an item to a list:
 \`muster config add distribution.args --disable=traefik\`.

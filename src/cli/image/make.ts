@@ -108,7 +108,7 @@ const documentOf = (
   remarks,
 })
 
-/** The image must have it if the configuration names no download. */
+/** What to look for in the image; null if the configuration names a download. */
 function programOf({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
   const { distribution, k3s: kubernetes } = settings.cluster
   if (distribution !== 'k3s' && distribution !== 'k0s') return null

@@ -176,6 +176,7 @@ export const PROBLEMS = {
   'k3s.former-token': 'A backup was asked for on a server whose k3s does not have the newest token yet.',
   'k3s.no-mirrors': 'Sharing images is on, but the registry file of k3s names no mirrors.',
   'k3s.no-vxlan': 'The kernel has no vxlan module, which pods need to reach other machines.',
+  'k3s.on-its-way': 'This machine asks the others for k3s, or downloads it.',
   'k3s.pods-cut-off': 'Pods here lost their network when the mesh interface was created again.',
 
   'leader.none': 'The servers have no leader, so nothing in the cluster’s plan can change.',

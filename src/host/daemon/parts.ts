@@ -1,9 +1,11 @@
 /** The parts that take the core's orders. */
 import { join } from 'node:path'
+import { nodeId } from '../../core/base/ids.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import { type Distribution, startDistribution } from '../distribution/distribution.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
+import { holdingsAsker } from '../distribution/kubernetes/program/holdings.ts'
 import { ManifestKeeper } from '../distribution/manifests/keeper.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
 import type { Content } from '../downloads/content.ts'
@@ -114,7 +116,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
   return { content, bundles, manifests }
 }
 
-export function startDatastore(base: DaemonContext, { content }: FileParts): Distribution {
+export function startDatastore(base: DaemonContext, { content, bundles }: FileParts): Distribution {
   const { config, report, core, network, members, redactor } = base
   const { kubernetes, ...places } = distributionPaths(config)
   const elsewhere = new ServersElsewhere()
@@ -131,6 +133,16 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       clusterName: config.settings.network,
       ask: async (wish, signal) =>
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, wish, signal),
+      releases: {
+        source: config.origin.k3s.reveal(),
+        origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+        askHoldings: holdingsAsker({
+          status: () => core.driver.status(),
+          releaseOf: (id) => core.driver.releaseOf(nodeId(id)),
+          ask: (...question) => members.ask?.(...question) ?? Promise.reject(new Error('it is starting')),
+        }),
+        bundled: bundles.k3s,
+      },
       isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
       backUp: async (rollout) => base.backups.beforeChange?.(rollout),
     },

@@ -86,6 +86,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     tokens: () => token.all(),
     content: parts.content,
     give: (wish) => distribution.offerProgram(wish),
+    holding: (request) => distribution.holding(request),
     manifests: apps.answer,
     hasLeftovers: apps.answerLeftovers,
     paths: () => Object.fromEntries(mesh.routes()),

@@ -17,6 +17,7 @@ import { KubernetesBackend, type KubernetesOptions } from './kubernetes/kubernet
 import { DEFAULT_DATA_DIRECTORY } from './kubernetes/paths.ts'
 import { ownArchitecture } from './kubernetes/program/elf.ts'
 import type { ProgramOffer, ProgramRequest } from './kubernetes/program/from-servers.ts'
+import type { Holding, HoldingRequest } from './kubernetes/program/holdings.ts'
 import { SharedFiles } from './kubernetes/program/shared-files.ts'
 import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'
@@ -36,6 +37,8 @@ export interface Distribution {
   checkBackup(backup: OpenedBackup): Promise<void>
   /** @returns null without a matching version here */
   offerProgram(request: ProgramRequest): Promise<ProgramOffer | null>
+  /** Which k3s this machine has, for one that has none. */
+  holding(request: HoldingRequest): Promise<Holding>
   readonly drainer: NodeDrainer
   /** @param keep the program runs on, and the next daemon adopts it */
   stop(keep?: boolean): Promise<void>
@@ -149,6 +152,10 @@ class SwitchingDistribution implements Distribution {
 
   offerProgram(request: ProgramRequest): Promise<ProgramOffer | null> {
     return this.#reconciler.offerProgram(request)
+  }
+
+  holding(request: HoldingRequest): Promise<Holding> {
+    return this.#reconciler.holding(request)
   }
 
   checkBackup(backup: OpenedBackup): Promise<void> {

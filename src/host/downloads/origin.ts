@@ -28,6 +28,8 @@ export interface OriginOptions {
   /** PEM, beside the usual ones. Reread at each request, as it may be renewed. */
   readonly caFile: string | null
   readonly env: Readonly<Record<string, string | undefined>>
+  /** For what has no checksum: https must not redirect to http. */
+  readonly staysSecure?: boolean
 }
 
 export interface OriginBody {
@@ -41,14 +43,17 @@ export class OriginError extends Error {
   readonly isFinal: boolean
   /** As the server asks, in milliseconds. */
   readonly restMs: number
+  /** Of HTTP; null without an answer. */
+  readonly status: number | null
   constructor(
     message: string,
     isFinal: boolean,
-    options?: ErrorOptions & { readonly restMs?: number | null },
+    options?: ErrorOptions & { readonly restMs?: number | null; readonly status?: number },
   ) {
     super(message, options)
     this.isFinal = isFinal
     this.restMs = options?.restMs ?? 0
+    this.status = options?.status ?? null
   }
 }
 
@@ -65,7 +70,10 @@ export async function openOrigin(
     const { statusCode = 0, headers } = response
     if ([301, 302, 303, 307, 308].includes(statusCode) && headers.location !== undefined) {
       response.destroy()
-      at = parseUrl(headers.location, at)
+      const next = parseUrl(headers.location, at)
+      if (options.staysSecure === true && at.protocol === 'https:' && next.protocol !== 'https:')
+        throw new OriginError('it redirects to an address without https', true)
+      at = next
       continue
     }
     if (statusCode === 200)
@@ -82,6 +90,7 @@ export async function openOrigin(
       statusCode === 206 ? 'a different part of the file than requested' : `HTTP status ${statusCode}`
     throw new OriginError(`it answers with ${what}${retryAfterText(restMs)}`, FINAL_STATUS.has(statusCode), {
       restMs,
+      status: statusCode,
     })
   }
   throw new OriginError(`it redirects more than ${REDIRECTS_MAX} times`, true)

@@ -20,6 +20,7 @@ import { mayHaveManifests } from '../../core/datastore/manifest-access.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
+import { recordOf } from '../../core/gossip/gossip.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
@@ -99,6 +100,8 @@ export interface CoreDriver {
   /** Must be cheap: called for every chunk of a download. */
   isMember(id: NodeId): boolean
   mayHaveManifests(id: NodeId): boolean
+  /** Null without its record. */
+  releaseOf(id: NodeId): number | null
   /** In bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginErrand(errand: ErrandBegin): Promise<CommandAnswer>
@@ -417,6 +420,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const plan = planOf(state)
       return plan !== null && mayHaveManifests(state, plan, id)
     },
+    releaseOf: (id) => recordOf(state, id)?.rules ?? null,
     command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
     beginErrand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
     recover: (era, operator) => ask((request) => ({ kind: 'recover', request, era, operator })),
@@ -464,6 +468,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     members: () => [],
     isMember: () => false,
     mayHaveManifests: () => false,
+    releaseOf: () => null,
     beginErrand: async () => STOPPED,
     command: async () => answer,
     survey: async () => ({ ...UNSURVEYED, refused }),

@@ -51,7 +51,7 @@ export function partsOf(
     ...(k3s.artefacts.length > 0
       ? []
       : [
-          `${kind} itself is missing: name it in distribution.version and download, or put it on each machine`,
+          `${kind} itself is missing: ${kind === 'k3s' ? 'add --k3s, ' : ''}name it in distribution.version and download, or put it on each machine`,
         ]),
     ...(images.length > 0
       ? []

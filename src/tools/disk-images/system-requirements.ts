@@ -65,7 +65,7 @@ export async function refuseUnfitSystem(
       'add `RUN systemctl enable muster` to the Dockerfile that builds it',
     )
   if (isKairos) await refuseOther(image, blocks)
-  if (program !== null) await refuseWithout(image, program)
+  const remarks = program === null ? [] : await refuseWithout(image, program)
   for (const path of files) {
     if ((await has(path)) && !path.startsWith(COVERED)) continue
     const why = `the configuration names ${path}, and machines would not find that file`
@@ -74,11 +74,11 @@ export async function refuseUnfitSystem(
       `put it into the image, but not into ${COVERED}, where the machine’s own partition hides it`,
     )
   }
-  if (others.length === 0 || isKairos) return []
+  if (others.length === 0 || isKairos) return remarks
   const how = (await has('/usr/bin/cloud-init'))
     ? 'its cloud-init does not read /oem; put them into /var/lib/cloud/seed/nocloud of the image'
     : 'build accounts and settings into the image'
-  return [`nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
+  return [...remarks, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
 }
 
 /** muster does not start beside a Kairos provider that acts on the same cloud-config. */
@@ -93,23 +93,26 @@ async function refuseOther(image: string, blocks: CloudConfig): Promise<void> {
   throw unfit(message, hint)
 }
 
+/** @returns remarks */
 async function refuseWithout(
   image: string,
   { name, path }: NonNullable<SystemRequirements['program']>,
-): Promise<void> {
+): Promise<string[]> {
   const places = path === null ? PROGRAM_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
   const found = (await Promise.all(places.map((place) => findInode(image, place)))).find(
     (one) => one !== null,
   )
   if (found != null && path?.startsWith(COVERED) !== true) {
     const arch = programArchitecture(await headOf(image, found.path))
-    if (arch === null || arch === process.arch) return
+    if (arch === null || arch === process.arch) return []
     throw unfit(
       `${found.path} is built for ${arch}, but its machines are ${process.arch}`,
       `put the ${name} for ${process.arch} into the image`,
     )
   }
   const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
+  if (name === 'k3s' && path === null)
+    return [`this system has no k3s (${where}), so its machines need the internet or a bundle to get it`]
   throw unfit(
     path?.startsWith(COVERED) === true
       ? `the configuration expects ${name} at ${path}, where the machine’s own partition hides what the image has`

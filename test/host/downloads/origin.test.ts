@@ -7,6 +7,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
+import { OFFICIAL_K3S } from '../../../src/core/kubernetes/k3s-release.ts'
+import { releaseChecksum } from '../../../src/host/downloads/k3s-release.ts'
 import { type OriginOptions, openOrigin } from '../../../src/host/downloads/origin.ts'
 
 /** With a certificate of a private CA, and a proxy that notes the requested hosts. */
@@ -14,6 +16,7 @@ let origin: Server
 let proxy: Server
 let directory: string
 let caFile: string
+const SUM = 'ab'.repeat(32)
 const tunnels: string[] = []
 const portOf = (server: Server): number => {
   const address = server.address()
@@ -30,7 +33,10 @@ beforeAll(async () => {
   })
   caFile = join(directory, 'ca.pem')
   writeFileSync(caFile, authority.crt)
-  origin = createSecureServer({ cert: crt, key }, (_request, response) => response.end('k3s itself'))
+  origin = createSecureServer({ cert: crt, key }, ({ url = '' }, response) => {
+    if (url.startsWith('/plain/')) response.writeHead(302, { location: `http://127.0.0.1:${portOf(proxy)}/` })
+    response.end(url.endsWith('.txt') ? `${SUM}  k3s\n` : 'k3s itself')
+  })
   proxy = createServer()
   // RFC 9110, section 9.3.6. Every name leads to the origin.
   proxy.on('connect', (request, client) => {
@@ -72,5 +78,26 @@ describe('an origin', () => {
     expect(tunnels).toEqual(['files.shop.example:443'])
     expect(await read(`https://127.0.0.1:${portOf(origin)}/k3s`, { caFile, env })).toBe('k3s itself')
     expect(tunnels).toHaveLength(1)
+  })
+})
+
+describe('the checksums of a release of k3s', () => {
+  const checksum = (address: string, env = {}): Promise<string> =>
+    releaseChecksum(
+      { ...OFFICIAL_K3S, address },
+      { version: 'v1.37.1+k3s1', arch: 'amd64' },
+      { caFile, env },
+      new AbortController().signal,
+    )
+
+  it('come through the proxy, too', async () => {
+    const env = { HTTPS_PROXY: `http://127.0.0.1:${portOf(proxy)}` }
+    expect(await checksum('https://files.shop.example', env)).toBe(SUM)
+  })
+
+  it('are not taken from where https redirects to http', async () => {
+    await expect(checksum(`https://127.0.0.1:${portOf(origin)}/plain`)).rejects.toThrow(
+      'an address without https',
+    )
   })
 })

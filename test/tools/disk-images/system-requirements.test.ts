@@ -72,7 +72,13 @@ it.each([
     /remove/,
   ],
   ['SSH keys', [...DEBIAN, 'etc/ssh/ssh_host_rsa_key'], NOTHING, /SSH keys .* share/, /remove/],
-  ['no k3s', DEBIAN, K3S, /it has no k3s .* names no download/, /\/usr\/bin/],
+  [
+    'no k0s',
+    DEBIAN,
+    { ...K3S, program: { name: 'k0s', path: null } },
+    /it has no k0s .* names no download/,
+    /\/usr\/bin/,
+  ],
   [
     'k3s where the machine’s own partition will be',
     [...DEBIAN, 'usr/local/bin/k3s'],
@@ -96,6 +102,12 @@ it('refuses a Kairos whose own provider would act on the configuration, beside w
     message: expect.stringContaining('/system/providers/agent-provider-kairos'),
     hint: expect.stringMatching(/use a \*core\* image/),
   })
+})
+
+it('takes a system without k3s, and says that its machines must download that', async () => {
+  expect(await refuseUnfitSystem(await imageOf(DEBIAN), K3S)).toEqual([
+    expect.stringMatching(/has no k3s .* need the internet or a bundle/),
+  ])
 })
 
 it('refuses a k3s for another processor', async () => {

@@ -30,6 +30,8 @@ import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { ownArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
+import { type Holding, type HoldingRequest, NO_HOLDING } from './program/holdings.ts'
+import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
 import { unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
@@ -60,6 +62,8 @@ export interface KubernetesOptions {
   readonly drainTimeoutMs: number
   readonly clusterName: string
   readonly ask?: AskServers | undefined
+  /** Without it, muster downloads only what the settings name. */
+  readonly releases?: SupplyOptions
   /** All other servers are at other sites. */
   isAway?(): boolean
   /** Makes a backup that people can restore, beside the snapshot of this name. It never fails. */
@@ -82,6 +86,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #reconciler: ReconcilerHandle
   readonly #paths: KubernetesPaths
   readonly #preparations: Preparations
+  /** Null for k0s. */
+  readonly #supply: K3sSupply | null
   readonly #target: ServerToJoin
   readonly #tokens = new TokenChoice()
   readonly #outputErrors = new OutputErrors()
@@ -98,7 +104,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #given: string | null = null
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
-    const { root, binary, content, serviceManager: chosenManager, ask, count } = options
+    const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
     const { paths } = distro
     this.#options = options
     this.#distro = distro
@@ -109,8 +115,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(distro, () => reconciler.loop.order, options)
+    const sources = { paths, local: binary, store: content, checksums: this.#checksums, path: PATH, ask }
+    this.#supply =
+      this.kind === 'k3s' && releases !== undefined && content !== null
+        ? new K3sSupply(releases, { ...sources, store: content }, () => this.#ownOrder())
+        : null
     this.#preparations = new Preparations(
-      { paths, local: binary, store: content, checksums: this.#checksums, path: PATH, ask },
+      { ...sources, supply: this.#supply?.find.bind(this.#supply) },
       () => reconciler.loop.wake(),
       () => count('content.not-offered'),
     )
@@ -120,9 +131,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     })
   }
 
-  #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
+  #ownOrder(): KubernetesOrder | null {
     const { order } = this.#reconciler.loop
-    const own = order?.kind === this.kind ? order : null
+    return order?.kind === this.kind ? order : null
+  }
+
+  #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
+    const own = this.#ownOrder()
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
     return this.#distro.exitProblem(reason, how, failures, own)
   }
@@ -239,7 +254,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const binary = await this.#install(order, program)
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
-    const ran = artefactsToNote(order.settings, readStarted(state))
+    const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
     await makeDirectoryDurably(state)
     await noteStart(state, order, { ...started, ...ran, k3s: program.version })
     this.#isEnabled = false
@@ -406,19 +421,27 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       program !== null && (version === null || program.version === version)
     const program = this.#preparationsFor(order).find(fits)?.program ?? null
     const sha256 = program && (await this.#checksums.sha256(program.path))
-    if (program === null || sha256 === null) return null
+    // A file that a person has replaced since may be of another version.
+    if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity)
+      return null
     this.#given = sha256
     await this.#shared.offer([{ sha256, path: program.path }])
     return { version: program.version, sha256 }
   }
 
+  async holding(request: HoldingRequest): Promise<Holding> {
+    return (await this.#supply?.holding(request)) ?? NO_HOLDING
+  }
+
   stop(): void {
     this.#preparations.stop()
+    this.#supply?.stop()
   }
 
   #preparationsFor(order: KubernetesOrder): PreparedProgram[] {
     const { kind, settings, prepare } = order
     const last = readStarted(this.#paths.state)
+    if (this.#supply?.mustChooseAgain(order) === true) this.#preparations.forget()
     return this.#preparations
       .want([settings, prepare.settings], performance.now())
       .map((prepared, at) => unlessOlderMinor(kind, prepared, at === 0 ? order : prepare, last))
@@ -432,7 +455,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const shared = this.#distro.sharedFiles(order).map(({ sha256 }) => sha256)
     const given = this.#given === null ? [] : [this.#given]
     const named = keptArtefacts([order.settings, order.prepare.settings], readStarted(this.#paths.state))
-    return [...named, ...shared, ...given]
+    return [...named, ...shared, ...given, ...(this.#supply?.kept(order) ?? [])]
   }
 
   #install(order: KubernetesOrder, program: InstalledProgram): Promise<string> {

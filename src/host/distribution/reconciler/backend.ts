@@ -5,6 +5,7 @@ import type { LogFields } from '../../../core/events.ts'
 import type { DistributionFacts, DistributionOrder } from '../../../core/plan/orders.ts'
 import type { DatastoreError } from '../datastore-problems.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
+import type { Holding, HoldingRequest } from '../kubernetes/program/holdings.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
@@ -89,6 +90,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   save(order: Order, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>
   offerProgram?(order: Order | null, request: ProgramRequest): Promise<ProgramOffer | null>
+  holding?(request: HoldingRequest): Promise<Holding>
   /** Cancels downloads. */
   stop(): void
 }

@@ -18,6 +18,7 @@ import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
 import type { Distribution } from '../distribution.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
+import { type Holding, type HoldingRequest, NO_HOLDING } from '../kubernetes/program/holdings.ts'
 import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
@@ -97,6 +98,10 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
 
   async offerProgram(request: ProgramRequest): Promise<ProgramOffer | null> {
     return (await this.#backend.offerProgram?.(this.#ownOrder(), request)) ?? null
+  }
+
+  async holding(request: HoldingRequest): Promise<Holding> {
+    return (await this.#backend.holding?.(request)) ?? NO_HOLDING
   }
 
   checkBackup(backup: OpenedBackup): Promise<void> {

@@ -9,6 +9,7 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import { artefactSchema } from '../../../core/file-sources.ts'
 import { fileNameSchema } from '../../../core/kubernetes/settings.ts'
 import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
+import { holdingRequestSchema } from '../../distribution/kubernetes/program/holdings.ts'
 import type { RequestType } from '../../net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../net/p2p/streams/typed-stream.ts'
 import { LOG_LINES_MAX } from '../journal/journal.ts'
@@ -42,6 +43,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('leftovers'), name: fileNameSchema }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */
   z.object({ about: z.literal('program'), ...programRequestSchema.shape }),
+  /** Which k3s a machine has, before another one downloads any. */
+  z.object({ about: z.literal('holding'), ...holdingRequestSchema.shape }),
   /** A server asks another to fetch and keep a manifest's text. One item says that it has. */
   z.object({ about: z.literal('store'), ...artefactSchema.pick({ name: true, sha256: true }).shape }),
   z.object({ about: z.literal('support') }),

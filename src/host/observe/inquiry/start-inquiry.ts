@@ -8,6 +8,7 @@ import type { OnBug } from '../../../core/status/guard.ts'
 import type { Notice } from '../../../core/status/notices.ts'
 import type { Log } from '../../base/log/log.ts'
 import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes/program/from-servers.ts'
+import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
 import type { Content } from '../../downloads/content.ts'
 import type { CoreDriver } from '../../state/core-driver.ts'
 import type { Identity } from '../../state/identity/identity.ts'
@@ -49,6 +50,7 @@ export interface InquiryOptions {
   readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
   readonly content: Pick<Content, 'adoptFromPeer'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
+  readonly holding: (request: HoldingRequest) => Promise<Holding>
   readonly settings: () => Readonly<Record<string, string>>
 }
 
@@ -116,6 +118,8 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
         if (given !== null) yield given
         return
       }
+      case 'holding':
+        return yield await parts.holding(question)
       case 'store':
         if (!status().nodes.some(({ id, role }) => id === from && role === 'server')) return
         await parts.content.adoptFromPeer(question, signal)

@@ -1,7 +1,9 @@
 /** Checks the k3s or k0s that a person installed. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Secret } from '../../../core/base/secret.ts'
 import { isKubernetes, type KubernetesKind, type Settings } from '../../../core/base/settings.ts'
+import type { ReleaseSource } from '../../../core/kubernetes/k3s-release.ts'
 import { type DatastoreError, problemOf } from '../../distribution/datastore-problems.ts'
 import { readData as readDataOfK0s } from '../../distribution/k0s/data.ts'
 import { k0sPaths as placesOfK0s } from '../../distribution/k0s/paths.ts'
@@ -10,6 +12,7 @@ import { k3sPaths as placesOfK3s } from '../../distribution/k3s/paths.ts'
 import { findExistingCluster } from '../../distribution/kubernetes/machine/existing-cluster.ts'
 import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/paths.ts'
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
+import { mayDownload } from '../../distribution/kubernetes/program/k3s-supply.ts'
 import { findProgram } from '../../distribution/kubernetes/program/program.ts'
 import { type DaemonPaths, distributionPaths } from '../left-running.ts'
 import type { CheckResult } from './environment.ts'
@@ -39,7 +42,10 @@ export function existingKubernetes(
 
 /** Empty if muster downloads the program, or a cluster ran here before, whose own settings count. */
 export async function checkKubernetesProgram(
-  config: DaemonPaths & { readonly settings: Settings },
+  config: DaemonPaths & {
+    readonly settings: Settings
+    readonly origin: { readonly k3s: Secret<ReleaseSource> }
+  },
 ): Promise<CheckResult[]> {
   const { distribution: kind, k3s: settings } = config.settings.cluster
   if (!isKubernetes(kind) || settings === null || settings.artefacts.length > 0) return []
@@ -63,6 +69,14 @@ export async function checkKubernetesProgram(
     const { path, version } = await findProgram(settings, sources, getting)
     return [{ name: kind, about: `${version} at ${path}`, problems: [] }]
   } catch (error) {
-    return [{ name: kind, about: '', problems: [problemOf(error, paths.state)] }]
+    const problem = problemOf(error, paths.state)
+    const { address, tested } = config.origin.k3s.reveal()
+    if (address === null || !mayDownload(problem, kubernetes.binary))
+      return [{ name: kind, about: '', problems: [problem] }]
+    const about =
+      settings.version === null
+        ? `not here: it comes from a server that has it, else muster downloads ${tested.version}`
+        : `${settings.version} is not here: it comes from a server that has it, else muster downloads it`
+    return [{ name: kind, about, problems: [] }]
   }
 }

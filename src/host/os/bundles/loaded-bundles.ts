@@ -44,6 +44,8 @@ export interface Bundles {
   /** From a bundle that any machine loaded. */
   get(wanted: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer>
   system(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
+  /** The binaries in the bundles on this machine, the newest first. */
+  k3s(): (Pick<BundledFile, 'arch' | 'sha256'> & { readonly version: string })[]
 }
 
 export function startBundles(options: BundlesOptions): Bundles {
@@ -147,6 +149,16 @@ export function startBundles(options: BundlesOptions): Bundles {
       loading = next.catch(() => undefined)
       return next
     },
+    k3s: () =>
+      kept
+        .toReversed()
+        .flatMap(({ distribution: { kind, version }, files }) =>
+          kind === 'k3s' && version !== null
+            ? files
+                .filter(({ what }) => what === 'program')
+                .map(({ arch, sha256 }) => ({ version, arch, sha256 }))
+            : [],
+        ),
     system: async (name) => {
       for (const { files } of kept.toReversed()) {
         const file = files.find((each) => each.name === name && ['os', 'container'].includes(each.what))

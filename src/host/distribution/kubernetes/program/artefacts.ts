@@ -27,11 +27,13 @@ export function keptArtefacts(named: readonly KubernetesSettings[], started: Las
   ].sort()
 }
 
+/** @param supplied SHA-256 of a download that the settings do not name */
 export function artefactsToNote(
   settings: KubernetesSettings,
   last: LastStart | null,
+  supplied: string | null = null,
 ): Pick<LastStart, 'artefacts' | 'before'> {
-  const artefacts = [...artefactsOf(settings).all].sort()
+  const artefacts = [...artefactsOf(settings).all, ...(supplied === null ? [] : [supplied])].sort()
   if (last === null) return { artefacts, before: [] }
   const isSame = last.artefacts.join() === artefacts.join()
   return { artefacts, before: isSame ? last.before : last.artefacts }

@@ -12,11 +12,11 @@ export const programRequestSchema = z.object({
 })
 export type ProgramRequest = z.infer<typeof programRequestSchema>
 
-const programGivenSchema = z.object({
+export const programOfferSchema = z.object({
   version: z.string().max(128),
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
 })
-export type ProgramOffer = z.infer<typeof programGivenSchema>
+export type ProgramOffer = z.infer<typeof programOfferSchema>
 
 export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promise<ProgramOffer | null>
 
@@ -45,7 +45,7 @@ export async function askServers(
     const signal = AbortSignal.any([stopped, AbortSignal.timeout(ANSWER_MS)])
     try {
       for await (const item of await ask(id, { about: 'program', ...request }, signal))
-        return programGivenSchema.parse(item)
+        return programOfferSchema.parse(item)
     } catch {
       // It is offline, or its release does not know the question.
     }

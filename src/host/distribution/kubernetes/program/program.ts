@@ -38,7 +38,7 @@ import {
   wrongChecksum,
   wrongVersion,
 } from '../problems/kubernetes-problems.ts'
-import { ownArchitecture, readProgramFormat } from './elf.ts'
+import { type Architecture, ownArchitecture, readProgramFormat } from './elf.ts'
 import { type ArtefactStore, type ChecksumCache, type FetchOptions, fetchArtefact } from './fetch.ts'
 import type { AskServers, ProgramRequest } from './from-servers.ts'
 import { versionIn } from './program-info.ts'
@@ -60,6 +60,15 @@ export interface ProgramSources {
   readonly checksums: ChecksumCache
   readonly path: string
   readonly ask?: AskServers | undefined
+  /** Takes over where the machine's own binary will not do, and the settings name no download. */
+  readonly supply?:
+    | ((
+        version: string | null,
+        arch: Architecture,
+        lack: unknown,
+        how: FetchOptions,
+      ) => Promise<InstalledProgram>)
+    | undefined
 }
 
 export async function findProgram(
@@ -75,26 +84,59 @@ export async function findProgram(
   if (artefact === undefined) {
     const own = async (): Promise<InstalledProgram> => {
       if (artefacts.length > 0) throw noArtefact(kind, architecture, version)
-      return verified(await localProgram(sources), version, sources)
+      return ownProgram(version, sources)
     }
     return own().catch(async (error: unknown) => {
-      const given = await fromServers({ kind, arch: architecture, version }, sources, fetching)
+      if (sources.supply !== undefined && artefacts.length === 0)
+        return sources.supply(version, architecture, error, fetching)
+      const given =
+        (await fetchedEarlier(version, sources)) ??
+        (await fromServers({ kind, arch: architecture, version }, sources, fetching))
       if (given === null) throw error
       return given
     })
   }
-  const path = join(dirname(sources.paths.binary), fetchedName(kind, artefact.sha256))
-  if ((await sources.checksums.sha256(path)) !== artefact.sha256) {
-    const source = await sourceOf(artefact, version, sources, fetching)
+  return placeProgram(artefact.sha256, () => sourceOf(artefact, version, sources, fetching), version, sources)
+}
+
+/** The one that a person or the operating system has put on this machine. */
+export const ownProgram = async (
+  version: string | null,
+  sources: ProgramSources,
+): Promise<InstalledProgram> => verified(await localProgram(sources), version, sources)
+
+/** Copies it beside muster's other downloads, unless it is there. @param fetch returns a file's path */
+export async function placeProgram(
+  sha256: string,
+  fetch: () => Promise<string>,
+  version: string | null,
+  sources: ProgramSources,
+): Promise<InstalledProgram> {
+  const { kind } = sources.paths.program
+  const path = join(dirname(sources.paths.binary), fetchedName(kind, sha256))
+  if ((await sources.checksums.sha256(path)) !== sha256) {
+    const source = await fetch()
     await replaceFile(source, path, 0o755)
     const found = await sources.checksums.sha256(path)
-    if (found !== artefact.sha256) throw wrongChecksum(kind, source, found ?? 'of nothing', artefact.sha256)
+    if (found !== sha256) throw wrongChecksum(kind, source, found ?? 'of nothing', sha256)
   }
   return verified(path, version, sources)
 }
 
-/** Given earlier, or now. */
-async function fromServers(
+export async function fetchedEarlier(
+  version: string | null,
+  sources: ProgramSources,
+): Promise<InstalledProgram | null> {
+  const directory = dirname(sources.paths.binary)
+  const before = (await readdir(directory).catch(() => [])).filter((name) => FETCHED.test(name))
+  for (const name of before) {
+    const found = await verified(join(directory, name), version, sources).catch(() => null)
+    if (found !== null) return found
+  }
+  return null
+}
+
+export async function fromServers(
   request: ProgramRequest,
   sources: ProgramSources,
   { signal, onProblem }: FetchOptions,
@@ -102,11 +144,6 @@ async function fromServers(
   const { paths, store, checksums, ask } = sources
   const { kind, version } = request
   const directory = dirname(paths.binary)
-  const before = (await readdir(directory).catch(() => [])).filter((name) => FETCHED.test(name))
-  for (const name of before) {
-    const found = await verified(join(directory, name), version, sources).catch(() => null)
-    if (found !== null) return found
-  }
   const given = ask === undefined || store === null ? null : await ask(request, signal)
   if (given === null || store === null) return null
   const { sha256 } = given

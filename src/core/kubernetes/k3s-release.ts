@@ -1,0 +1,41 @@
+/** The official releases of k3s: where they are, and which one a cluster gets if nobody chooses. */
+import type { KubernetesSettings } from './settings.ts'
+
+export type ReleaseArchitecture = KubernetesSettings['artefacts'][number]['arch']
+
+export interface ReleaseSource {
+  /** It has `VERSION/FILE` below it. Null if a person has switched these downloads off. */
+  readonly address: string | null
+  readonly tested: {
+    readonly version: string
+    readonly sha256: Readonly<Partial<Record<ReleaseArchitecture, string>>>
+  }
+}
+
+/** The checksums are those of the release's `sha256sum-amd64.txt` and `sha256sum-arm64.txt`. */
+export const OFFICIAL_K3S: ReleaseSource = {
+  address: 'https://github.com/k3s-io/k3s/releases/download',
+  tested: {
+    version: 'v1.36.3+k3s1',
+    sha256: {
+      amd64: '2f98a9f8fe5782479ee2d54e70a1b10a7f6fd4cae8d38ed3098452dc6eed76b5',
+      arm64: 'c9a209103f480f163b7c6a56f00862b4481927b284dc29a3716bb70d886691a8',
+    },
+  },
+}
+
+/** The binary's name in a release and in its lists of checksums. */
+export const K3S_FILES: Readonly<Record<ReleaseArchitecture, string>> = {
+  amd64: 'k3s',
+  arm64: 'k3s-arm64',
+  arm: 'k3s-armhf',
+}
+
+export const releaseUrl = ({ address }: ReleaseSource, version: string, file: string): string | null =>
+  address === null ? null : `${address}/${encodeURIComponent(version)}/${file}`
+
+export const pinnedChecksum = (
+  { tested }: ReleaseSource,
+  version: string,
+  arch: ReleaseArchitecture,
+): string | null => (version === tested.version ? (tested.sha256[arch] ?? null) : null)

@@ -1,0 +1,49 @@
+/** Problems of a machine that gets k3s from the official release. */
+import { K3S_FILES, type ReleaseArchitecture } from '../../../../core/kubernetes/k3s-release.ts'
+import type { ContentError } from '../../../downloads/errors.ts'
+import { OriginError } from '../../../downloads/origin.ts'
+import { DatastoreError, failure } from '../../datastore-problems.ts'
+
+const onItsWay = (message: string): DatastoreError =>
+  new DatastoreError({
+    code: 'k3s.on-its-way',
+    severity: 'info',
+    message,
+    hint: 'muster continues by itself',
+  })
+
+export const seekingProgram = (): DatastoreError =>
+  onItsWay('this machine needs k3s, and asks the others which one they have')
+
+export const downloading = (version: string): DatastoreError =>
+  onItsWay(`this machine downloads k3s ${version}`)
+
+export const onlyAgentHas = (name: string, version: string): DatastoreError =>
+  failure(
+    'k3s.no-binary',
+    `no server has k3s. The agent ${name} has ${version}, so muster downloads no other release, but only servers may give programs to other machines`,
+    `put that binary on one server as /usr/local/bin/k3s, or let muster download it: \`muster config set distribution.version ${version}\``,
+  )
+
+/** @param lack why the machine's own binary will not do; the problem keeps its code */
+export function downloadFails(
+  { problem }: DatastoreError,
+  version: string,
+  arch: ReleaseArchitecture,
+  fault: ContentError,
+): DatastoreError {
+  const lack = problem.code === 'k3s.no-binary' ? 'k3s is not installed on this machine' : problem.message
+  const message = `${lack}, and its download fails: ${fault.message}`
+  return new DatastoreError({ ...problem, message, hint: cureOf(fault, version, arch) })
+}
+
+function cureOf({ code, hint, cause }: ContentError, version: string, arch: ReleaseArchitecture): string {
+  if (code === 'MUSTER_E_CONTENT_FILE' || code === 'MUSTER_E_CONTENT_SPACE') return hint
+  const byHand = `put the binary ${K3S_FILES[arch]} of release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues by itself`
+  if (code === 'MUSTER_E_CONTENT_NOBODY') return byHand
+  if (code === 'MUSTER_E_CONTENT_CHECKSUM')
+    return `muster uses nothing of it. Check whether a login page, a proxy or a mirror answers in the release’s place; or ${byHand}`
+  if (cause instanceof OriginError && cause.status === 404)
+    return `that address has no such release for ${arch}: choose another with \`muster k3s upgrade VERSION\`; or ${byHand}`
+  return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster); or ${byHand}`
+}

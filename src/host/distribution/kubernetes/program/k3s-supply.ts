@@ -1,0 +1,275 @@
+/**
+ * Gets k3s for a machine that lacks it, where the settings name no download.
+ *
+ *     which version   the settings' → what it ran → the datastore's members' → any server's → the tested release
+ *     from where      an earlier download → a server that has it → the official release
+ *
+ * Only servers are believed. A choice from before the datastore exists is made again afterwards, so that
+ * machines whose musters were tested with different releases still run one version.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { HostProblem } from '../../../../core/base/problem.ts'
+import type { ReleaseSource } from '../../../../core/kubernetes/k3s-release.ts'
+import { type KubernetesSettings, k3sVersion } from '../../../../core/kubernetes/settings.ts'
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { ReleaseFile } from '../../../downloads/k3s-release.ts'
+import type { OriginOptions } from '../../../downloads/origin.ts'
+import { DatastoreError } from '../../datastore-problems.ts'
+import { downloadFails, downloading, onlyAgentHas, seekingProgram } from '../problems/release-problems.ts'
+import { readStarted } from '../start/last-start.ts'
+import { readDefaultVersion, writeDefaultVersion } from './default-version.ts'
+import { type Architecture, ownArchitecture } from './elf.ts'
+import type { ArtefactStore, FetchOptions } from './fetch.ts'
+import { type AskHoldings, type Holder, type Holding, type HoldingRequest, NO_HOLDING } from './holdings.ts'
+import {
+  fetchedEarlier,
+  fromServers,
+  type InstalledProgram,
+  ownProgram,
+  type ProgramSources,
+  placeProgram,
+} from './program.ts'
+import { ReleaseDownloads } from './release-downloads.ts'
+
+export interface SupplyOptions {
+  readonly source: ReleaseSource
+  readonly origin: OriginOptions
+  readonly askHoldings: AskHoldings
+  /** In bundles that were loaded on this machine, the newest first. */
+  bundled(): readonly { readonly version: string; readonly arch: string | null; readonly sha256: string }[]
+}
+
+/** For machines that do not tell what they have. They all get the plan within seconds. */
+const SILENCE_MS = 30_000
+/** An attempt waits this long for its download. Then it ends, and the next one looks around again. */
+const ATTEMPT_MS = 2_000
+/** Many machines may ask at once, and each look runs the binary. */
+const OWN_MS = 2_000
+
+/** The settings' version; null if they name none. */
+type Named = string | null
+
+interface Search {
+  /** Of the download that it has begun. */
+  version: string | null
+  /** Monotonic milliseconds; null while it waits for nobody. */
+  waitsSince: number | null
+}
+
+export class K3sSupply {
+  readonly #options: SupplyOptions
+  readonly #sources: ProgramSources & { readonly store: ArtefactStore }
+  readonly #order: () => KubernetesOrder | null
+  readonly #downloads: ReleaseDownloads
+  readonly #searches = new Map<Named, Search>()
+  readonly #found = new Map<Named, { readonly version: string; readonly sha256: string }>()
+  #own: { readonly at: number; readonly version: Promise<string | null> } | null = null
+  #choseEarly = false
+
+  constructor(
+    options: SupplyOptions,
+    sources: ProgramSources & { readonly store: ArtefactStore },
+    order: () => KubernetesOrder | null,
+  ) {
+    this.#options = options
+    this.#sources = sources
+    this.#order = order
+    this.#downloads = new ReleaseDownloads(options.source, options.origin, sources.store)
+  }
+
+  /**
+   * One attempt, which a download outlasts.
+   * @param lack why this machine's own binary will not do
+   * @throws DatastoreError also while all is well, and the file is on its way
+   */
+  async find(named: Named, arch: Architecture, lack: unknown, how: FetchOptions): Promise<InstalledProgram> {
+    const order = this.#order()
+    if (order === null || !(lack instanceof DatastoreError)) throw lack
+    const search = this.#searches.get(named) ?? { version: null, waitsSince: null }
+    this.#searches.set(named, search)
+    if (named === null && order.clusterId === null) this.#choseEarly = true
+    const version = named ?? (await this.#defaultVersion(order, arch, search, how.signal))
+    how.signal.throwIfAborted()
+    if (version === null) throw hasWaited(search) ? lack : seekingProgram()
+    if (search.version !== version) this.#endDownload(search, arch)
+    const program =
+      (await fetchedEarlier(version, this.#sources)) ??
+      (await this.#get({ version, arch }, search, lack, how))
+    const { checksums, store, paths } = this.#sources
+    const sha256 = await checksums.sha256(program.path)
+    how.signal.throwIfAborted()
+    if (named === null && order.clusterId !== null) await writeDefaultVersion(paths.state, version)
+    if (sha256 !== null) {
+      this.#found.set(named, { version, sha256 })
+      // Machines without internet may depend on this copy. If it fails, they say so themselves.
+      void store.offer(sha256, program.path).catch(() => undefined)
+    }
+    this.#endDownload(search, arch)
+    this.#searches.delete(named)
+    return program
+  }
+
+  /** True once, when the datastore has come to exist since a version was chosen. */
+  mustChooseAgain({ clusterId }: KubernetesOrder): boolean {
+    if (!this.#choseEarly || clusterId === null) return false
+    this.#choseEarly = false
+    return true
+  }
+
+  /** SHA-256 of the program that it has found for these settings. */
+  checksumFor({ version, artefacts }: KubernetesSettings): string | null {
+    return artefacts.length > 0 ? null : (this.#found.get(version)?.sha256 ?? null)
+  }
+
+  /** Files that must stay on this disk. */
+  kept({ settings, prepare }: KubernetesOrder): string[] {
+    const found = [settings, prepare.settings].flatMap((each) => this.checksumFor(each) ?? [])
+    return [...found, ...this.#downloads.checksums()]
+  }
+
+  /** For another machine. */
+  async holding({ arch, version, isStuck }: HoldingRequest): Promise<Holding> {
+    const order = this.#order()
+    const own = await this.#ownVersion()
+    const chose = this.#searches.get(null)?.version ?? this.#found.get(null)?.version ?? null
+    const standing = this.#standingVersion(order, own)
+    if (version === null) return { ...NO_HOLDING, has: standing, chose }
+    if (order?.role !== 'server') return NO_HOLDING
+    const file = { version, arch }
+    const named = [order.settings.version, order.prepare.settings.version]
+    const bundled = this.#bundledChecksum(file)
+    if (arch === ownArchitecture()) {
+      const isHere = own === version || named.some((each) => this.#found.get(each)?.version === version)
+      const sha256 = this.#downloads.peek(file)?.sha256 ?? bundled
+      return { ...NO_HOLDING, has: isHere ? version : null, sha256 }
+    }
+    // No member can make a server download anything but the cluster's own release.
+    const isOfCluster = [...named, standing, chose].includes(version) && k3sVersion(version) !== null
+    const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
+    return { ...NO_HOLDING, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
+  }
+
+  stop(): void {
+    this.#downloads.stop()
+  }
+
+  // --- which version ---
+
+  /** Null while that is not known. */
+  async #defaultVersion(
+    order: KubernetesOrder,
+    arch: Architecture,
+    search: Search,
+    signal: AbortSignal,
+  ): Promise<string | null> {
+    const { state } = this.#sources.paths
+    const noted = readDefaultVersion(state)
+    if (noted !== null) return noted
+    // It must start again while all others are off, also if it got its k3s before there were such notes.
+    const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
+    if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
+    const founds = order.clusterId === null && order.role === 'server'
+    const request = { arch, version: null, isStuck: false }
+    const others = await this.#options.askHoldings(request, founds ? 'members' : 'servers', signal)
+    const servers = others.filter(({ isServer }) => isServer)
+    const standing = this.#standingVersion(order, null)
+    if (order.clusterId !== null) {
+      const isMember = (id: string): boolean => order.members.some((member) => member.id === id)
+      const running = firstTold(
+        servers.filter(({ id }) => isMember(id)),
+        'has',
+      )
+      return running ?? (isMember(order.self.id) ? standing : null)
+    }
+    if (!founds) return firstTold(servers, 'has') ?? firstTold(servers, 'chose')
+    return firstTold(servers, 'has') ?? standing ?? this.#testedVersion(others, search)
+  }
+
+  /** For a new cluster whose servers have no k3s, as far as they have told. */
+  #testedVersion(others: readonly Holder[], search: Search): string | null {
+    const { version } = this.#options.source.tested
+    // A person who has put another k3s there does not want this one, and no cluster can go back later.
+    for (const { name, holding } of others)
+      if (holding?.has != null && holding.has !== version) throw onlyAgentHas(name, holding.has)
+    return search.version !== null || haveAllTold(others) || hasWaited(search) ? version : null
+  }
+
+  /** What this machine runs, or would run, while the settings name no version. */
+  #standingVersion(order: KubernetesOrder | null, own: string | null): string | null {
+    const { state } = this.#sources.paths
+    const ran = readStarted(state)?.k3s ?? null
+    // A person may have replaced the binary, which counts from the next start on.
+    if (own !== null) return order?.version === null ? (ran ?? own) : own
+    return readDefaultVersion(state) ?? ran ?? this.#options.bundled()[0]?.version ?? null
+  }
+
+  #ownVersion(): Promise<string | null> {
+    const now = performance.now()
+    if (this.#own === null || now - this.#own.at >= OWN_MS) {
+      const version = ownProgram(null, this.#sources).then(
+        (program) => program.version,
+        () => null,
+      )
+      this.#own = { at: now, version }
+    }
+    return this.#own.version
+  }
+
+  // --- from where ---
+
+  async #get(
+    file: ReleaseFile,
+    search: Search,
+    lack: DatastoreError,
+    how: FetchOptions,
+  ): Promise<InstalledProgram> {
+    const { version, arch } = file
+    const isStuck = this.#downloads.peek(file)?.fault != null
+    const servers = await this.#options.askHoldings({ ...file, isStuck }, 'servers', how.signal)
+    const isOnServer = firstTold(servers, 'has') !== null
+    const given = isOnServer ? await fromServers({ kind: 'k3s', ...file }, this.#sources, how) : null
+    if (given !== null) return given
+    if (!mayDownload(lack.problem, this.#sources.local) || k3sVersion(version) === null) throw lack
+    if (search.version === null && (isOnServer || !haveAllTold(servers))) {
+      if (!hasWaited(search)) throw seekingProgram()
+      if (isOnServer) throw lack
+    }
+    how.signal.throwIfAborted()
+    search.version = version
+    const download = this.#downloads.want(file, this.#bundledChecksum(file) ?? firstTold(servers, 'sha256'))
+    await Promise.race([download.ended, sleep(ATTEMPT_MS, undefined, { ref: false })])
+    const { path, sha256, fault } = download
+    if (path !== null && sha256 !== null)
+      return placeProgram(sha256, async () => path, version, this.#sources)
+    throw fault === null ? downloading(version) : downloadFails(lack, version, arch, fault)
+  }
+
+  #bundledChecksum({ version, arch }: ReleaseFile): string | null {
+    return (
+      this.#options.bundled().find((each) => each.version === version && each.arch === arch)?.sha256 ?? null
+    )
+  }
+
+  #endDownload(search: Search, arch: Architecture): void {
+    if (search.version === null) return
+    this.#downloads.drop({ version: search.version, arch })
+    search.version = null
+    search.waitsSince = null
+  }
+}
+
+/** A binary that is broken, or missing where `distribution.bin` names it, is for a person to mend. */
+export const mayDownload = ({ code }: HostProblem, bin: string | null): boolean =>
+  code === 'k3s.wrong-version' || (code === 'k3s.no-binary' && bin === null)
+
+const firstTold = (holders: readonly Holder[], key: keyof Holding): string | null =>
+  holders.map(({ holding }) => holding?.[key] ?? null).find((told) => told !== null) ?? null
+
+const haveAllTold = (holders: readonly Holder[]): boolean => holders.every(({ holding }) => holding !== null)
+
+/** Begins the wait, if none has begun. */
+function hasWaited(search: Search): boolean {
+  const now = performance.now()
+  search.waitsSince ??= now
+  return now - search.waitsSince >= SILENCE_MS
+}

@@ -1,0 +1,66 @@
+/** Finds address and checksum of the binary in a release of k3s. */
+import type { Artefact } from '../../core/file-sources.ts'
+import {
+  K3S_FILES,
+  pinnedChecksum,
+  type ReleaseArchitecture,
+  type ReleaseSource,
+  releaseUrl,
+} from '../../core/kubernetes/k3s-release.ts'
+import { asError } from '../base/as-error.ts'
+import { checksumIn } from '../base/files/checksum-list.ts'
+import { ContentError } from './errors.ts'
+import { fetchText } from './fetch-text.ts'
+import { type OriginOptions, originContentError, redactedUrl } from './origin.ts'
+
+export interface ReleaseFile {
+  readonly version: string
+  readonly arch: ReleaseArchitecture
+}
+
+export const releaseArtefact = (
+  source: ReleaseSource,
+  { version, arch }: ReleaseFile,
+  sha256: string,
+): Artefact => ({
+  name: `k3s ${version}`,
+  url: releaseUrl(source, version, K3S_FILES[arch]),
+  sha256,
+  size: null,
+})
+
+/** A list has some hundred bytes, so a server that takes longer is as good as none. */
+const LIST_MS = 60_000
+
+/**
+ * The pinned checksum, else the one in the release's own list. Only TLS vouches for that list.
+ * @throws ContentError
+ */
+export async function releaseChecksum(
+  source: ReleaseSource,
+  { version, arch }: ReleaseFile,
+  origin: OriginOptions,
+  signal: AbortSignal,
+): Promise<string> {
+  const pinned = pinnedChecksum(source, version, arch)
+  if (pinned !== null) return pinned
+  const name = `the checksum of k3s ${version}`
+  const url = releaseUrl(source, version, `sha256sum-${arch}.txt`)
+  if (url === null)
+    throw new ContentError(
+      'MUSTER_E_CONTENT_NOBODY',
+      `cannot get ${name}, because MUSTER_K3S_MIRROR is off`,
+      'remove that variable, or name a mirror in it',
+    )
+  const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS)])
+  const list = await fetchText(url, { ...origin, staysSecure: true }, limit).catch((error: unknown) => {
+    throw originContentError(name, url, asError(asError(error).cause))
+  })
+  const found = checksumIn(list, K3S_FILES[arch])
+  if ('sha256' in found) return found.sha256
+  throw new ContentError(
+    'MUSTER_E_CONTENT_CHECKSUM',
+    `cannot get ${name}: ${redactedUrl(url)} ${found.fault} for ${K3S_FILES[arch]}`,
+    'check whether a login page or a proxy answers at that address',
+  )
+}

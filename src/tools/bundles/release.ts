@@ -1,0 +1,28 @@
+/** Names the official release of k3s in settings that name no download, so that a bundle gets it. */
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { ReleaseArchitecture, ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
+import { releaseArtefact, releaseChecksum } from '../../host/downloads/k3s-release.ts'
+import type { OriginOptions } from '../../host/downloads/origin.ts'
+
+/** The computer that makes a bundle says nothing about the machines of the site. */
+const USUAL: readonly ReleaseArchitecture[] = ['amd64', 'arm64']
+
+/** @param architectures empty: the usual ones. @throws ContentError */
+export async function withRelease(
+  settings: ClusterSettings,
+  architectures: readonly ReleaseArchitecture[],
+  source: ReleaseSource,
+  origin: OriginOptions,
+  signal: AbortSignal,
+): Promise<ClusterSettings> {
+  const { k3s } = settings
+  if (k3s === null || k3s.artefacts.length > 0) return settings
+  const version = k3s.version ?? source.tested.version
+  const artefacts = await Promise.all(
+    (architectures.length > 0 ? architectures : USUAL).map(async (arch) => {
+      const sha256 = await releaseChecksum(source, { version, arch }, origin, signal)
+      return { arch, sha256, url: releaseArtefact(source, { version, arch }, sha256).url }
+    }),
+  )
+  return { ...settings, k3s: { ...k3s, version, artefacts } }
+}

@@ -1,0 +1,37 @@
+import { readFileSync } from 'node:fs'
+import { expect, it } from 'vitest'
+import type { ConfigFault } from '../../src/config/config-error.ts'
+import { readReleaseSource } from '../../src/config/k3s-release.ts'
+import { OFFICIAL_K3S, releaseUrl } from '../../src/core/kubernetes/k3s-release.ts'
+
+function read(env: Record<string, string>) {
+  const faults: ConfigFault[] = []
+  return { ...readReleaseSource(env, faults), refused: faults.map(({ key }) => key) }
+}
+
+it('without variables, or with empty ones, k3s comes from its official release, which the manual names', () => {
+  expect(read({ MUSTER_K3S_MIRROR: '', MUSTER_K3S_TESTED: ' ' })).toEqual({ ...OFFICIAL_K3S, refused: [] })
+  expect(releaseUrl(read({}), 'v1.36.3+k3s1', 'k3s-arm64')).toBe(
+    'https://github.com/k3s-io/k3s/releases/download/v1.36.3%2Bk3s1/k3s-arm64',
+  )
+  const manual = readFileSync(`${import.meta.dirname}/../../docs/kubernetes.md`, 'utf8')
+  expect(manual).toContain(`**${OFFICIAL_K3S.tested.version}**`)
+})
+
+it('a mirror changes the address, but not the checksums', () => {
+  expect(read({ MUSTER_K3S_MIRROR: 'https://mirror.example/k3s/' })).toEqual({
+    address: 'https://mirror.example/k3s',
+    tested: OFFICIAL_K3S.tested,
+    refused: [],
+  })
+  expect(read({ MUSTER_K3S_MIRROR: 'off' })).toMatchObject({ address: null, refused: [] })
+})
+
+it.each([
+  ['MUSTER_K3S_MIRROR', 'mirror.example'],
+  ['MUSTER_K3S_MIRROR', 'https://mirror.example/?key=1'],
+  ['MUSTER_K3S_TESTED', '1.36'],
+  ['MUSTER_K3S_TESTED', 'v1.36.3+k3s1 amd64=abc'],
+])('refuses %s=%s', (name, value) => {
+  expect(read({ [name]: value }).refused).toEqual([name])
+})

@@ -1,0 +1,384 @@
+/** Machines in this process, with real content stores that reach each other, and a mirror on loopback. */
+import { chmodSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import type { HostProblem } from '../../../../../src/core/base/problem.ts'
+import { K3S_FILES } from '../../../../../src/core/kubernetes/k3s-release.ts'
+import type { KubernetesOrder } from '../../../../../src/core/plan/orders.ts'
+import { problemOf } from '../../../../../src/host/distribution/datastore-problems.ts'
+import {
+  type Architecture,
+  ownArchitecture,
+} from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+import { ChecksumCache } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
+import {
+  K3sSupply,
+  type SupplyOptions,
+} from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
+import {
+  findProgram,
+  type InstalledProgram,
+  type ProgramSources,
+} from '../../../../../src/host/distribution/kubernetes/program/program.ts'
+import { writeStarted } from '../../../../../src/host/distribution/kubernetes/start/last-start.ts'
+import { makeNodes, type Nodes, sha256, type TestOrigin } from '../../../downloads/nodes.ts'
+import { CA_HASH, k3sOrder, member, pathsIn } from '../../k3s/fixtures.ts'
+
+const ARCH = ownArchitecture() ?? 'amd64'
+const OTHER_ARCH: Architecture = ARCH === 'arm64' ? 'amd64' : 'arm64'
+const [OLDER, TESTED, LATER] = ['v1.35.7+k3s1', 'v1.36.3+k3s1', 'v1.37.1+k3s1']
+const PORTAL = Buffer.from('<html>Please accept the terms of this hotel’s network</html>')
+
+const binary = (version: string, arch = ARCH): Buffer =>
+  Buffer.from(`#!/bin/sh\necho 'k3s version ${version} (0123)'\n# ${arch.repeat(20_000)}\n`)
+
+let nodes: Nodes
+let mirror: TestOrigin
+let files: Map<string, Buffer>
+/** Paths that the mirror has answered with a file. */
+let served: string[]
+let machines: Machine[]
+
+beforeEach(async () => {
+  nodes = makeNodes()
+  files = new Map()
+  served = []
+  machines = []
+  for (const version of [OLDER, TESTED, LATER])
+    for (const arch of [ARCH, OTHER_ARCH]) {
+      const list = `${'0'.repeat(64)}  k3s-airgap-images-${arch}.tar\n${sha256(binary(version, arch))}  ${K3S_FILES[arch]}\n`
+      files.set(`${version}/${K3S_FILES[arch]}`, binary(version, arch))
+      files.set(`${version}/sha256sum-${arch}.txt`, Buffer.from(list))
+    }
+  mirror = await nodes.origin(Buffer.alloc(0))
+  mirror.behaviour = ({ url = '' }, response) => {
+    const [, way, ...rest] = decodeURIComponent(url).split('/')
+    const bytes = way === 'open' ? files.get(rest.join('/')) : undefined
+    if (bytes !== undefined) served.push(rest.join('/'))
+    response.writeHead(bytes !== undefined ? 200 : way === 'open' ? 404 : 403).end(bytes)
+    return true
+  }
+})
+afterEach(async () => {
+  vi.restoreAllMocks()
+  for (const { supply } of machines) supply.stop()
+  await nodes.end()
+})
+
+function skip(ms: number): void {
+  const now = performance.now() + ms
+  vi.restoreAllMocks()
+  const ahead = now - performance.now()
+  const real = performance.now.bind(performance)
+  vi.spyOn(performance, 'now').mockImplementation(() => real() + ahead)
+}
+
+interface Traits {
+  readonly role?: 'server' | 'agent'
+  readonly tested?: string
+  readonly isOffline?: boolean
+  readonly own?: string
+  readonly bin?: string
+  /** Of an earlier daemon on the same machine. */
+  readonly root?: string
+}
+
+interface Machine {
+  readonly root: string
+  readonly supply: K3sSupply
+  readonly sources: ProgramSources
+  readonly bundled: ReturnType<SupplyOptions['bundled']>[number][]
+  order: KubernetesOrder
+  isSilent: boolean
+  program: InstalledProgram | null
+}
+
+function put({ root }: Pick<Machine, 'root'>, bytes: Buffer): void {
+  const path = join(root, 'path/k3s')
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, bytes)
+  chmodSync(path, 0o755)
+}
+
+async function machine(name: string, traits: Traits = {}): Promise<Machine> {
+  const { role = 'server', tested = TESTED, isOffline = false, own, bin = null } = traits
+  const root = traits.root ?? (await nodes.directory())
+  if (own !== undefined) put({ root }, binary(own))
+  const { content } = await nodes.start()
+  const others = (): Machine[] => machines.filter((other) => other !== made)
+  const plain = {
+    paths: pathsIn(root),
+    local: bin,
+    store: content,
+    checksums: new ChecksumCache(),
+    path: join(root, 'path'),
+    ask: async ({ version }) => {
+      const giver = others().find(
+        ({ order, program }) => order.role === 'server' && program?.version === version,
+      )
+      if (giver?.program == null) return null
+      const offer = { version: giver.program.version, sha256: sha256(binary(giver.program.version)) }
+      await giver.sources.store?.offer(offer.sha256, giver.program.path)
+      return offer
+    },
+  } satisfies ProgramSources
+  const options: SupplyOptions = {
+    source: {
+      address: new URL(isOffline ? '/blocked' : '/open', mirror.url).href,
+      tested: { version: tested, sha256: { [ARCH]: sha256(binary(tested)) } },
+    },
+    origin: { caFile: null, env: {} },
+    bundled: () => made.bundled,
+    askHoldings: (request, whom) =>
+      Promise.all(
+        others()
+          .filter(({ order }) => whom === 'members' || order.role === 'server')
+          .map(async ({ order, supply, isSilent }) => ({
+            id: order.self.id,
+            name: order.self.name,
+            isServer: order.role === 'server',
+            holding: isSilent ? null : await supply.holding(request),
+          })),
+      ),
+  }
+  const supply = new K3sSupply(options, plain, () => made.order)
+  const made: Machine = {
+    root,
+    supply,
+    sources: { ...plain, supply: supply.find.bind(supply) },
+    bundled: [],
+    order: k3sOrder({ role, action: 'stop', self: member(name, '10.86.0.9') }),
+    isSilent: false,
+    program: null,
+  }
+  machines.push(made)
+  return made
+}
+
+/** One attempt. @returns the version that it found, or its problem */
+async function attempt(one: Machine, version: string | null = null): Promise<string | HostProblem> {
+  const how = { signal: new AbortController().signal, onProblem: () => undefined }
+  try {
+    one.program = await findProgram({ version, artefacts: [] }, one.sources, how)
+    return one.program.version
+  } catch (error) {
+    return problemOf(error, one.root)
+  }
+}
+
+const gets = (one: Machine, found: string, named: string | null = null): Promise<void> =>
+  expect.poll(() => attempt(one, named)).toBe(found)
+
+const reports = (one: Machine, message: RegExp, hint: RegExp, named: string | null = null): Promise<void> =>
+  expect
+    .poll(() => attempt(one, named))
+    .toMatchObject({
+      severity: 'error',
+      message: expect.stringMatching(message),
+      hint: expect.stringMatching(hint),
+    })
+
+function name(version: string): void {
+  for (const each of machines) {
+    const settings = { ...each.order.settings, version }
+    each.order = { ...each.order, settings, version, prepare: { revision: 2, settings } }
+  }
+}
+
+/** It has started its k3s, and made the datastore. */
+async function found(first: Machine): Promise<void> {
+  const k3s = first.program?.version ?? ''
+  mkdirSync(first.sources.paths.state, { recursive: true })
+  const started = { role: 'server', name: 'a', revision: 1, digest: CA_HASH, target: null } as const
+  await writeStarted(first.sources.paths.state, { ...started, k3s, artefacts: [], before: [] })
+  for (const each of machines) each.order = { ...each.order, clusterId: CA_HASH, members: [first.order.self] }
+  first.order = { ...first.order, action: 'run' }
+}
+
+const PROGRAM = `${TESTED}/${K3S_FILES[ARCH]}`
+
+describe('a new cluster', () => {
+  it('gets the tested release once, also if only an agent has internet', async () => {
+    await machine('a', { isOffline: true })
+    await machine('b', { isOffline: true })
+    await machine('c', { role: 'agent', tested: TESTED })
+    await Promise.all(machines.map((each) => gets(each, TESTED)))
+    expect(served).toEqual([PROGRAM])
+  })
+
+  it('gets the release that its settings name, by the checksum that the one server with internet has read', async () => {
+    await machine('a', { isOffline: true })
+    await machine('b')
+    await machine('c', { role: 'agent', isOffline: true })
+    name(LATER)
+    await Promise.all(machines.map((each) => gets(each, LATER, LATER)))
+    expect(served).toEqual([`${LATER}/sha256sum-${ARCH}.txt`, `${LATER}/${K3S_FILES[ARCH]}`])
+  })
+
+  it('downloads nothing if a server has k3s, even before that server has looked for it', async () => {
+    const [a, b] = [await machine('a'), await machine('b', { own: OLDER })]
+    expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way', severity: 'info' })
+    await gets(b, OLDER)
+    await gets(a, OLDER)
+    expect(mirror.requests).toEqual([])
+  })
+
+  it('waits for a silent server, but not for ever', async () => {
+    const a = await machine('a')
+    ;(await machine('b')).isSilent = true
+    expect(await attempt(a)).toMatchObject({ code: 'k3s.on-its-way' })
+    expect(mirror.requests).toEqual([])
+    skip(30_000)
+    await gets(a, TESTED)
+  })
+
+  it('stops if only an agent has k3s, until a person names its version', async () => {
+    const a = await machine('a')
+    await machine('b', { role: 'agent', own: OLDER })
+    await reports(a, /agent b has v1\.35\.7/, /muster config set distribution\.version v1\.35\.7/)
+    expect(mirror.requests).toEqual([])
+    name(OLDER)
+    await gets(a, OLDER, OLDER)
+  })
+
+  it('runs one version, though its musters were tested with different ones', async () => {
+    const [a, b] = [await machine('a'), await machine('b', { tested: LATER })]
+    await Promise.all([gets(a, TESTED), gets(b, LATER)])
+    await found(a)
+    expect([b.supply.mustChooseAgain(b.order), b.supply.mustChooseAgain(b.order)]).toEqual([true, false])
+    await gets(b, TESTED)
+  })
+})
+
+describe('a cluster that runs', () => {
+  it('gives a machine with a later muster its own version, and none while no server tells', async () => {
+    const [a, b] = [await machine('a', { own: OLDER }), await machine('b', { role: 'agent', tested: LATER })]
+    await gets(a, OLDER)
+    await found(a)
+    a.isSilent = true
+    await attempt(b)
+    skip(30_000)
+    expect(await attempt(b)).toMatchObject({ code: 'k3s.no-binary' })
+    a.isSilent = false
+    await gets(b, OLDER)
+    expect(mirror.requests).toEqual([])
+  })
+
+  it('stays with its version when muster is updated, and returns to it after an upgrade', async () => {
+    const a = await machine('a')
+    await gets(a, TESTED)
+    await found(a)
+    await gets(a, TESTED)
+    await gets(a, LATER, LATER)
+    await found(a)
+    machines.pop()?.supply.stop()
+    const again = await machine('a', { root: a.root, tested: LATER, isOffline: true })
+    again.order = a.order
+    expect(await attempt(again)).toBe(TESTED)
+  })
+
+  it('keeps the k3s that the previous muster got from a server, while all others are off', async () => {
+    const a = await machine('a', { role: 'agent' })
+    await gets(a, OLDER, OLDER)
+    await found(a)
+    a.order = { ...a.order, members: [member('off', '10.86.0.1')] }
+    expect(await attempt(a)).toBe(OLDER)
+  })
+
+  it('has a server download its release, and no other, for a machine of another architecture', async () => {
+    const a = await machine('a', { own: OLDER })
+    await gets(a, OLDER)
+    await found(a)
+    const ask = (version: string, isStuck: boolean) =>
+      a.supply.holding({ arch: OTHER_ARCH, version, isStuck })
+    await ask(OLDER, false)
+    await ask(LATER, true)
+    expect(a.supply.kept(a.order)).toEqual([])
+    const wanted = sha256(binary(OLDER, OTHER_ARCH))
+    await expect.poll(() => ask(OLDER, true)).toEqual({ has: null, chose: null, sha256: wanted })
+    await expect.poll(() => a.sources.store?.find(wanted)).not.toBeNull()
+    expect(a.supply.kept(a.order)).toEqual([wanted])
+    expect(served).toEqual([`${OLDER}/sha256sum-${OTHER_ARCH}.txt`, `${OLDER}/${K3S_FILES[OTHER_ARCH]}`])
+  })
+})
+
+describe('without internet', () => {
+  const CURES = /access to the internet .* on one \w+ server as \/usr\/local\/bin\/k3s, or load a bundle/
+
+  it('the status says what to do, and a binary on one server ends that', async () => {
+    const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
+    await reports(a, /k3s is not installed .* cannot get k3s v1\.36\.3\+k3s1 from http/, CURES)
+    put(b, binary(OLDER))
+    await gets(b, OLDER)
+    await gets(a, OLDER)
+  })
+
+  it('a bundle on one server ends it, too, whichever release it has', async () => {
+    const [a, b] = [await machine('a', { isOffline: true }), await machine('b', { isOffline: true })]
+    await reports(a, /cannot get k3s/, CURES)
+    await b.sources.store?.offer(sha256(binary(LATER)), await nodes.file(binary(LATER)))
+    b.bundled.push({ version: LATER, arch: ARCH, sha256: sha256(binary(LATER)) })
+    await Promise.all([gets(a, LATER), gets(b, LATER)])
+  })
+})
+
+describe('a download', () => {
+  it('of a version that does not exist says so, and goes on once it does', async () => {
+    const a = await machine('a', { own: OLDER })
+    const list = `${LATER}/sha256sum-${ARCH}.txt`
+    const kept = files.get(list) ?? PORTAL
+    files.delete(list)
+    await reports(
+      a,
+      /is k3s v1\.35\.7.* HTTP status 404/,
+      /no such release .* `muster k3s upgrade VERSION`/,
+      LATER,
+    )
+    files.set(list, kept)
+    skip(30_000)
+    await gets(a, LATER, LATER)
+  })
+
+  it('takes no login page for a list of checksums', async () => {
+    files.set(`${LATER}/sha256sum-${ARCH}.txt`, PORTAL)
+    await reports(await machine('a'), /sha256sum-\w+\.txt has no line for k3s/, /login page/, LATER)
+  })
+
+  it.each([
+    ['a login page', PORTAL],
+    ['half of the file', binary(TESTED).subarray(0, 50_000)],
+  ])('does not run %s, even if the list beside it agrees', async (_what, bytes) => {
+    files.set(PROGRAM, bytes)
+    files.set(`${TESTED}/sha256sum-${ARCH}.txt`, Buffer.from(`${sha256(bytes)}  ${K3S_FILES[ARCH]}\n`))
+    const a = await machine('a')
+    await reports(a, new RegExp(`has the SHA-256 ${sha256(bytes)}`), /uses nothing of it/)
+    files.set(PROGRAM, binary(TESTED))
+    skip(10 * 60_000)
+    await gets(a, TESTED)
+  })
+
+  it('continues where its connection broke', async () => {
+    mirror.content = binary(TESTED)
+    mirror.behaviour = (_request, response) => {
+      mirror.behaviour = null
+      response.writeHead(200, { 'content-length': mirror.content.length })
+      response.write(mirror.content.subarray(0, 30_000), () => response.socket?.end())
+      return true
+    }
+    await gets(await machine('a'), TESTED)
+    expect(mirror.requests).toEqual([{ range: null }, { range: 'bytes=30000-' }])
+  })
+
+  it('does not hide a broken binary, nor a missing one that the configuration names', async () => {
+    const a = await machine('a')
+    put(a, PORTAL)
+    expect(await attempt(a)).toMatchObject({ code: 'k3s.no-program' })
+    rmSync(join(a.root, 'path/k3s'))
+    const b = await machine('b', { bin: join(a.root, 'nowhere') })
+    expect(await attempt(b)).toMatchObject({
+      code: 'k3s.no-binary',
+      message: expect.stringContaining('nowhere'),
+    })
+    expect(mirror.requests).toEqual([])
+  })
+})
