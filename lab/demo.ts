@@ -9,6 +9,7 @@ import type { StatusDocument } from '../src/core/status/status.ts'
 import { chaos } from './demo/chaos.ts'
 import { type Check, finalChecks, spokesman } from './demo/checks.ts'
 import { type Ground, loopback, namespaces, whyNoNamespaces } from './demo/ground.ts'
+import { withBinary } from './demo/k3s-release.ts'
 import { Narrator } from './demo/narrator.ts'
 import { type DemoOptions, parseOptions, USAGE } from './demo/options.ts'
 import { rollout } from './demo/rollout.ts'
@@ -60,8 +61,9 @@ async function main(args: readonly string[]): Promise<number> {
 
 /** Falls back to loopback addresses, and says why. */
 async function prepare(options: DemoOptions, narrator: Narrator): Promise<Ground> {
-  const { nodes, k3s, rollout } = options
+  const { nodes, rollout } = options
   let reason = options.loopback ? 'asked for' : whyNoNamespaces()
+  const k3s = reason === null && options.k3s !== null ? await withBinary(options.k3s, narrator) : options.k3s
   try {
     const say = (line: string): void => narrator.say(line)
     if (reason === null) await installMissing('demo', say)

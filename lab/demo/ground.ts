@@ -102,7 +102,8 @@ function k3sSettings({ binary, hasKubelets }: K3s): Readonly<Record<string, unkn
 }
 
 function k3sNotChecked({ binary, hasKubelets }: K3s): string[] {
-  if (binary === null) return ['k3s itself: a double takes its place (--k3s-bin PATH takes the real one)']
+  if (binary === null)
+    return ['k3s itself: the download failed, so a double takes its place (--k3s-bin PATH takes a real one)']
   return hasKubelets
     ? ['pods, whose images would come from a registry']
     : [

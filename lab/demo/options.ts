@@ -1,6 +1,6 @@
 /** The demo's command line. */
 import { flagsOf, UsageError, wholeNumber } from '../../sim/flags.ts'
-import { DISTRIBUTION_FLAGS, DISTRIBUTION_USAGE, type K3s, k3sOf } from '../machines/distribution.ts'
+import { DISTRIBUTION_FLAGS, type K3s, k3sOf } from '../machines/distribution.ts'
 
 export interface DemoOptions {
   /** Null for etcd. */
@@ -26,7 +26,8 @@ export const USAGE = `usage: npm run demo -- [--nodes N] [--json] [--chaos] [--r
   --keep       leaves everything running and says how to enter a host
   --loopback   on addresses of the loopback network, as without root: no mesh, no cuts
   --clean      ends what --keep left running
-${DISTRIBUTION_USAGE}
+  --distribution KIND   etcd (default), or k3s: downloads the release that muster was tested with
+  --k3s-bin PATH        runs this binary instead. Without it, and without internet, a double takes its place
 
 K3S_NODES=1 in the environment: a real k3s runs its kubelets, too. Few machines can hold containers in namespaces.`
 

@@ -1,13 +1,39 @@
 import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, it } from 'vitest'
+import { installK3s } from '../../lab/k3s/install.ts'
 import { ask } from '../../lab/machines/api.ts'
 import { cleanStale } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
-import { directoryOf, MODES, play, start } from './demo.ts'
+import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { makeNodes, sha256 } from '../host/downloads/nodes.ts'
+import { directoryOf, MODES, play, start, startWith } from './demo.ts'
 
 it.for(MODES)('$mode', async ({ mode, shows }) => {
   expect(await play(...mode)).toContain(shows)
+})
+
+it('downloads k3s and checks it, and says why a double takes its place if that fails', async ({
+  onTestFinished,
+}) => {
+  const nodes = makeNodes()
+  onTestFinished(() => nodes.end())
+  const version = 'v1.33.10+k3s1'
+  const bytes = readFileSync(await installK3s(join(await nodes.directory(), 'k3s'), { version }))
+  const mirror = await nodes.origin(bytes)
+  const said = async (checksum: string): Promise<string> => {
+    const MUSTER_K3S_TESTED = `${version} ${ownArchitecture()}=${checksum}`
+    const demo = startWith(
+      { MUSTER_K3S_MIRROR: mirror.url, MUSTER_K3S_TESTED },
+      ...['--json', '--nodes', '1', '--distribution', 'k3s'],
+    )
+    expect(await demo.ended, demo.said()).toBe(0)
+    return demo.said()
+  }
+  const right = await said(sha256(bytes))
+  expect(right).toContain(`k3s ${version} has the expected checksum`)
+  expect(right).not.toContain('double')
+  expect(await said('0'.repeat(64))).toMatch(/a double takes the place of k3s: .* has the SHA-256/)
 })
 
 it('--keep leaves machines that answer, until they are taken away', async () => {

@@ -23,8 +23,12 @@ interface Running {
   said(): string
 }
 
-export function start(...args: string[]): Running {
-  const child = spawn(process.execPath, [DEMO, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
+export const start = (...args: string[]): Running => startWith({}, ...args)
+
+/** The demo runs on this computer's own network, so it downloads only from a mirror that a test names. */
+export function startWith(variables: Readonly<Record<string, string>>, ...args: string[]): Running {
+  const env = { ...process.env, MUSTER_K3S_MIRROR: 'off', ...variables }
+  const child = spawn(process.execPath, [DEMO, ...args], { stdio: ['ignore', 'pipe', 'pipe'], env })
   let said = ''
   child.stderr.on('data', (chunk: Buffer) => {
     said += chunk.toString()

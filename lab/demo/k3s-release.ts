@@ -1,0 +1,66 @@
+/**
+ * Downloads the release of k3s that muster was tested with, as a daemon would. The demo does it for its
+ * machines, because they have no way out of the lab.
+ */
+import { join } from 'node:path'
+import { ConfigError, type ConfigFault } from '../../src/config/config-error.ts'
+import { proxiesIn } from '../../src/config/host-settings.ts'
+import { readReleaseSource } from '../../src/config/k3s-release.ts'
+import { errorText } from '../../src/core/base/error-text.ts'
+import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { replaceFile } from '../../src/host/distribution/kubernetes/program/program.ts'
+import { startContent } from '../../src/host/downloads/content.ts'
+import { releaseArtefact, releaseChecksum } from '../../src/host/downloads/k3s-release.ts'
+import { redactedUrl } from '../../src/host/downloads/origin.ts'
+import type { K3s } from '../machines/distribution.ts'
+import type { Narrator } from './narrator.ts'
+
+/** The next run needs no internet. */
+const CACHE = join(import.meta.dirname, '../../node_modules/.cache/muster-demo')
+
+/** Falls back to the double, and says why. */
+export async function withBinary(k3s: K3s, narrator: Narrator): Promise<K3s> {
+  if (k3s.binary !== null) return k3s
+  try {
+    const binary = await download((line) => narrator.say(line))
+    return { binary, hasKubelets: process.env.K3S_NODES === '1' }
+  } catch (error) {
+    narrator.say(narrator.warn(`a double takes the place of k3s: ${errorText(error)}`))
+    return k3s
+  }
+}
+
+async function download(say: (line: string) => void): Promise<string> {
+  const faults: ConfigFault[] = []
+  const source = readReleaseSource(process.env, faults)
+  if (faults.length > 0) throw new ConfigError(faults)
+  const arch = ownArchitecture()
+  if (arch === null) throw new Error(`there is none for ${process.arch}`)
+  const file = { version: source.tested.version, arch }
+  const origin = { caFile: null, env: proxiesIn(process.env) }
+  const failed = new AbortController()
+  const artefact = releaseArtefact(source, file, await releaseChecksum(source, file, origin, failed.signal))
+  if (artefact.url === null) throw new Error('MUSTER_K3S_MIRROR is off')
+  const quiet = { log: () => undefined, count: () => undefined }
+  const content = await startContent({
+    ...quiet,
+    directory: join(CACHE, 'files'),
+    bytesPerSecond: null,
+    origin,
+  })
+  try {
+    if ((await content.find(artefact.sha256)) === null)
+      say(`downloading ${artefact.name} from ${redactedUrl(artefact.url)}`)
+    const stored = await content.ensure(artefact, {
+      signal: failed.signal,
+      // A daemon would retry for ever, but here a person is waiting.
+      progress: ({ problem }) => problem && failed.abort(problem),
+    })
+    const binary = join(CACHE, artefact.sha256.slice(0, 16), 'k3s')
+    await replaceFile(stored, binary, 0o755)
+    say(`${artefact.name} has the expected checksum: ${binary}`)
+    return binary
+  } finally {
+    await content.stop()
+  }
+}
