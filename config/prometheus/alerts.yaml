@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the datastore is not healthy"
           description: "No server calls it healthy. `muster status` names the members."
+      - alert: MusterAppDown
+        expr: max by (job) (muster_app_outages) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: an app is down"
+          description: "`muster status` says which, and why."
       - alert: MusterRolloutHalted
         expr: max by (job, kind) (muster_rollout_state{state="halted"}) == 1
         for: 1m

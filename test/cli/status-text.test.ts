@@ -121,6 +121,26 @@ not up       shop/till, 0 of 1: cannot get its image
 strained     rack-1: disk /var is 97 % full`)
   })
 
+  it('says what one machine would take away, what does not answer, and that volumes are not backed up', () => {
+    const remarks = {
+      unanswered: ['the Ingress shop/till'],
+      risks: ['rack-2 alone runs shop/stock'],
+      volumes: 2,
+    }
+    const health = {
+      ...healthOf({ ...STOCK, isUnreachable: true, why: 'its Ingress does not answer' }),
+      remarks,
+    }
+    const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), { health, isElsewhere: false })
+    expect(text).toContain(`
+apps up            0 of 1
+last backup        3 h ago
+not in the backup  2 volumes
+not up             shop/stock, 1 of 1: its Ingress does not answer
+no answer          the Ingress shop/till
+at risk            rack-2 alone runs shop/stock`)
+  })
+
   it('calls no machine elsewhere this one', () => {
     const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), {
       health: null,

@@ -49,7 +49,15 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'k3s=https://',
     "printf 'FROM os",
   ],
-  'it is for the volumes of an imported cluster whose nodes get other names': [
+  'the doubles run no pods; test/lab/volume-backup.slow.test.ts plays what restic does in them': [
+    'muster app apply volume-backup.yaml',
+    'kubectl -n volume-backup',
+    'kubectl scale deployment till',
+    'volume=$(kubectl',
+    'path=$(kubectl',
+    'pod=$(kubectl',
+  ],
+  'it binds a volume to another machine, which the doubles do not do': [
     'kubectl patch pv',
     'kubectl get pv',
     'kubectl delete pv',

@@ -1,7 +1,7 @@
 /** The text of `muster status`. Sanitize the document first. */
 
 import { actWord } from '../../core/plan/plan.ts'
-import { type ClusterHealth, isUp, overloads } from '../../core/status/health.ts'
+import { type ClusterHealth, isDown, isUp, overloads } from '../../core/status/health.ts'
 import {
   countDone,
   type NodeStage,
@@ -173,17 +173,21 @@ export function healthLines(
   { warn, bad }: Terminal,
 ): (readonly [label: string, text: string])[] {
   if (health === null) return []
-  const down = (health.apps ?? []).filter((app) => !isUp(app)).slice(0, DOWN_MAX)
+  const down = (health.apps ?? []).filter((app) => !isUp(app))
+  const { unanswered = [], risks = [] } = health.remarks ?? {}
   const known = factsOf(status, health, now).filter(([label]) => label !== 'machines alive')
   return [
     ...known,
-    ...down.map((app) => {
+    ...down.slice(0, DOWN_MAX).map((app) => {
       const text = `${app.namespace}/${app.name}, ${app.ready} of ${app.wanted}`
       return [
         'not up',
-        `${(app.ready === 0 ? bad : warn)(text)}${app.why === null ? '' : `: ${app.why}`}`,
+        `${(isDown(app) ? bad : warn)(text)}${app.why === null ? '' : `: ${app.why}`}`,
       ] as const
     }),
+    ...(down.length > DOWN_MAX ? [['not up', `and ${down.length - DOWN_MAX} more`] as const] : []),
+    ...unanswered.map((text) => ['no answer', warn(text)] as const),
+    ...risks.map((text) => ['at risk', text] as const),
     ...health.machines.flatMap((machine) => {
       const name = status.nodes.find(({ id }) => id === machine.id)?.name ?? machine.id
       return overloads(machine).map((strain) => ['strained', warn(`${name}: ${strain}`)] as const)

@@ -32,8 +32,24 @@ const appSchema = z.object({
   /** 0: scaled down on purpose. */
   wanted: z.number(),
   why: z.string().nullable(),
+  /** Its pods are ready, but its Ingress has no controller that is. */
+  isUnreachable: z.boolean().optional(),
+  /** It is not up, as is usual during a first start or an update. */
+  isStarting: z.boolean().optional(),
 })
 export type AppHealth = Inferred<typeof appSchema>
+
+const linesSchema = z.array(z.string().max(8_192)).max(16)
+
+export const appRemarksSchema = z.object({
+  /** What runs but does not answer from outside, with the cause and the cure. */
+  unanswered: linesSchema,
+  /** What the failure of one machine would take away. */
+  risks: linesSchema,
+  /** How many volumes there are. */
+  volumes: z.number(),
+})
+export type AppRemarks = Inferred<typeof appRemarksSchema>
 
 /** `GET /v1/health`. */
 export const healthSchema = z.object({
@@ -42,6 +58,8 @@ export const healthSchema = z.object({
   machines: z.array(machineSchema),
   /** Null: no server answers, or no Kubernetes. */
   apps: z.array(appSchema).nullable(),
+  /** Absent if no server can tell. */
+  remarks: appRemarksSchema.optional(),
   /** `at` is null before the first. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
 })
@@ -66,14 +84,20 @@ export const overloads = (machine: MachineHealth): string[] => [
   ...(isBusy(machine) ? ['processor is overloaded'] : []),
 ]
 
-export const isUp = ({ ready, wanted }: AppHealth): boolean => ready >= wanted
+export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app)
+
+/** No client gets an answer. */
+export const isDown = ({ ready, wanted, isUnreachable }: AppHealth): boolean =>
+  wanted > 0 && (ready === 0 || isUnreachable === true)
+
+export const isKubernetesOwn = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
+  namespace === 'kube-system'
 
 export function appsBy({
   apps,
 }: Pick<ClusterHealth, 'apps'>): Record<'people' | 'kubernetes', AppHealth[]> | null {
   if (apps === null) return null
-  const isOwn = ({ namespace }: AppHealth): boolean => namespace === 'kube-system'
-  return { people: apps.filter((app) => !isOwn(app)), kubernetes: apps.filter(isOwn) }
+  return { people: apps.filter((app) => !isKubernetesOwn(app)), kubernetes: apps.filter(isKubernetesOwn) }
 }
 
 export interface HealthVerdict {
@@ -103,7 +127,7 @@ export function verdictOf(
   const silence = silenceOf(status)
   const down = apps?.people.filter((app) => !isUp(app)) ?? []
   if (apps !== null && down.length > 0) {
-    const isDead = down.some(({ ready }) => ready === 0)
+    const isDead = down.some(isDown)
     const count = `${down.length} of ${apps.people.length} apps ${down.length === 1 ? 'is' : 'are'}`
     const names = mayName ? `: ${joinNames(down.map(({ name }) => name))}` : ''
     const text = `${count} not ${isDead ? 'up' : 'fully up'}${names}.${silence === null ? '' : ` ${silence}.`}`
@@ -116,6 +140,8 @@ export function verdictOf(
     const alone = fault === silence ? fault : capital(fault)
     return { tone: 'bad', text: isRunning ? `All apps are up, but ${fault}.` : `${alone}.` }
   }
+  if ((health?.remarks?.unanswered.length ?? 0) > 0)
+    return { tone: 'warn', text: 'The cluster works, but apps may not answer from outside.' }
   const works = apps === null ? 'The cluster works' : 'Everything works'
   const need = strainOf(status, health) ?? needOf(status)
   return need === null
@@ -134,7 +160,7 @@ function faultOf({ cluster, problems }: StatusDocument): string | null {
 }
 
 function kubernetesFault(own: readonly AppHealth[]): string | null {
-  const dead = own.filter((app) => app.ready === 0 && !isUp(app)).map(({ name }) => name)
+  const dead = own.filter(isDown).map(({ name }) => name)
   return dead.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(dead)}`
 }
 

@@ -12,7 +12,7 @@ import {
   type StatusRollout,
 } from './status.ts'
 
-const MESSAGE_MAX = 2_048
+export const MESSAGE_MAX = 2_048
 const HINT_MAX = 1_024
 
 export const noticeSchema = z.object({
@@ -29,6 +29,8 @@ export const noticeSchema = z.object({
     'server.replaced',
     'problem.appeared',
     'problem.gone',
+    'app.down',
+    'app.up',
   ]),
   severity: z.enum(['info', 'warning', 'error']),
   message: z.string().max(MESSAGE_MAX),
@@ -38,6 +40,15 @@ export const noticeSchema = z.object({
   isShared: z.boolean(),
 })
 export type Notice = z.infer<typeof noticeSchema>
+
+/**
+ * Release 14 refuses events that it does not know, so it gets those of apps under the names of problems.
+ * @until 14
+ */
+export const forRelease14 = (notice: Notice): Notice =>
+  notice.event.startsWith('app.')
+    ? { ...notice, event: notice.event === 'app.up' ? 'problem.gone' : 'problem.appeared' }
+    : notice
 
 const standingSchema = z.object({
   /**
@@ -367,13 +378,13 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
 
 const GOES_DOWN: ReadonlySet<string> = new Set(['reboot', 'upgrade', 'run'])
 
-function silentMachines(
-  { nodes, problems, cluster, act, turns }: StatusDocument,
-  isOlder: (since: string, ms: number) => boolean,
-): Lasting[] {
-  const inTurn = [act, ...turns].flatMap((turn) =>
-    turn !== null && GOES_DOWN.has(turn.kind) ? [turn.node] : [],
-  )
+/** Names of the machines that may be down because it is their turn. */
+export const machinesInTurn = ({ act, turns }: StatusDocument): string[] =>
+  [act, ...turns].flatMap((turn) => (turn !== null && GOES_DOWN.has(turn.kind) ? [turn.node] : []))
+
+function silentMachines(status: StatusDocument, isOlder: (since: string, ms: number) => boolean): Lasting[] {
+  const { nodes, problems, cluster } = status
+  const inTurn = machinesInTurn(status)
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Lasting => {

@@ -26,6 +26,7 @@ export function factsOf(
   const apps = (health && appsBy(health)?.people) ?? []
   // Whoever runs an external datastore backs it up.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
+  const volumes = health?.remarks?.volumes ?? 0
   return [
     ...(members.length === 0
       ? []
@@ -40,6 +41,9 @@ export function factsOf(
         ]),
     ...(apps.length === 0 ? [] : [['apps up', outOf(apps.filter(isUp), apps)] as const]),
     ...(backup === null ? [] : [['last backup', backupText(backup, now)] as const]),
+    ...(volumes === 0
+      ? []
+      : [['not in the backup', `${volumes} volume${volumes === 1 ? '' : 's'}`] as const]),
   ]
 }
 

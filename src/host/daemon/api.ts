@@ -57,7 +57,12 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     subscribe: log.subscribe,
     metrics: async () =>
       await metrics.text(
-        { version: base.version, status: driver.status(), traffic: await mesh.traffic() },
+        {
+          version: base.version,
+          status: driver.status(),
+          traffic: await mesh.traffic(),
+          outages: inquiry.outages(),
+        },
         bugs.note,
       ),
     traffic: () => mesh.traffic(),

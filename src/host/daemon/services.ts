@@ -90,7 +90,12 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     manifests: apps.answer,
     hasLeftovers: apps.answerLeftovers,
     paths: () => Object.fromEntries(mesh.routes()),
-    health: localHealth({ ...own, directory: config.stateDirectory, backups }),
+    health: localHealth({
+      ...own,
+      directory: config.stateDirectory,
+      backups,
+      settings: () => core.planned()?.settings.k3s ?? null,
+    }),
   })
   opened.defer(inquiry.stop)
   members.ask = inquiry.ask

@@ -6,10 +6,12 @@ import { actWord, stageWord } from '../../../core/plan/plan.ts'
 import { guarded, type OnBug, rethrow } from '../../../core/status/guard.ts'
 import {
   type AppHealth,
+  type AppRemarks,
   appsBy,
   type ClusterHealth,
   isBusy,
   isDiskNearlyFull,
+  isDown,
   isMemoryNearlyFull,
   isUp,
   type MachineHealth,
@@ -205,7 +207,17 @@ function appsOf(health: ClusterHealth | null, mayName: boolean): Html {
   const isShown = apps !== null && apps.people.length + apps.kubernetes.length > 0
   return html`<section id="apps" aria-labelledby="apps-title"${isShown ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
-${apps === null ? '' : mayName ? named(apps) : counted(apps)}</section>`
+${apps === null ? '' : mayName ? named(apps) : counted(apps)}
+${health?.remarks === undefined ? '' : remarksOf(health.remarks, mayName)}</section>`
+}
+
+function remarksOf({ unanswered, risks }: AppRemarks, mayName: boolean): Html {
+  if (!mayName)
+    return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
+  const card = (tone: string, label: string) => (text: string) =>
+    html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
+  const cards = [...unanswered.map(card('warn', 'no answer')), ...risks.map(card('plain', 'at risk'))]
+  return cards.length === 0 ? html`` : html`<ul class="cards">${cards}</ul>`
 }
 
 type Apps = NonNullable<ReturnType<typeof appsBy>>
@@ -231,9 +243,7 @@ function appList(apps: readonly AppHealth[]): Html {
   return html`<ul class="cards">${order
     .filter((app) => !isUp(app))
     .map(
-      (
-        app,
-      ) => html`<li class="${app.ready === 0 ? 'bad' : 'warn'}"><strong>${app.name}</strong> ${countText(app)}
+      (app) => html`<li class="${isDown(app) ? 'bad' : 'warn'}"><strong>${app.name}</strong> ${countText(app)}
 <small>${app.namespace}</small>${app.why === null ? '' : html`<p>${app.why}</p>`}</li>`,
     )}</ul>
 <ul class="apps">${well

@@ -4,16 +4,15 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import type { AppHealth, ClusterHealth } from '../../../core/status/health.ts'
+import { isSilentMember } from '../../../core/status/apps/workloads.ts'
+import {
+  type AppHealth,
+  type AppRemarks,
+  appRemarksSchema,
+  type ClusterHealth,
+} from '../../../core/status/health.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
-import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
-import type { InquiryQuestion } from '../inquiry/protocol.ts'
-import { APPS_MAX } from './apps.ts'
-
-export interface HealthPollerOptions {
-  status(): StatusDocument
-  readonly ask: InquiryRouter['ask']
-}
+import { type Asked, itemsFrom, itemsFromAnyServer, type Members } from './ask-servers.ts'
 
 export interface HealthPoller {
   look(): Promise<ClusterHealth>
@@ -22,7 +21,12 @@ export interface HealthPoller {
 /** The page polls every 2 s. */
 const FRESH_MS = 10_000
 const WAIT_MS = 700
+/** Without a recent answer about the apps, one is worth waiting for. */
+const FIRST_WAIT_MS = 3_000
 const ANSWER_MS = 8_000
+/** Reading many thousands of pods takes seconds. */
+const APPS_MS = 20_000
+export const APPS_MAX = 1_000
 /** Per round; the oldest answers are refreshed first. */
 const ASKED_MAX = 32
 /** Even in the largest cluster each machine is asked twice in this time. */
@@ -43,13 +47,15 @@ export const machineHealthSchema = z.object({
 })
 export type MachineHealthReport = z.infer<typeof machineHealthSchema>
 
-export const appHealthSchema = z.object({
+const appHealthSchema = z.object({
   kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet']),
   namespace: z.string().max(253),
   name: z.string().max(253),
   ready: z.number().int().min(0),
   wanted: z.number().int().min(0),
   why: z.string().max(1_024).nullable(),
+  isUnreachable: z.boolean().optional(),
+  isStarting: z.boolean().optional(),
 })
 
 interface Dated<T> {
@@ -57,54 +63,64 @@ interface Dated<T> {
   readonly atMs: number
 }
 
-export function startHealthPoller({ status, ask }: HealthPollerOptions): HealthPoller {
-  const machines = new Map<string, Dated<MachineHealthReport>>()
-  let apps: Dated<readonly AppHealth[]> = { said: null, atMs: Number.NEGATIVE_INFINITY }
-  let beganMs = Number.NEGATIVE_INFINITY
-  let asking: Promise<unknown> = Promise.resolve()
+export const appsAsked = (brief: boolean): Asked<AppHealth> => ({
+  question: { about: 'apps', brief },
+  item: appHealthSchema,
+  itemsMax: APPS_MAX,
+  answerMs: APPS_MS,
+})
+const REMARKS: Asked<AppRemarks> = {
+  question: { about: 'app-remarks' },
+  item: appRemarksSchema,
+  itemsMax: 1,
+  answerMs: APPS_MS,
+}
+const MACHINE: Asked<MachineHealthReport> = {
+  question: { about: 'health' },
+  item: machineHealthSchema,
+  itemsMax: 1,
+  answerMs: ANSWER_MS,
+}
 
-  const answers = async <T>(
-    id: string,
-    about: InquiryQuestion & { about: 'health' | 'apps' },
-    schema: z.ZodType<T>,
-  ) => {
-    const items: T[] = []
-    const signal = AbortSignal.timeout(ANSWER_MS)
-    for await (const item of await ask(id, about, signal)) {
-      if (items.length >= APPS_MAX) break
-      items.push(schema.parse(item))
-    }
-    // A truncated answer ends like a complete one.
-    signal.throwIfAborted()
-    return items
-  }
+export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
+  ['k3s', 'k0s'].includes(distribution.kind)
+
+const silentIn = ({ nodes }: StatusDocument): string =>
+  nodes
+    .filter(isSilentMember)
+    .map(({ id }) => id)
+    .join()
+
+export function startHealthPoller(members: Members): HealthPoller {
+  const { status } = members
+  const machines = new Map<string, Dated<MachineHealthReport>>()
+  let apps: Dated<Pick<ClusterHealth, 'apps' | 'remarks'>> = { said: null, atMs: Number.NEGATIVE_INFINITY }
+  let began = { atMs: Number.NEGATIVE_INFINITY, silent: '' }
+  let asking: Promise<unknown> = Promise.resolve()
+  let askingApps: Promise<unknown> = Promise.resolve()
 
   const askMachine = async ({ id }: StatusNode): Promise<void> => {
-    const said = await answers(id, { about: 'health' }, machineHealthSchema).catch(() => [])
-    machines.set(id, { said: said[0] ?? null, atMs: performance.now() })
+    const said = await itemsFrom(members, id, MACHINE)
+    machines.set(id, { said: said?.[0] ?? null, atMs: performance.now() })
   }
 
-  const askApps = async ({ self, nodes }: StatusDocument): Promise<void> => {
-    const servers = nodes.filter(({ role, alive }) => role === 'server' && alive)
-    const order = servers.toSorted((a, b) => Number(b.id === self.id) - Number(a.id === self.id))
-    for (const { id } of order) {
-      const said = await answers(id, { about: 'apps' }, appHealthSchema).catch(() => null)
-      if (said === null) continue
-      apps = { said, atMs: performance.now() }
-      return
-    }
-    apps = { said: null, atMs: performance.now() }
+  const askApps = async (): Promise<void> => {
+    const round = began
+    const [said, remarks] = await Promise.all([
+      itemsFromAnyServer(members, appsAsked(false)),
+      itemsFromAnyServer(members, REMARKS),
+    ])
+    if (round.silent !== began.silent) return
+    apps = { said: { apps: said, ...(remarks?.[0] && { remarks: remarks[0] }) }, atMs: performance.now() }
   }
 
-  const askAll = async (): Promise<void> => {
-    const seen = status()
-    const members = seen.nodes.filter(({ role }) => role !== 'pending')
-    const known = new Set(members.map(({ id }) => id))
+  const askMachines = async ({ nodes }: StatusDocument): Promise<void> => {
+    const admitted = nodes.filter(({ role }) => role !== 'pending')
+    const known = new Set(admitted.map(({ id }) => id))
     for (const id of machines.keys()) if (!known.has(id)) machines.delete(id)
     const age = ({ id }: StatusNode): number => machines.get(id)?.atMs ?? Number.NEGATIVE_INFINITY
-    const next = members.filter(({ alive }) => alive).sort((a, b) => (age(a) < age(b) ? -1 : 1))
-    const isKubernetes = ['k3s', 'k0s'].includes(seen.distribution.kind)
-    await Promise.all([...next.slice(0, ASKED_MAX).map(askMachine), ...(isKubernetes ? [askApps(seen)] : [])])
+    const next = admitted.filter(({ alive }) => alive).sort((a, b) => (age(a) < age(b) ? -1 : 1))
+    await Promise.all(next.slice(0, ASKED_MAX).map(askMachine))
   }
 
   const known = (): ClusterHealth => {
@@ -120,18 +136,28 @@ export function startHealthPoller({ status, ask }: HealthPollerOptions): HealthP
     return {
       apiVersion: 'muster/v1',
       machines: heard.map(({ backup, ...machine }) => machine),
-      apps: fresh(apps),
+      apps: null,
+      ...fresh(apps),
       backup: backups.length === 0 ? null : { at: newest === 0 ? null : new Date(newest).toISOString() },
     }
   }
 
   return {
     async look() {
-      if (performance.now() - beganMs >= FRESH_MS) {
-        beganMs = performance.now()
-        asking = askAll()
+      const seen = status()
+      const now = { atMs: performance.now(), silent: silentIn(seen) }
+      const isChanged = now.silent !== began.silent
+      // What was said of the apps before a machine fell silent, or came back, is no longer true.
+      if (isChanged) apps = { said: null, atMs: Number.NEGATIVE_INFINITY }
+      if (isChanged || now.atMs - began.atMs >= FRESH_MS) {
+        began = now
+        asking = askMachines(seen)
+        if (hasKubernetes(seen)) askingApps = askApps()
       }
-      await Promise.race([asking, sleep(WAIT_MS)])
+      const appsWaitMs = now.atMs - apps.atMs < 2 * FRESH_MS ? WAIT_MS : FIRST_WAIT_MS
+      const atMost = (ms: number, work: Promise<unknown>) =>
+        Promise.race([work, sleep(ms, null, { ref: false })])
+      await Promise.all([atMost(WAIT_MS, asking), atMost(appsWaitMs, askingApps)])
       return known()
     },
   }

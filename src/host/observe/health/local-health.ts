@@ -1,43 +1,96 @@
 /** This machine's health and that of the cluster's apps, for members that ask. */
-import type { AppHealth } from '../../../core/status/health.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { judgeApps } from '../../../core/status/apps/judge.ts'
+import { risksOf } from '../../../core/status/apps/risks.ts'
+import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
+import type { Volume } from '../../../core/status/apps/volumes.ts'
+import { isSilentMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
+import type { AppHealth, AppRemarks } from '../../../core/status/health.ts'
 import type { Backups } from '../../distribution/backups/backups.ts'
 import {
   type LocalControlPlane,
   parseKubeconfig,
   runsControlPlane,
 } from '../../distribution/control-plane.ts'
-import { connectKubernetes } from '../../distribution/kubernetes/api.ts'
+import { connectKubernetes, KubernetesApiError } from '../../distribution/kubernetes/api.ts'
+import type { Requester } from '../apps/cluster-objects.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
-import { appsOf } from './apps.ts'
-import type { MachineHealthReport } from './health-poller.ts'
+import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
+import { readVolumes, readWorkloads } from './read-workloads.ts'
 
+/** All but `machine` throw an InquiryError if this is no working Kubernetes server. */
 export interface LocalHealth {
   machine(): Promise<MachineHealthReport>
-  /** @throws InquiryError if this is no working Kubernetes server */
-  apps(): Promise<readonly AppHealth[]>
+  /** @param isBrief only apps that are down need a reason */
+  apps(isBrief: boolean): Promise<readonly AppHealth[]>
+  remarks(): Promise<AppRemarks>
+  volumes(): Promise<readonly Volume[]>
 }
 
 export interface LocalHealthOptions extends LocalControlPlane {
   readonly directory: string
   readonly backups: Pick<Backups, 'newest'>
+  settings(): KubernetesSettings | null
 }
 
-export const localHealth = ({ directory, backups, ...own }: LocalHealthOptions): LocalHealth => ({
-  machine: async () => ({ ...(await machineHealth(directory)), backup: backups.newest() }),
-  async apps() {
-    if (!runsControlPlane(own))
-      throw new InquiryError(
-        'MUSTER_E_NO_KUBERNETES',
-        'it does not run the Kubernetes API',
-        'ask a server that is ready',
-      )
-    const { server, credentials } = parseKubeconfig(await own.kubeconfig())
-    const api = connectKubernetes(server, credentials)
-    try {
-      return await appsOf(api)
-    } finally {
-      api.close()
+/** One reading serves all who ask at about the same time. */
+const KEPT_MIN_MS = 2_000
+/** It is kept this many times as long as it took, so a large cluster is read less often. */
+const KEPT_TIMES = 5
+
+export function localHealth({ directory, backups, settings, ...own }: LocalHealthOptions): LocalHealth {
+  let kept: { readonly read: Promise<Workloads>; until: number } | null = null
+
+  const readAll = (): Promise<Workloads> => {
+    const began = performance.now()
+    if (kept !== null && began < kept.until) return kept.read
+    const reading = {
+      read: withApi(own, (api) => readWorkloads(api, false)),
+      until: Number.POSITIVE_INFINITY,
     }
-  },
-})
+    const ended = (): void => {
+      const now = performance.now()
+      reading.until = now + Math.max(KEPT_MIN_MS, KEPT_TIMES * (now - began))
+    }
+    reading.read.then(ended, ended)
+    kept = reading
+    return reading.read
+  }
+  const indexOf = (read: Workloads): WorkloadIndex => new WorkloadIndex(read, own.status().nodes, Date.now())
+
+  return {
+    machine: async () => ({ ...(await machineHealth(directory)), backup: backups.newest() }),
+    async apps(isBrief) {
+      const isQuiet = isBrief && !own.status().nodes.some(isSilentMember)
+      const read = await (isQuiet ? withApi(own, (api) => readWorkloads(api, true)) : readAll())
+      return judgeApps(indexOf(read), Date.now()).slice(0, APPS_MAX)
+    },
+    async remarks() {
+      const index = indexOf(await readAll())
+      return {
+        unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
+        risks: risksOf(index),
+        volumes: index.read.placement?.volumes.length ?? 0,
+      }
+    },
+    volumes: () => withApi(own, readVolumes),
+  }
+}
+
+async function withApi<T>(own: LocalControlPlane, read: (api: Requester) => Promise<T>): Promise<T> {
+  if (!runsControlPlane(own)) throw noKubernetes('it does not run the Kubernetes API')
+  const { server, credentials } = parseKubeconfig(await own.kubeconfig())
+  const api = connectKubernetes(server, credentials)
+  try {
+    return await read(api)
+  } catch (error) {
+    throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error
+  } finally {
+    api.close()
+  }
+}
+
+const noKubernetes = (message: string): InquiryError =>
+  new InquiryError('MUSTER_E_NO_KUBERNETES', message.slice(0, 1_000), 'ask a server that is ready')

@@ -30,7 +30,15 @@ const BYTES_BURST = 8 * 1024 * 1024
 /** For a long log over a slow line. Following has no limit. */
 const ANSWER_MS = 10 * 60_000
 /** Asked all the time, without a person, so not logged. */
-const OF_MACHINES: readonly InquiryQuestion['about'][] = ['told', 'health', 'apps', 'manifests', 'holding']
+const OF_MACHINES: readonly InquiryQuestion['about'][] = [
+  'told',
+  'health',
+  'apps',
+  'app-remarks',
+  'outages',
+  'manifests',
+  'holding',
+]
 const COMPLAINTS_MS = 60_000
 const LOOK_MS = 1_000
 

@@ -31,12 +31,26 @@ export const questionSchema = z.discriminatedUnion('about', [
     follow: z.boolean(),
   }),
   /** Events for people: the stored ones, and with `follow` also new ones. */
-  z.object({ about: z.literal('events'), follow: z.boolean() }),
+  z.object({
+    about: z.literal('events'),
+    follow: z.boolean(),
+    /**
+     * The asker knows `app.down` and `app.up`.
+     * @until 14
+     */
+    apps: z.boolean().optional(),
+  }),
   /** Which of these events the webhook already has. */
   z.object({ about: z.literal('told'), ids: z.array(z.string().max(256)).max(32).readonly() }),
   /** How much of the machine is in use, and how old its newest backup is (host/health). */
   z.object({ about: z.literal('health') }),
-  z.object({ about: z.literal('apps') }),
+  /** With `brief`, only apps that are down need a reason. Release 14 ignores that. */
+  z.object({ about: z.literal('apps'), brief: z.boolean().optional() }),
+  /** One item: what one machine would take away, and what does not answer from outside. */
+  z.object({ about: z.literal('app-remarks') }),
+  z.object({ about: z.literal('volumes') }),
+  /** The apps' outages that this server knows of (notices/outage-watch.ts). */
+  z.object({ about: z.literal('outages') }),
   /** What Kubernetes made of the plan's manifests (observe/apps). */
   z.object({ about: z.literal('manifests'), objects: z.boolean() }),
   /** Whether Kubernetes has objects of an app that is not in the plan. */

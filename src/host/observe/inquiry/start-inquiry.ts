@@ -4,8 +4,9 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { Token } from '../../../core/base/token.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
+import type { Outage } from '../../../core/status/apps/outages.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
-import type { Notice } from '../../../core/status/notices.ts'
+import { forRelease14, type Notice } from '../../../core/status/notices.ts'
 import type { Log } from '../../base/log/log.ts'
 import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes/program/from-servers.ts'
 import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
@@ -21,6 +22,7 @@ import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
 import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../left-running.ts'
 import { startNotices } from '../notices/delivery.ts'
+import { startOutageWatch } from '../notices/outage-watch.ts'
 import type { Webhook } from '../notices/webhook.ts'
 import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../preflight/checks.ts'
 import { type CheckResult, checkEnvironment } from '../preflight/environment.ts'
@@ -57,6 +59,7 @@ export interface InquiryOptions {
 export interface Inquiry extends InquiryRouter {
   testEvent(): Promise<CommandAnswer>
   problems(): HostProblem[]
+  outages(): readonly Outage[]
 }
 
 export function startInquiry(parts: InquiryOptions): Inquiry {
@@ -84,6 +87,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       ...config.events,
       origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
     },
+    outages: (): readonly Outage[] => watch.outages(),
     deliveredByOthers: (ids, signal) => deliveredByOthers(inquiries, status(), ids, signal),
     log: log.write,
     onBug: parts.onBug,
@@ -102,13 +106,21 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'logs':
         return yield* journal.read(question, signal)
       case 'events':
-        return yield* eventsOf(notices, question.follow, signal)
+        for await (const notice of eventsOf(notices, question.follow, signal))
+          yield question.apps === true ? notice : forRelease14(notice)
+        return
       case 'told':
         return yield* notices.delivered(question.ids)
       case 'health':
         return yield await health.machine()
       case 'apps':
-        return yield* new Redactor(await secrets()).redactAll(await health.apps())
+        return yield* new Redactor(await secrets()).redactAll(await health.apps(question.brief === true))
+      case 'app-remarks':
+        return yield await health.remarks()
+      case 'volumes':
+        return yield* await health.volumes()
+      case 'outages':
+        return yield* watch.outages()
       case 'manifests':
         return yield* parts.manifests(question.objects)
       case 'leftovers':
@@ -143,11 +155,19 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     }
   }
   const inquiries = startInquiryRouter({ status, isMember: driver.isMember, log: log.write, answer })
+  const watch = startOutageWatch({
+    status,
+    ask: inquiries.ask,
+    stored: notices.storedOutages,
+    onBug: parts.onBug,
+  })
   return {
     ...inquiries,
     testEvent: notices.test,
     problems: notices.problems,
+    outages: watch.outages,
     async stop() {
+      await watch.stop()
       await inquiries.stop()
       await notices.stop()
       journal.stop()

@@ -3,6 +3,7 @@
  * `instance` the one that was scraped.
  */
 import { Counter, Gauge, type Registry } from 'prom-client'
+import type { Outage } from '../../../core/status/apps/outages.ts'
 import { rolloutKind, type StatusDocument, type StatusRollout } from '../../../core/status/status.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
 
@@ -10,6 +11,7 @@ export interface StateMetrics {
   readonly version: string
   readonly status: StatusDocument
   readonly traffic: readonly PeerTraffic[]
+  readonly outages?: readonly Outage[]
 }
 
 const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
@@ -26,6 +28,14 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
   problems: (registry, { status }) => exposeProblems(registry, status),
   rollouts: (registry, { status }) => exposeRollouts(registry, status),
   nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
+  apps: exposeOutages,
+}
+
+/** Only servers follow the apps. Their names are not for whoever reaches the metrics. */
+function exposeOutages(registry: Registry, { status, outages = [] }: StateMetrics): void {
+  if (status.self.role !== 'server') return
+  const open = outages.filter(({ up }) => up === null)
+  gauge(registry, 'muster_app_outages', 'Events app.down that have not ended', open.length)
 }
 
 function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {

@@ -7,6 +7,7 @@
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type CommandAnswer, no, yes } from '../../../core/plan/commands.ts'
+import { newNoticesOf, type Outage } from '../../../core/status/apps/outages.ts'
 import { type OnBug, rethrow } from '../../../core/status/guard.ts'
 import { endOf, idsOfSame, type Notice, noticesOf } from '../../../core/status/notices.ts'
 import type { HistoryEntry, StatusDocument } from '../../../core/status/status.ts'
@@ -49,6 +50,7 @@ export interface NoticesOptions {
   readonly directory: string
   readonly status: () => StatusDocument
   readonly history: () => readonly HistoryEntry[]
+  readonly outages: () => readonly Outage[]
   readonly webhook: Webhook | null
   readonly deliveredByOthers: (ids: readonly string[], signal: AbortSignal) => Promise<ReadonlySet<string>>
   readonly log: WriteLog
@@ -57,6 +59,8 @@ export interface NoticesOptions {
 }
 
 export interface Notices {
+  /** As they were on the disk at the start. */
+  readonly storedOutages: readonly Outage[]
   recent(): readonly Notice[]
   follow(listener: (notice: Notice) => void): () => void
   delivered(ids: readonly string[]): string[]
@@ -81,8 +85,12 @@ export function startNotices(options: NoticesOptions): Notices {
 
   const checkStatus = async (): Promise<void> => {
     const news = noticesOf(book.told, status(), history(), Date.now())
-    await book.add(news, webhook !== null)
-    for (const notice of news.notices) {
+    const outages = options.outages()
+    const recorded = new Set(book.entries.map(({ notice }) => notice.id))
+    const ofApps = newNoticesOf(book.outages, outages).filter(({ id }) => !recorded.has(id))
+    const notices = [...news.notices, ...ofApps]
+    await book.add({ ...news, notices }, outages, webhook !== null)
+    for (const notice of notices) {
       log('info', 'event.noticed', { event: notice.event, message: notice.message })
       for (const listener of listeners) listener(notice)
     }
@@ -169,6 +177,7 @@ export function startNotices(options: NoticesOptions): Notices {
   const running = run()
 
   return {
+    storedOutages: book.outages,
     recent: () => book.entries.map(({ notice }) => notice),
     follow(listener) {
       listeners.add(listener)

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
+import { type Outage, outageSchema } from '../../../core/status/apps/outages.ts'
 import {
   endOf,
   type NoticeUpdate,
@@ -25,6 +26,8 @@ export type OutboxEntry = z.infer<typeof entrySchema>
 
 const bookSchema = z.object({
   told: toldSchema.nullable(),
+  /** Those whose events are among the entries, or once were. Earlier releases stored none. */
+  outages: z.array(outageSchema).default([]),
   entries: z.array(entrySchema),
   /** Dropped since the last delivery. */
   lost: z.number().int().min(0),
@@ -33,10 +36,11 @@ type Content = z.infer<typeof bookSchema>
 
 export interface NoticeOutbox {
   readonly told: ToldNotices | null
+  readonly outages: readonly Outage[]
   readonly entries: readonly OutboxEntry[]
   readonly lost: number
   /** Removes a mistaken event with its end, unless the receiver knows of it. */
-  add(news: NoticeUpdate, isToBeSent: boolean): Promise<void>
+  add(news: NoticeUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
 
@@ -52,18 +56,22 @@ export function openNoticeOutbox(directory: string): NoticeOutbox {
     get told() {
       return content.told
     },
+    get outages() {
+      return content.outages
+    },
     get entries() {
       return content.entries
     },
     get lost() {
       return content.lost
     },
-    async add({ told, notices: all, mistaken }, isToBeSent) {
+    async add({ told, notices: all, mistaken }, outages, isToBeSent) {
       const isUnheard = ({ notice, sentBy }: OutboxEntry): boolean =>
         mistaken.includes(notice.id) && (sentBy === null || sentBy === 'nobody')
       const ends = content.entries.filter(isUnheard).map(({ notice }) => endOf(notice.id))
       const notices = all.filter(({ id }) => !ends.includes(id))
-      if (notices.length === 0 && JSON.stringify(told) === JSON.stringify(content.told)) return
+      const isSame = JSON.stringify([told, outages]) === JSON.stringify([content.told, content.outages])
+      if (notices.length === 0 && isSame) return
       const first = (content.entries.at(-1)?.number ?? 0) + 1
       const entries = [
         ...content.entries.filter((entry) => !isUnheard(entry)),
@@ -72,7 +80,12 @@ export function openNoticeOutbox(directory: string): NoticeOutbox {
         ),
       ]
       const given = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
-      await save({ told, entries: entries.slice(-ENTRIES_MAX), lost: content.lost + given.length })
+      await save({
+        told,
+        outages: [...outages],
+        entries: entries.slice(-ENTRIES_MAX),
+        lost: content.lost + given.length,
+      })
     },
     async sent(number, by) {
       const entries = content.entries.map((entry) =>
@@ -87,6 +100,6 @@ function readBook(path: string): Content {
   try {
     return bookSchema.parse(JSON.parse(readFileSync(path, 'utf8')))
   } catch {
-    return { told: null, entries: [], lost: 0 }
+    return { told: null, outages: [], entries: [], lost: 0 }
   }
 }

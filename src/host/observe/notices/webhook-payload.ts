@@ -49,6 +49,8 @@ const TITLES: Readonly<Record<EventDocument['event'], string>> = {
   'server.replaced': 'server replaced',
   'problem.appeared': 'problem',
   'problem.gone': 'problem solved',
+  'app.down': 'app down',
+  'app.up': 'app up',
   test: 'test',
 }
 const titleOf = ({ cluster, event }: EventDocument): string => `${cluster.network}: ${TITLES[event]}`

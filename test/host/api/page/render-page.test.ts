@@ -81,6 +81,22 @@ describe('the page', () => {
     expect(words(own, 'apps')).toContain('till 0 of 1 shop cannot get its image stock 1 of 1')
   })
 
+  it('names what is at risk or does not answer only to who has a key', async () => {
+    const remarks = {
+      unanswered: ['the Ingress shop/till'],
+      risks: ['rack-2 alone runs shop/stock'],
+      volumes: 2,
+    }
+    const shown = { status: readyStatus(), health: { ...healthOf(STOCK), remarks }, history: [] }
+    const all = String(await renderPage(shown, NOW))
+    expect(words(all, 'head')).toMatch(/apps may not answer from outside.* 2 volumes not in the backup/)
+    expect(all).not.toMatch(/till|stock/)
+    const own = String(await renderPage(shown, NOW, actionLinks('')))
+    expect(words(own, 'apps')).toContain(
+      'no answer the Ingress shop/till at risk rack-2 alone runs shop/stock',
+    )
+  })
+
   it('shows how full each machine is that answers, and says of others that it is not known', async () => {
     const text = words(await page(readyStatus(), [], healthOf()), 'machines')
     expect(text).toMatch(

@@ -1,62 +1,325 @@
-import { expect, it } from 'vitest'
-import { appsOf } from '../../../../src/host/observe/health/apps.ts'
+import { describe, expect, it } from 'vitest'
+import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { judgeApps } from '../../../../src/core/status/apps/judge.ts'
+import { risksOf } from '../../../../src/core/status/apps/risks.ts'
+import { unansweredOf } from '../../../../src/core/status/apps/unanswered.ts'
+import { WorkloadIndex } from '../../../../src/core/status/apps/workloads.ts'
+import { isUp } from '../../../../src/core/status/health.ts'
+import { readVolumes, readWorkloads } from '../../../../src/host/observe/health/read-workloads.ts'
+import { readyStatus } from '../../api/fixtures.ts'
+import {
+  ago,
+  apiOf,
+  appsOf,
+  claiming,
+  indexOf,
+  ingress,
+  kubernetesNode,
+  type Lists,
+  localVolume,
+  members,
+  named,
+  pod,
+  service,
+  UNREACHABLE,
+  UNREADY,
+  waiting,
+  workload,
+} from './kubernetes.ts'
 
-const workload = (name: string, spec: object, status: object, namespace = 'shop') => ({
-  metadata: { name, namespace },
-  spec: { selector: { matchLabels: { app: name } }, ...spec },
-  status,
-})
-const waiting = (reason: string, more = {}) => ({
-  status: {
-    conditions: [{ type: 'Ready', status: 'False' }],
-    containerStatuses: [{ image: 'shop/till:3', state: { waiting: { reason } }, ...more }],
-  },
-})
+const till = async (lists: Lists, ...silent: string[]) => {
+  const apps = await appsOf({ deployments: [workload('till')], ...lists }, ...silent)
+  return apps.find(({ name }) => name === 'till')
+}
+const whyOf = async (...pods: object[]) => (await till({ pods }))?.why
+const on1 = (status: object, age = 3_600) => pod('till', 'rack-1', { status, age })
 
-/** An API with these lists, and pods by label. */
-const apiOf = (lists: Readonly<Record<string, object[]>>, pods: Readonly<Record<string, object[]>> = {}) => ({
-  request: async (_: string, path: string) => {
-    const { pathname, searchParams } = new URL(path, 'http://api')
-    const name = searchParams.get('labelSelector')?.replace('app=', '')
-    const items = name === undefined ? lists[pathname.split('/').at(-1) ?? ''] : pods[name]
-    return JSON.stringify({ items: items ?? [] })
-  },
-})
-const whyOf = async (...pods: object[]) => {
-  const [app] = await appsOf(apiOf({ deployments: [workload('till', {}, {})] }, { till: pods }))
-  return app?.why
+const SYSTEM = { namespace: 'kube-system' }
+const TRAEFIK = workload('traefik', 1, { ...SYSTEM, image: 'rancher/mirrored-library-traefik:3.7.1' })
+const classOf = (name: string, controller: string) => ({ metadata: { name }, spec: { controller } })
+const SHOP = {
+  deployments: [TRAEFIK, workload('till'), workload('stock')],
+  pods: [pod('traefik', 'rack-1', SYSTEM), pod('till', 'rack-2'), pod('stock', 'rack-2')],
+  services: [service('till'), service('stock')],
+  ingresses: [ingress('till', 'traefik')],
+  ingressclasses: [classOf('traefik', 'traefik.io/ingress-controller')],
 }
 
-it('counts what is ready and wanted of each kind of workload, what is not up first', async () => {
-  const apps = await appsOf(
-    apiOf({
-      deployments: [
-        workload('till', { replicas: 2 }, { readyReplicas: 2 }),
-        workload('off', { replicas: 0 }, {}),
+describe('an app', () => {
+  it('has as many ready pods as there are, whatever its controller has counted', async () => {
+    const apps = await appsOf({
+      deployments: [workload('till', 2), workload('off', 0), workload('till-db')],
+      statefulsets: [workload('db')],
+      daemonsets: [{ ...workload('agent'), status: { desiredNumberScheduled: 3, numberReady: 3 } }],
+      pods: [
+        pod('till', 'rack-1'),
+        pod('till', 'rack-2'),
+        pod('till-db', 'rack-1', { metadata: { deletionTimestamp: ago(0) } }),
+        pod('db', 'rack-1', { kind: 'StatefulSet' }),
+        pod('agent', 'rack-1', { kind: 'DaemonSet' }),
       ],
-      statefulsets: [workload('db', {}, { readyReplicas: 1 })],
-      daemonsets: [workload('agent', {}, { desiredNumberScheduled: 3, numberReady: 1 })],
-    }),
-  )
-  expect(apps.map(({ kind, name, ready, wanted }) => [kind, name, ready, wanted])).toEqual([
-    ['DaemonSet', 'agent', 1, 3],
-    ['Deployment', 'till', 2, 2],
-    ['Deployment', 'off', 0, 0],
-    ['StatefulSet', 'db', 1, 1],
-  ])
+    })
+    expect(apps.map(({ kind, name, ready, wanted }) => [kind, name, ready, wanted])).toEqual([
+      ['Deployment', 'till-db', 0, 1],
+      ['DaemonSet', 'agent', 1, 3],
+      ['Deployment', 'till', 2, 2],
+      ['Deployment', 'off', 0, 0],
+      ['StatefulSet', 'db', 1, 1],
+    ])
+  })
+
+  it('says why it is not up, as its pods tell', async () => {
+    expect(await whyOf()).toBe('it has no pods yet')
+    expect(await whyOf(on1(waiting('ContainerCreating')))).toBe('it is starting')
+    expect(await whyOf(on1(waiting('ContainerCreating'), 5), on1(waiting('ImagePullBackOff')))).toBe(
+      'cannot get its image shop/till:3 (ImagePullBackOff)',
+    )
+    const crashed = waiting('CrashLoopBackOff', { lastState: { terminated: { exitCode: 3 } } })
+    expect(await whyOf(on1(crashed))).toContain('it keeps exiting with code 3')
+    const conditions = [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes are available' }]
+    expect(await whyOf(pod('till', null, { status: { conditions } }))).toBe(
+      'no machine can run it: 0/3 nodes are available',
+    )
+  })
+
+  it('counts as starting during an update and in its first minutes, but not when it fails later', async () => {
+    const isStarting = async (pods: object[], age = 3_600, ...silent: string[]) =>
+      (await till({ deployments: [workload('till', 1, { age })], pods }, ...silent))?.isStarting
+    expect(await isStarting([])).toBe(true)
+    expect(await isStarting([on1(waiting('ContainerCreating'), 90)])).toBe(true)
+    expect(await isStarting([on1(UNREADY, 90)])).toBe(true)
+    expect(await isStarting([on1(waiting('CrashLoopBackOff'), 90)], 90)).toBe(true)
+    expect(await isStarting([on1(waiting('CrashLoopBackOff'), 90)])).toBe(false)
+    expect(await isStarting([on1(UNREADY)])).toBe(false)
+    expect(await isStarting([pod('till', 'rack-1')], 90, 'rack-1')).toBe(false)
+  })
 })
 
-it('says why an app is not up, as its pods tell', async () => {
-  expect(await whyOf()).toBe('it has no pods yet')
-  expect(await whyOf(waiting('ContainerCreating'))).toBe('it is starting')
-  expect(await whyOf(waiting('ContainerCreating'), waiting('ImagePullBackOff'))).toBe(
-    'cannot get its image shop/till:3 (ImagePullBackOff)',
-  )
-  expect(await whyOf(waiting('CrashLoopBackOff', { lastState: { terminated: { exitCode: 3 } } }))).toContain(
-    'it keeps exiting with code 3',
-  )
-  const unplaced = { type: 'PodScheduled', status: 'False', message: '0/3 nodes are available' }
-  expect(await whyOf({ status: { conditions: [unplaced] } })).toBe(
-    'no machine can run it: 0/3 nodes are available',
-  )
+describe('a pod on a silent machine', () => {
+  const pods = [pod('till', 'rack-1')]
+  const tainted = [kubernetesNode('rack-1', 'Unknown', [{ ...UNREACHABLE, timeAdded: ago(70) }])]
+  const lease = (age: number) => [{ metadata: { name: 'rack-1' }, spec: { renewTime: ago(age) } }]
+
+  it('is not up while Kubernetes still says so', async () => {
+    expect(await till({ pods, leases: lease(31) }, 'rack-1')).toMatchObject({
+      ready: 0,
+      why: 'on rack-1, which is silent',
+    })
+  })
+
+  it('is up if only muster is stopped there, and the kubelet goes on', async () => {
+    expect(await till({ pods, leases: lease(8) }, 'rack-1')).toMatchObject({ ready: 1, why: null })
+  })
+
+  it('is promised elsewhere only by the taint and its toleration', async () => {
+    const why = async (options = {}) =>
+      (await till({ nodes: tainted, pods: [pod('till', 'rack-1', options)] }, 'rack-1'))?.why
+    expect(await why()).toBe('on rack-1, which is silent; Kubernetes starts it elsewhere in 4 min')
+    expect(await why({ spec: { tolerations: [{ operator: 'Exists' }] } })).toContain(
+      'its toleration keeps it there',
+    )
+    expect(await why({ spec: { tolerations: [] } })).toBe('on rack-1, which is silent')
+    const [db] = await appsOf(
+      {
+        nodes: tainted,
+        statefulsets: [workload('db')],
+        pods: [pod('db', 'rack-1', { kind: 'StatefulSet' })],
+      },
+      'rack-1',
+    )
+    expect(db?.why).toContain('a StatefulSet waits until that machine is back')
+  })
+
+  it('leaves the reason to the pod that takes its place', async () => {
+    const old = pod('till', 'rack-1', { metadata: { deletionTimestamp: ago(5) } })
+    const fresh = pod('till', 'rack-2', { status: waiting('ErrImagePull') })
+    expect((await till({ pods: [old, fresh] }, 'rack-1'))?.why).toContain('cannot get its image')
+  })
+})
+
+describe('an app with a local volume', () => {
+  const spec = claiming('data')
+  const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
+
+  it('says where that is, before and after its pod was evicted, and after the machine was removed', async () => {
+    const why = async (own: object, home: string) =>
+      (await till({ pods: [own], persistentvolumes: [localVolume('data', home)] }, 'rack-2'))?.why
+    const evicted = pod('till', null, { spec, status: unplaced })
+    expect(await why(pod('till', 'rack-2', { spec }), 'rack-2')).toBe(
+      'its volume is on rack-2, which is silent',
+    )
+    expect(await why(evicted, 'rack-2')).toBe('its volume is on rack-2, which is silent')
+    expect(await why(evicted, 'rack-9')).toBe('its volume is on rack-9, which is not in the cluster')
+  })
+
+  it('says that the directory is gone', async () => {
+    const failed = (message: string, age: number) => ({
+      involvedObject: { uid: 'till-rack-1' },
+      reason: 'FailedMount',
+      message,
+      lastTimestamp: ago(age),
+    })
+    const app = await till({
+      pods: [pod('till', 'rack-1', { spec, status: waiting('ContainerCreating'), age: 20 })],
+      events: [
+        failed(
+          'MountVolume.NewMounter initialization failed for volume "pvc-1" : path "/v/1" does not exist',
+          9,
+        ),
+        failed('Unable to attach or mount volumes: timed out waiting for the condition', 1),
+      ],
+    })
+    expect(app).toMatchObject({
+      why: 'the directory of its volume is gone from rack-1: /v/1',
+      isStarting: false,
+    })
+  })
+
+  it('is told from one whose volume several machines reach, or that no claim has', async () => {
+    const own = localVolume('data', 'rack-1')
+    const shared = { ...own, spec: { claimRef: own.spec.claimRef, nfs: {} } }
+    const volumes = await readVolumes(
+      apiOf({ persistentvolumes: [own, shared, { ...own, status: { phase: 'Released' } }] }),
+    )
+    expect(volumes.map(({ claim, machine }) => [claim, machine])).toEqual([
+      ['shop/data', 'rack-1'],
+      ['shop/data', null],
+      [null, 'rack-1'],
+    ])
+  })
+})
+
+describe('an app behind an Ingress', () => {
+  const down = async (lists: Lists) =>
+    (await appsOf(lists, 'rack-1')).filter((app) => !isUp(app)).map(({ name }) => name)
+
+  it('is down with the only controller', async () => {
+    expect(await down(SHOP)).toEqual(['traefik', 'till'])
+    expect(await down({ ...SHOP, ingresses: [ingress('till')] })).toEqual(['traefik', 'till'])
+    expect(await till(SHOP, 'rack-1')).toMatchObject({
+      ready: 1,
+      why: 'its Ingress does not answer, because kube-system/traefik is down',
+    })
+  })
+
+  it('is up while the controller has another pod, or if another controller serves it', async () => {
+    expect(await down({ ...SHOP, pods: [...SHOP.pods, pod('traefik', 'rack-3', SYSTEM)] })).toEqual([])
+    const other = { ingresses: [ingress('till', 'own')], ingressclasses: [classOf('own', 'example.org/own')] }
+    expect(await down({ ...SHOP, ...other })).toEqual(['traefik'])
+  })
+})
+
+describe('what one machine would take away', () => {
+  it('is named by machine, the Ingress first, and without apps that have replicas elsewhere', async () => {
+    const index = await indexOf({
+      ...SHOP,
+      deployments: [
+        ...SHOP.deployments,
+        workload('web', 2),
+        workload('twins', 2),
+        workload('metrics-server', 1, SYSTEM),
+      ],
+      pods: [
+        pod('traefik', 'rack-3', SYSTEM),
+        pod('metrics-server', 'rack-1', SYSTEM),
+        pod('till', 'rack-2'),
+        pod('stock', 'rack-2', { spec: claiming('data') }),
+        ...['rack-1', 'rack-2'].map((on) => pod('web', on)),
+        ...['rack-2', 'rack-2'].map((on) => pod('twins', on)),
+      ],
+      persistentvolumes: [localVolume('data', 'rack-2')],
+    })
+    expect(risksOf(index)).toEqual([
+      'rack-3 alone runs the Ingress (traefik)',
+      'rack-2 alone runs shop/stock with its volume, shop/till, shop/twins',
+    ])
+  })
+
+  it('is not said in a cluster of one', async () => {
+    expect(risksOf(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
+  })
+})
+
+describe('what runs, but does not answer from outside', () => {
+  const said = async (lists: Lists, args: string[] = [], address = '192.0.2.10', holder = 'rack-1') => {
+    const { cluster, ...status } = readyStatus()
+    const server = { ...plainKubernetes().server, args }
+    const seen = { ...status, cluster: { ...cluster, address: { address, holder } } }
+    return unansweredOf(await indexOf(lists), seen, { server }, Date.now())
+  }
+  const PORT = { ...SHOP, services: [service('till', { type: 'NodePort' })] }
+  const one = (words: string) => [expect.stringContaining(words)]
+
+  it('is nothing with the defaults of k3s', async () => {
+    expect(await said(PORT)).toEqual([])
+  })
+
+  it('is every app at an IPv6 address', async () => {
+    expect(await said(SHOP, [], '2001:db8::10')).toEqual(one('an IPv6 address serves only Kubernetes’ API'))
+  })
+
+  it('is a NodePort with kube-proxy in the mode nftables until the hint is followed, or without kube-proxy', async () => {
+    const nftables = ['--kube-proxy-arg', 'proxy-mode=nftables']
+    const [hint = ''] = await said(PORT, nftables)
+    const [cure = ''] = /--kube-proxy-arg=[^`]+/.exec(hint) ?? []
+    expect(hint).toContain('the NodePort shop/till at 192.0.2.10')
+    expect(await said(PORT, [...nftables, cure])).toEqual([])
+    expect(await said(SHOP, nftables)).toEqual([])
+    expect(await said(PORT, ['--disable-kube-proxy'])).toEqual(one('Cilium'))
+  })
+
+  it('is a Service that keeps traffic on its machine, unless every server has one of its pods', async () => {
+    const local = {
+      ...SHOP,
+      services: [service('till', { type: 'NodePort', externalTrafficPolicy: 'Local' })],
+    }
+    expect(await said(local)).toEqual(one('rack-1 has the address, but none of its pods'))
+    expect(await said(local, [], '192.0.2.10', 'rack-2')).toEqual(one('once that moves'))
+    expect(await said({ ...local, pods: members().map(({ name }) => pod('till', name)) })).toEqual([])
+  })
+
+  it('is an Ingress without a controller, except in its first minutes', async () => {
+    const bare = { ...SHOP, deployments: [workload('till')] }
+    expect(await said(bare)).toEqual(one('shop/till: the cluster has no controller for the class traefik'))
+    expect(await said({ ...SHOP, ingresses: [ingress('till', 'nginx')] })).toEqual(one('the class nginx'))
+    const classless = { ...bare, ingressclasses: [], ingresses: [ingress('till')] }
+    expect(await said(classless)).toEqual(one('the cluster has no Ingress controller'))
+    expect(
+      await said({ ...classless, ingresses: [{ ...ingress('till'), metadata: named('till', 'shop', 20) }] }),
+    ).toEqual([])
+  })
+
+  it('is a LoadBalancer that got no address', async () => {
+    const type = { type: 'LoadBalancer' }
+    const served = service('stock', type, { loadBalancer: { ingress: [{ ip: '192.0.2.11' }] } })
+    expect(await said({ ...SHOP, services: [service('till', type), served] })).toEqual(
+      one('the LoadBalancer shop/till: no load balancer'),
+    )
+  })
+})
+
+describe('the cost', () => {
+  it('is a request for every 250 objects, also when thousands of apps are down, and the lines stay few', async () => {
+    const names = Array.from({ length: 3_000 }, (_, n) => `app${n}`)
+    const api = apiOf({
+      ...SHOP,
+      deployments: [TRAEFIK, ...names.map((name) => workload(name))],
+      pods: names.map((name, n) => pod(name, `rack-${n % 100}`)),
+      services: names.map((name) => service(name)),
+      ingresses: names.map((name) => ingress(name)),
+    })
+    const index = new WorkloadIndex(await readWorkloads(api, false), members(), Date.now())
+    expect(judgeApps(index, Date.now()).filter(({ isUnreachable }) => isUnreachable)).toHaveLength(3_000)
+    expect(api.asked.length).toBeLessThan(60)
+    expect(risksOf(index)).toHaveLength(4)
+  })
+
+  it('includes no pods in a brief look, until an app has none that is ready', async () => {
+    const well = apiOf(SHOP)
+    await readWorkloads(well, true)
+    expect(well.asked).not.toContain('pods')
+    const unwell = apiOf({ deployments: [{ ...workload('till'), status: {} }] })
+    await readWorkloads(unwell, true)
+    expect(unwell.asked).toContain('pods')
+  })
 })

@@ -23,7 +23,7 @@ function cluster(answers: Readonly<Record<string, Partial<Record<InquiryQuestion
       })()
     },
   })
-  return { asked, health }
+  return { asked, health, status }
 }
 
 it('asks nobody before somebody looks, and then not at each look', async () => {
@@ -51,6 +51,16 @@ it('shows what is known where machines of an older release cannot answer', async
     apps: null,
     backup: null,
   })
+})
+
+it('forgets what was said of the apps as soon as a machine falls silent', async () => {
+  const apps = [STOCK]
+  const remarks = { unanswered: [], risks: ['rack-3 alone runs shop/stock'], volumes: 1 }
+  const { health, status } = cluster({ [node(0).id]: { apps, 'app-remarks': [remarks] } })
+  expect(await health.look()).toMatchObject({ apps: [{ ready: 1 }], remarks })
+  apps[0] = { ...STOCK, ready: 0 }
+  status.nodes = [node(0), node(1), node(2, { alive: false })]
+  expect((await health.look()).apps).toEqual(apps)
 })
 
 it('takes no nonsense from a machine, and tells no backup from none', async () => {

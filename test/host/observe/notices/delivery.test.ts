@@ -86,6 +86,7 @@ function start(
   const notices = startNotices({
     directory: at,
     status: () => cluster.status,
+    outages: () => [],
     history: () => {
       cluster.looks += 1
       return cluster.history

@@ -84,6 +84,7 @@ async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean;
     directory,
     status: readyStatus,
     history: historyOfThree,
+    outages: () => [],
     webhook: {
       url: new Secret(`http://127.0.0.1:${port}${path}`),
       key: null,

@@ -1,0 +1,107 @@
+/** Whether each app is up, as its clients would find it, and if not, why. */
+import { joinNames } from '../../base/join-names.ts'
+import { type AppHealth, isDown, isUp } from '../health.ts'
+import { type Entrance, entrancesOf } from './ingress.ts'
+import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
+
+/** A first start or an update may take this long: images are pulled, and apps wait for each other. */
+export const START_MS = 10 * 60_000
+const WHY_MAX = 300
+
+/** The first of these that applies to any of an app's pods explains the app. */
+const CAUSES = ['lost', 'stuck', 'starting', 'left-behind', 'over'] as const
+
+interface Reason {
+  readonly cause: (typeof CAUSES)[number]
+  readonly text: string
+}
+
+/** Apps that are down come first, then those that lack some pods. */
+export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
+  const apps = new Map(index.read.workloads.map((workload) => [workload, byPods(workload, index, wallMs)]))
+  const entrances = entrancesOf(index)
+  const isClosed = ({ controllers }: Entrance): boolean =>
+    controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
+  const reached = new Set(entrances.flatMap((entrance) => (isClosed(entrance) ? [] : [...entrance.apps])))
+  for (const { controllers, apps: behind } of entrances.filter(isClosed)) {
+    const why = `its Ingress does not answer, because ${joinNames(controllers.map(fullName))} is down`
+    const isStarting = controllers.some((controller) => apps.get(controller)?.isStarting === true)
+    for (const workload of behind) {
+      const app = apps.get(workload)
+      if (app === undefined || app.ready === 0 || reached.has(workload)) continue
+      apps.set(workload, { ...app, why: why.slice(0, WHY_MAX), isUnreachable: true, isStarting })
+    }
+  }
+  const rank = (app: AppHealth): number => (isDown(app) ? 0 : isUp(app) ? 2 : 1)
+  return [...apps.values()].sort((a, b) => rank(a) - rank(b))
+}
+
+function byPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
+  const { kind, namespace, name, wanted, failure } = workload
+  const app = { kind, namespace, name, ready: index.readyOf(workload), wanted, why: null }
+  if (isUp(app) || index.read.placement === null) return app
+  const pods = index.podsOf(workload)
+  const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
+  if (failure !== null) reasons.push({ cause: 'stuck', text: failure })
+  const [first] = reasons.sort((a, b) => CAUSES.indexOf(a.cause) - CAUSES.indexOf(b.cause))
+  const has = (...causes: Reason['cause'][]): boolean => reasons.some(({ cause }) => causes.includes(cause))
+  const why = first?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
+  const isNew = wallMs - workload.createdAt < START_MS
+  return {
+    ...app,
+    why: why.slice(0, WHY_MAX),
+    isStarting: !has('lost', 'left-behind') && (isNew || !has('stuck')),
+  }
+}
+
+/** The kubelet's words for a volume of the type `local`, and for a `hostPath` that must exist. */
+const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
+
+function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
+  if (index.isServing(pod)) return null
+  if (pod.isOver) return pod.fault === null ? null : { cause: 'over', text: pod.fault }
+  const home = index.localVolumeOf(pod)?.machine ?? null
+  const homeFault = home === null ? null : machineFault(home, index)
+  if (homeFault !== null) return { cause: 'lost', text: `its volume is on ${home}, which ${homeFault}` }
+  const fault = pod.machine === null ? null : machineFault(pod.machine, index)
+  if (fault !== null) {
+    const text = `on ${pod.machine}, which ${fault}${outlookOf(pod, kind, index, wallMs)}`
+    // The pod that takes its place says more.
+    return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
+  }
+  if (pod.isLeaving) return null
+  if (pod.fault !== null) return { cause: 'stuck', text: pod.fault }
+  const isYoung = wallMs - pod.createdAt < START_MS
+  if (pod.isRunning)
+    return {
+      cause: isYoung && !pod.hasRestarted ? 'starting' : 'stuck',
+      text: 'it is running, but not ready',
+    }
+  const mount = index.read.placement?.failedMounts.get(pod.uid)
+  const [, local, hostPath] = NO_DIRECTORY.exec(mount ?? '') ?? []
+  const gone = local ?? hostPath
+  if (gone !== undefined)
+    return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${gone}` }
+  return { cause: isYoung ? 'starting' : 'stuck', text: mount ?? 'it is starting' }
+}
+
+/** Returns words that follow "which", or null for a machine that works. */
+function machineFault(name: string, { silent, nodes }: WorkloadIndex): string | null {
+  if (silent.has(name)) return 'is silent'
+  const node = nodes.get(name)
+  if (node === undefined) return 'is not in the cluster'
+  return node.isReady ? null : 'Kubernetes calls not ready'
+}
+
+/** Says only what the Node's taint and the pod's tolerations make certain. */
+function outlookOf(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
+  if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
+  const taint = nodes.get(pod.machine ?? '')?.taint ?? null
+  if (kind === 'DaemonSet' || pod.isLeaving || taint === null) return ''
+  const fitting = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
+  // Kubernetes takes the first toleration that fits.
+  const [{ seconds } = { seconds: 0 }] = fitting
+  if (seconds === null) return '; its toleration keeps it there'
+  const minutes = Math.ceil((taint.addedAt + 1_000 * seconds - wallMs) / 60_000)
+  return minutes > 0 ? `; Kubernetes starts it elsewhere in ${minutes} min` : ''
+}

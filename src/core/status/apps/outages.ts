@@ -1,0 +1,132 @@
+/**
+ * The events `app.down` and `app.up`. The leader decides them, and the other servers copy its outages, so that a
+ * new leader goes on with the same ones.
+ *
+ *     up ──down──▶ suspect ──for a minute; for ten while it starts──▶ outage ──up for a minute──▶ ended
+ */
+import * as z from 'zod'
+import { joinNames } from '../../base/join-names.ts'
+import { type AppHealth, isDown } from '../health.ts'
+import { endOf, MESSAGE_MAX, machinesInTurn, type Notice, noticeSchema } from '../notices.ts'
+import type { StatusDocument } from '../status.ts'
+import { START_MS } from './judge.ts'
+import { fullName, keyOf } from './workloads.ts'
+
+/** Above a failover, and a pod's restart. */
+export const DOWN_PATIENCE_MS = 60_000
+/** An app that keeps crashing is ready for moments. */
+export const UP_PATIENCE_MS = 60_000
+/** Ended outages stay for this long, so that the other servers see the end. */
+const ENDED_KEPT_MS = 10 * 60_000
+/** More apps than this that go down together are one event: a machine is off, or the Ingress. */
+const APART_MAX = 3
+/** An outage must fit into one frame of an inquiry. */
+const TOGETHER_MAX = 100
+export const OUTAGES_MAX = 128
+
+export const outageSchema = z.object({
+  apps: z.array(z.string().max(600)).max(TOGETHER_MAX),
+  down: noticeSchema,
+  up: noticeSchema.nullable(),
+})
+export type Outage = z.infer<typeof outageSchema>
+
+export interface OutageState {
+  readonly outages: readonly Outage[]
+  /** By app: since when it is down, and since when without an excuse. */
+  readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
+  /** By outage: since when all of its apps are up. */
+  readonly mending: ReadonlyMap<string, number>
+}
+
+/** All waiting begins anew. */
+export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
+  outages,
+  suspects: new Map(),
+  mending: new Map(),
+})
+
+/** @param isWhole false if the list was cut short, which leaves out only apps that are up */
+export function watchApps(
+  before: OutageState,
+  { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
+  status: StatusDocument,
+  wallMs: number,
+): OutageState {
+  const at = new Date(wallMs).toISOString()
+  const down = new Map(apps.filter(isDown).map((app) => [keyOf(app), app]))
+  const wanted = new Set(apps.filter((app) => app.wanted > 0).map(keyOf))
+  const mending = new Map<string, number>()
+  const outages = before.outages
+    .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_KEPT_MS)
+    .map((outage) => {
+      if (outage.up !== null || outage.apps.some((key) => down.has(key))) return outage
+      const since = before.mending.get(outage.down.id) ?? wallMs
+      mending.set(outage.down.id, since)
+      const back = outage.apps.filter((key) => !isWhole || wanted.has(key))
+      return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upNotice(outage, back, at) }
+    })
+
+  const told = new Set(outages.flatMap((outage) => (outage.up === null ? outage.apps : [])))
+  const isPlanned = machinesInTurn(status).length > 0 || status.restore !== undefined
+  const suspects = [...down]
+    .filter(([key]) => !told.has(key))
+    .map(([key, app]) => {
+      const { since, unexcusedSince } = before.suspects.get(key) ?? { since: wallMs, unexcusedSince: wallMs }
+      return { key, app, since, unexcusedSince: isPlanned || app.isStarting ? wallMs : unexcusedSince }
+    })
+  const due = suspects
+    .filter(
+      ({ since, unexcusedSince }) =>
+        wallMs - unexcusedSince >= DOWN_PATIENCE_MS || wallMs - since >= START_MS,
+    )
+    .map(({ app }) => app)
+  const size = due.length > APART_MAX ? TOGETHER_MAX : 1
+  for (let from = 0; from < due.length && outages.length < OUTAGES_MAX; from += size) {
+    const together = due.slice(from, from + size)
+    const id = `${status.cluster.era}:app:${at}:${from}`
+    outages.push({ apps: together.map(keyOf), down: downNotice(together, id, at), up: null })
+  }
+  return {
+    outages,
+    suspects: new Map(suspects.map(({ key, since, unexcusedSince }) => [key, { since, unexcusedSince }])),
+    mending,
+  }
+}
+
+function downNotice(apps: readonly AppHealth[], id: string, at: string): Notice {
+  // An app that is only cut off is not the cause.
+  const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
+  const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
+  const why = cause?.why == null ? '' : `${whose} ${cause.why}`
+  const message = `${subjectOf(apps.map(fullName))} down${why}`.slice(0, MESSAGE_MAX)
+  const hint = '`muster status` shows each app that is not up, and why'
+  return { id, at, event: 'app.down', severity: 'error', message, hint, isShared: true }
+}
+
+function upNotice({ apps, down }: Outage, back: readonly string[], at: string): Notice {
+  const subject = subjectOf((back.length > 0 ? back : apps).map((key) => key.replace(/ .*/, '')))
+  const message = `${subject} ${back.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
+    0,
+    MESSAGE_MAX,
+  )
+  const event = back.length > 0 ? 'app.up' : 'problem.gone'
+  return { id: endOf(down.id), at, event, severity: 'info', message, hint: '', isShared: true }
+}
+
+const subjectOf = (names: readonly string[]): string =>
+  `${joinNames(names)} ${names.length === 1 ? 'is' : 'are'}`
+
+/** What any of several servers knows. An end outweighs its absence. */
+export function mergeOutages(all: readonly Outage[]): Outage[] {
+  const merged = new Map<string, Outage>()
+  for (const outage of all) if (merged.get(outage.down.id)?.up == null) merged.set(outage.down.id, outage)
+  return [...merged.values()].slice(0, OUTAGES_MAX)
+}
+
+export function newNoticesOf(before: readonly Outage[], after: readonly Outage[]): Notice[] {
+  const noticesIn = (outages: readonly Outage[]): Notice[] =>
+    outages.flatMap(({ down, up }) => (up === null ? [down] : [down, up]))
+  const known = new Set(noticesIn(before).map(({ id }) => id))
+  return noticesIn(after).filter(({ id }) => !known.has(id))
+}

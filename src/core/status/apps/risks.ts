@@ -1,0 +1,53 @@
+/** What the failure of a single machine would take away, said while there is time to add a replica. */
+import { compareText } from '../../base/ids.ts'
+import { joinNames } from '../../base/join-names.ts'
+import { isKubernetesOwn } from '../health.ts'
+import { entrancesOf } from './ingress.ts'
+import { fullName, groupBy, type Workload, type WorkloadIndex } from './workloads.ts'
+
+const MACHINES_NAMED = 3
+
+interface Loss {
+  readonly machine: string
+  readonly what: string
+  /** Other apps depend on it. */
+  readonly isShared: boolean
+}
+
+/** Returns a line for each machine, the worst first. With one working machine nothing could be done. */
+export function risksOf(index: WorkloadIndex): string[] {
+  const working = [...index.nodes.values()].filter(({ name, isReady }) => isReady && !index.silent.has(name))
+  if (working.length < 2) return []
+  const lossOf = (workloads: readonly Workload[], what: string, isShared: boolean): Loss[] => {
+    const [machine, ...others] = index.machinesOf(workloads)
+    return machine === undefined || others.length > 0 ? [] : [{ machine, what, isShared }]
+  }
+  const { workloads } = index.read
+  const entrances = entrancesOf(index)
+  const controllers = new Set(entrances.flatMap((entrance) => entrance.controllers))
+  const dns = workloads.filter((workload) => isKubernetesOwn(workload) && workload.name === 'coredns')
+  const apps = workloads.filter(
+    (workload) => !isKubernetesOwn(workload) && workload.kind !== 'DaemonSet' && !controllers.has(workload),
+  )
+  const hasVolume = (app: Workload): boolean =>
+    index.podsOf(app).some((pod) => index.localVolumeOf(pod) !== undefined)
+  const losses = [
+    ...entrances.flatMap(({ controllers: own }) =>
+      lossOf(own, `the Ingress (${joinNames(own.map(({ name }) => name))})`, true),
+    ),
+    ...lossOf(dns, 'DNS (coredns)', true),
+    ...apps.filter(hasVolume).flatMap((app) => lossOf([app], `${fullName(app)} with its volume`, false)),
+    ...apps.filter((app) => !hasVolume(app)).flatMap((app) => lossOf([app], fullName(app), false)),
+  ]
+  const shared = (own: readonly Loss[]): number => own.filter(({ isShared }) => isShared).length
+  const machines = [...groupBy(losses, ({ machine }) => [machine])].sort(
+    ([a, ofA], [b, ofB]) => shared(ofB) - shared(ofA) || ofB.length - ofA.length || compareText(a, b),
+  )
+  const rest = machines.slice(MACHINES_NAMED).map(([name]) => name)
+  return [
+    ...machines
+      .slice(0, MACHINES_NAMED)
+      .map(([name, own]) => `${name} alone runs ${joinNames([...new Set(own.map(({ what }) => what))])}`),
+    ...(rest.length === 0 ? [] : [`other apps have only one machine, too: ${joinNames(rest)}`]),
+  ]
+}

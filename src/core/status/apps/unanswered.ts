@@ -1,0 +1,98 @@
+/** Why apps that run do not answer from outside: at the shared address, through an Ingress, or a load balancer. */
+import { joinNames } from '../../base/join-names.ts'
+import { parseFlags } from '../../kubernetes/reserved-flags.ts'
+import type { KubernetesSettings } from '../../kubernetes/settings.ts'
+import type { StatusDocument } from '../status.ts'
+import { entrancesOf } from './ingress.ts'
+import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
+
+/** k3s installs Traefik and its load balancer within this time of its first start. */
+const INSTALL_MS = 3 * 60_000
+const CLASSES_NAMED = 3
+
+export function unansweredOf(
+  index: WorkloadIndex,
+  status: StatusDocument,
+  settings: Pick<KubernetesSettings, 'server'> | null,
+  wallMs: number,
+): string[] {
+  const isOld = ({ createdAt }: { readonly createdAt: number }): boolean => wallMs - createdAt >= INSTALL_MS
+  const unserved = entrancesOf(index).filter(
+    ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
+  )
+  // k3s' load balancer withdraws the address while its pods are down, which their DaemonSet shows.
+  const balanced = balancedByK3s(index)
+  const unbalanced = index.read.services.filter(
+    (service) =>
+      service.type === 'LoadBalancer' && !service.hasAddress && isOld(service) && !balanced(service),
+  )
+  return [
+    ...unserved.slice(0, CLASSES_NAMED).map(({ className, ingresses }) => {
+      const names = joinNames(ingresses.map(fullName))
+      return className === null
+        ? `the Ingress ${names}: the cluster has no Ingress controller; install one`
+        : `the Ingress ${names}: the cluster has no controller for the class ${className}; install one, or name another class`
+    }),
+    ...(unbalanced.length === 0
+      ? []
+      : [
+          `the LoadBalancer ${joinNames(unbalanced.map(fullName))}: no load balancer gives it an address; install one, or use its NodePort`,
+        ]),
+    ...atSharedAddress(index, status, settings?.server.args ?? []),
+  ]
+}
+
+function balancedByK3s({ read }: WorkloadIndex): (service: AppService) => boolean {
+  const label = 'svccontroller.k3s.cattle.io/svc'
+  const names = new Set(
+    read.workloads.map(({ labels }) => `${labels[`${label}namespace`]}/${labels[`${label}name`]}`),
+  )
+  return (service) => names.has(fullName(service))
+}
+
+function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: readonly string[]): string[] {
+  if (status.cluster.address === undefined) return []
+  const { address, holder } = status.cluster.address
+  if (address.includes(':'))
+    return [
+      `any app at ${address}: an IPv6 address serves only Kubernetes’ API; for apps, use an IPv4 address`,
+    ]
+  const { services } = index.read
+  const ports = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
+  const proxyFault = ports === '' ? null : nodePortFault(args)
+  const balanced = balancedByK3s(index)
+  const local = services
+    .filter((service) => service.isLocal && (service.type === 'NodePort' || balanced(service)))
+    .map((service) => ({ name: fullName(service), machines: index.machinesOf(index.behind(service)) }))
+    .filter(({ machines }) => machines.size > 0)
+  const servers = status.nodes.filter(({ role, alive }) => role === 'server' && alive)
+  const now = local.filter(({ machines }) => holder !== null && !machines.has(holder))
+  const later = local.filter(({ machines }) => servers.some(({ name }) => !machines.has(name)))
+  const names = joinNames((now.length > 0 ? now : later).map(({ name }) => name))
+  const where = now.length > 0 ? `: ${holder} has the address, but` : ', once that moves to a server with'
+  return [
+    ...(proxyFault === null ? [] : [`the NodePort ${ports} at ${address}: ${proxyFault}`]),
+    ...(names === ''
+      ? []
+      : [
+          `the Service ${names} at ${address}${where} none of its pods; run one on every server, or remove \`externalTrafficPolicy: Local\``,
+        ]),
+  ]
+}
+
+/** k0s always runs kube-proxy in the mode iptables, which opens NodePorts at every address. */
+function nodePortFault(args: readonly string[]): string | null {
+  const flags = parseFlags(args, {})
+  if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))
+    return 'without kube-proxy it may be closed there, because Cilium serves only one address of a network card'
+  const ofProxy = (wanted: string): string | undefined =>
+    flags
+      .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))
+      .findLast((argument) => argument.startsWith(`${wanted}=`))
+      ?.slice(wanted.length + 1)
+  const addresses = ofProxy('nodeport-addresses')
+  if (addresses === 'primary') return 'kube-proxy’s `nodeport-addresses=primary` leaves that address out'
+  return addresses === undefined && ofProxy('proxy-mode') === 'nftables'
+    ? 'in the mode nftables kube-proxy leaves that address out; run `muster config add distribution.args --kube-proxy-arg=nodeport-addresses=0.0.0.0/0`'
+    : null
+}

@@ -1,0 +1,94 @@
+/** Follows the apps' outages on servers: the leader looks at the apps, and the others copy what it has found. */
+import {
+  mergeOutages,
+  OUTAGES_MAX,
+  type Outage,
+  outageSchema,
+  outageStateOf,
+  watchApps,
+} from '../../../core/status/apps/outages.ts'
+import type { OnBug } from '../../../core/status/guard.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
+import {
+  type Asked,
+  itemsFrom,
+  itemsFromAnyServer,
+  liveServers,
+  type Members,
+} from '../health/ask-servers.ts'
+import { APPS_MAX, appsAsked, hasKubernetes } from '../health/health-poller.ts'
+
+export interface OutageWatchOptions extends Members {
+  /** From before this daemon started. */
+  readonly stored: readonly Outage[]
+  readonly onBug: OnBug
+  readonly lookMs?: number
+  readonly now?: () => number
+}
+
+export interface OutageWatch {
+  outages(): readonly Outage[]
+  stop(): Promise<void>
+}
+
+const LOOK_MS = 10_000
+/** After a look the leader rests this many times as long, which bounds the cost in a large cluster. */
+const REST_TIMES = 10
+const REST_MAX_MS = 60_000
+
+const OUTAGES: Asked<Outage> = {
+  question: { about: 'outages' },
+  item: outageSchema,
+  itemsMax: OUTAGES_MAX,
+  answerMs: 5_000,
+}
+
+export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
+  const { status, stored, onBug, lookMs = LOOK_MS, now = Date.now } = options
+  let state = outageStateOf(stored)
+  let ledTerm: number | null = null
+  let followedTerm: number | null = null
+
+  const lead = async (ending: AbortSignal): Promise<void> => {
+    const seen = status()
+    if (ledTerm !== seen.cluster.term) {
+      // This server may have been off while another one told of an outage.
+      const others = liveServers(seen).filter((id) => id !== seen.self.id)
+      const theirs = await Promise.all(others.map((id) => itemsFrom(options, id, OUTAGES, ending)))
+      state = outageStateOf(mergeOutages([...state.outages, ...theirs.flatMap((each) => each ?? [])]))
+      ledTerm = seen.cluster.term
+    }
+    const apps = await itemsFromAnyServer(options, appsAsked(true), ending)
+    state =
+      apps === null
+        ? outageStateOf(state.outages)
+        : watchApps(state, { apps, isWhole: apps.length < APPS_MAX }, status(), now())
+  }
+
+  const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
+    const theirs = await itemsFrom(options, leader, OUTAGES, ending)
+    if (theirs === null) return
+    // A new leader may not have collected the outages yet, so the first answer of a term drops none.
+    const { term } = status().cluster
+    state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
+    followedTerm = term
+  }
+
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile(ending) {
+      const seen = status()
+      const { self, cluster } = seen
+      if (self.role !== 'server') state = outageStateOf([])
+      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return lookMs
+      const began = performance.now()
+      await (cluster.leader === self.id ? lead(ending) : follow(cluster.leader, ending))
+      return Math.max(lookMs, Math.min(REST_MAX_MS, REST_TIMES * (performance.now() - began)))
+    },
+    onError(error) {
+      onBug('events.apps', error)
+      return lookMs
+    },
+  })
+  return { outages: () => state.outages, stop: () => loop.stop() }
+}

@@ -1,0 +1,99 @@
+import { expect, it } from 'vitest'
+import {
+  newNoticesOf,
+  outageSchema,
+  outageStateOf,
+  watchApps,
+} from '../../../src/core/status/apps/outages.ts'
+import type { AppHealth } from '../../../src/core/status/health.ts'
+import { endOf, forRelease14, type Notice } from '../../../src/core/status/notices.ts'
+import type { StatusDocument } from '../../../src/core/status/status.ts'
+import { readyStatus } from '../../host/api/fixtures.ts'
+import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
+
+const TILL: AppHealth = { ...STOCK, name: 'till' }
+
+class Leader {
+  status: StatusDocument = readyStatus()
+  state = outageStateOf([])
+  now = Date.UTC(2026, 0, 2)
+  readonly notices: Notice[] = []
+
+  /** Looks every ten seconds, and returns what it has told meanwhile. */
+  sees(seconds: number, ...apps: AppHealth[]): string[] {
+    const before = this.notices.length
+    for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
+      const next = watchApps(this.state, { apps, isWhole: true }, this.status, this.now)
+      this.notices.push(...newNoticesOf(this.state.outages, next.outages))
+      this.state = { ...next, outages: next.outages.map((outage) => outageSchema.parse(outage)) }
+    }
+    return this.notices.slice(before).map(({ event, message }) => `${event}: ${message}`)
+  }
+}
+
+it('an outage is told once after a minute, with its reason, and its end once', () => {
+  const leader = new Leader()
+  expect(leader.sees(60, TILL_DOWN, STOCK)).toEqual([])
+  expect(leader.sees(3_600, TILL_DOWN, STOCK)).toEqual(['app.down: shop/till is down: cannot get its image'])
+  expect(leader.sees(3_600, TILL, STOCK)).toEqual(['app.up: shop/till is up again'])
+  expect(leader.notices[1]?.id).toBe(endOf(leader.notices[0]?.id ?? ''))
+  expect(leader.state.outages).toEqual([])
+  expect(leader.sees(70, TILL_DOWN)).toHaveLength(1)
+  expect(leader.notices.map((notice) => forRelease14(notice).event).slice(0, 2)).toEqual([
+    'problem.appeared',
+    'problem.gone',
+  ])
+})
+
+it('a rolling update, a failover and a slow start are no events, but a start that never ends is', () => {
+  const leader = new Leader()
+  const starting = { ...TILL_DOWN, isStarting: true }
+  leader.sees(900, { ...TILL, wanted: 3, ready: 2 })
+  leader.sees(30, TILL_DOWN)
+  leader.sees(10, TILL)
+  leader.sees(540, starting)
+  leader.sees(10, TILL)
+  expect(leader.notices).toEqual([])
+  expect(leader.sees(610, starting)).toHaveLength(1)
+})
+
+it('an app may be down while a machine reboots in its turn, and for a minute after', () => {
+  const leader = new Leader()
+  leader.status = {
+    ...leader.status,
+    act: { kind: 'reboot', node: 'rack-2', attempt: 1, ageMs: 0, by: null },
+  }
+  leader.sees(300, TILL_DOWN)
+  leader.status = readyStatus()
+  expect(leader.sees(40, TILL_DOWN)).toEqual([])
+  expect(leader.sees(30, TILL_DOWN)).toHaveLength(1)
+})
+
+it('an app that keeps crashing does not flap', () => {
+  const leader = new Leader()
+  for (let crashes = 0; crashes < 10; crashes++) {
+    leader.sees(120, TILL_DOWN)
+    leader.sees(20, TILL)
+  }
+  expect(leader.notices).toHaveLength(1)
+})
+
+it('an app that was deleted is not called up', () => {
+  const leader = new Leader()
+  leader.sees(70, TILL_DOWN)
+  expect(leader.sees(70)).toEqual(['problem.gone: shop/till is deleted, or scaled to 0'])
+})
+
+it('many apps that go down together are one event, which names the cause', () => {
+  const leader = new Leader()
+  const apps = ['a', 'b', 'c', 'd', 'e', 'traefik'].map((name) => ({ ...STOCK, name }))
+  const down = apps.map((app) =>
+    app.name === 'traefik'
+      ? { ...app, ready: 0, why: 'on rack-1, which is silent' }
+      : { ...app, isUnreachable: true },
+  )
+  expect(leader.sees(300, ...down)).toEqual([
+    'app.down: shop/a, shop/b, shop/c, shop/d, shop/e and 1 more are down. shop/traefik: on rack-1, which is silent',
+  ])
+  expect(leader.sees(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
+})

@@ -1,0 +1,75 @@
+/** The double has no controllers, so the test makes the pod, which stays ready in Kubernetes' eyes. */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { claiming, localVolume, pod, workload } from '../host/observe/health/kubernetes.ts'
+import { type Cluster, startAll, statusOf } from '../lab/cluster.ts'
+import { createK3sCluster, expectOneCluster } from './clusters.ts'
+import { callApi, PATIENCE_MS } from './machines.ts'
+import { describeNeeds } from './tested-program.ts'
+
+const RECEIVER = `require('node:http').createServer(async (request, response) => {
+  let body = ''
+  for await (const piece of request) body += piece
+  require('node:fs').appendFileSync('/run/lab/disk/told', body + '\\n')
+  response.end()
+}).listen(8080)`
+
+describeNeeds(['double'], 'an app whose volume is on the leader', () => {
+  let cluster: Cluster
+  let hosts: readonly LabHost[]
+
+  beforeAll(async () => {
+    const more = { events: { webhook: 'http://10.77.0.4:8080/', key_file: 'webhook-key' } }
+    cluster = await createK3sCluster({ name: 'k3s-outage', hosts: 4, expect: 3, more })
+    cluster.lab.share('webhook-key', 'a key of sixteen characters or more')
+    cluster.host(4).spawn([process.execPath, '-e', RECEIVER])
+    hosts = cluster.lab.hosts.slice(0, 3)
+    await startAll(hosts)
+    await expectOneCluster(cluster, hosts, 3)
+  })
+  afterAll(() => cluster.lab.destroy())
+
+  const told = (): string[] => {
+    const path = join(cluster.host(4).place.stateDirectory, '../told')
+    const lines = existsSync(path) ? readFileSync(path, 'utf8').trimEnd().split('\n') : []
+    return lines
+      .map((line) => JSON.parse(line))
+      .flatMap(({ event, message }) => (event.startsWith('app.') ? [`${event}: ${message}`] : []))
+  }
+  const soon = { timeout: PATIENCE_MS, interval: 2_000 }
+
+  it('is at risk, then down with that machine, then up again, and the webhook hears each once', async () => {
+    const { nodes, cluster: seen } = await statusOf(cluster.host(1))
+    const leader = hosts.find(({ name }) => name === nodes.find(({ id }) => id === seen.leader)?.name)
+    const other = hosts.find((host) => host !== leader)
+    if (leader === undefined || other === undefined) throw new Error('there is no leader')
+    const own = { namespace: 'default' }
+    for (const [path, body] of [
+      ['/api/v1/persistentvolumes', localVolume('data', leader.name, 'default')],
+      ['/api/v1/namespaces/default/pods', pod('till', leader.name, { ...own, spec: claiming('data') })],
+      ['/apis/apps/v1/namespaces/default/deployments', workload('till', 1, own)],
+    ] as const)
+      expect((await callApi(other, 'POST', path, { body })).status).toBe(201)
+    const status = async () => (await other.muster(['status'])).stdout.replaceAll(/\s+/g, ' ')
+    await expect
+      .poll(status, soon)
+      .toContain(`at risk ${leader.name} alone runs default/till with its volume`)
+    expect(await status()).toContain('not in the backup 1 volume')
+    expect((await other.muster(['status', '--wait', 'ready'])).exitCode).toBe(0)
+
+    await cluster.lab.powerOff(leader)
+    const why = `its volume is on ${leader.name}, which is silent`
+    await expect.poll(status, soon).toContain(`not up default/till, 0 of 1: ${why}`)
+    const down = `app.down: default/till is down: ${why}`
+    await expect.poll(told, soon).toEqual([down])
+
+    await cluster.lab.powerOn(leader)
+    await leader.startDaemon()
+    await expect.poll(told, soon).toEqual([down, 'app.up: default/till is up again'])
+    const recorded = async () => (await leader.muster(['events', '--json'])).stdout
+    await expect.poll(recorded, soon).toContain('"app.up"')
+    expect(told()).toHaveLength(2)
+  })
+})
