@@ -15,8 +15,9 @@ import { type Terminal, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
 There are few events: a rollout halted or finished, the quorum was lost or is back, a machine is silent or back, a server
-was replaced, or an error has kept a machine from its work for minutes. \`muster.events\` in the configuration also sends
-them to a phone, a chat or a program. \`muster logs\` shows everything else.
+was replaced, an app is down or up again (only servers record that), or an error has kept a machine from its work for
+minutes. \`muster.events\` in the configuration also sends them to a phone, a chat or a program. \`muster logs\` shows
+everything else.
 
 Each machine keeps its last 256 events. With --json {"apiVersion", "events": [{"id", "at", "event", "severity",
 "message", "hint"}]}, and with --follow each event is a document of its own, on one line.
@@ -95,7 +96,7 @@ function noticesOf(
   follow: boolean,
   leaving: AbortSignal,
 ): AsyncGenerator<Notice> {
-  return client.notices({ node, follow: follow ? '1' : undefined }, leaving)
+  return client.notices({ node, follow: follow ? '1' : undefined, apps: '1' }, leaving)
 }
 
 /** Machines that do not answer are named on stderr. */

@@ -1,14 +1,17 @@
 /** `muster reset`: moves the state aside, never deletes it (rule 8). */
-import { resolve } from 'node:path'
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DEFAULTS } from '../config/schema.ts'
 import { ConfigError, readConfig } from '../config.ts'
+import { departureLines } from '../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
+import { remarkVolumes, VOLUMES_UNKNOWN, volumeLines } from './framework/affected-volumes.ts'
 import {
   type ConfigOption,
   type Context,
@@ -113,16 +116,21 @@ const USUAL_PLACES: Omit<DaemonPaths, 'stateDirectory'> = {
 
 async function resetByDaemon(
   client: DaemonClient,
-  { self, cluster }: StatusDocument,
+  status: StatusDocument,
   { yes }: Options,
-  { io }: Context,
+  context: Context,
 ): Promise<string> {
-  if (!yes) {
+  const { self, cluster } = status
+  // A machine that waits to join may have the name of a member.
+  const volumes =
+    self.role === 'pending'
+      ? []
+      : await volumeLines(client, status, (all) => departureLines(all, self.name, 'reset'))
+  if (yes) remarkVolumes(volumes, context)
+  else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`
-    await confirm(
-      `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`,
-      io,
-    )
+    const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
+    await confirm([question, ...volumes].join('\n'), context.io)
   }
   const { ok, message } = await client.reset()
   if (ok) return message
@@ -132,10 +140,8 @@ async function resetByDaemon(
 async function resetHere(places: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {
   const directory = places.stateDirectory
   if (!yes) {
-    await confirm(
-      `This machine becomes a new one: everything in ${directory} is moved aside. Nothing is deleted.`,
-      io,
-    )
+    const question = `This machine becomes a new one: everything in ${directory} is moved aside. Nothing is deleted.`
+    await confirm(hasRunKubernetes(directory) ? `${question}\n${VOLUMES_UNKNOWN}` : question, io)
   }
   const ended: string[] = []
   const end = async (): Promise<void> => void ended.push(...(await stopLeftRunning(places)))
@@ -146,6 +152,10 @@ async function resetHere(places: DaemonPaths, { yes }: Options, { io }: Context)
   const first = ended.length === 0 ? '' : `stopped ${ended.join(' and ')}; `
   return `${first}moved to ${aside}, nothing was deleted: ${moved.join(', ')}; \`systemctl start muster\` or \`muster up\` starts it as a new node`
 }
+
+/** muster keeps a folder for k3s or k0s in its state directory. */
+const hasRunKubernetes = (directory: string): boolean =>
+  ['k3s', 'k0s'].some((kind) => existsSync(join(directory, kind)))
 
 const ASK_ITS_DAEMON =
   'stop its daemon first, or reset it through the daemon: give --socket instead of --state'

@@ -85,7 +85,7 @@ describe('snapshot', () => {
     const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
     expect(declined.code).toBe(1)
     expect(declined.stderr).toMatch(
-      /by the backup first: etcd 3\.4\.23 of rack-1 in shop-12, 2 h ago.*What was written since is lost/,
+      /by the backup first: etcd 3\.4\.23 of rack-1 in shop-12, 2 h ago.*What was written to it since is lost/,
     )
     expect(lab().daemon.orders).toEqual([])
     expect((await run(at('restore', 'first', '--why', 'fire', '--yes'))).code).toBe(0)
@@ -113,6 +113,29 @@ describe('snapshot', () => {
     expect((await run(at('restore', 'first', '--yes'))).stderr).toContain('stops applying shop, later, same')
     expect(daemon.orders).toMatchObject(
       [manifests, present, []].map((sent) => ({ command: { manifests: sent } })),
+    )
+  })
+
+  it('restore names the volumes that keep their data, and those that lose their claims', async () => {
+    await lab().start()
+    const { daemon } = lab()
+    daemon.found = { backups: [BACKUP], silent: [] }
+    daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+    const asked = async () =>
+      (await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })).stderr
+    expect(await asked()).toContain('it is not known which volumes this affects')
+    daemon.answers.set(daemon.current.self.id, async function* () {
+      yield { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/v/1', createdAt: 0 }
+      yield {
+        name: 'pvc-2',
+        claim: 'shop/later',
+        machine: 'rack-3',
+        path: '/v/2',
+        createdAt: Date.UTC(2026, 1),
+      }
+    })
+    expect(await asked()).toMatch(
+      /keep what they have now:\n {2}shop\/till on rack-2: \/v\/1\n.*newer than the backup.*\n {2}shop\/later on rack-3: \/v\/2\n.*without its data/,
     )
   })
 

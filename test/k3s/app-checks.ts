@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import * as z from 'zod'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { logged, untilSeen } from '../lab/cluster.ts'
 import { PATIENCE_MS } from './machines.ts'
 
@@ -158,5 +159,20 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('page', 'it is not a manifest')
     await done(app('remove', 'page', '--yes'))
     await untilProblem('page', null)
+  })
+
+  it('every member counts a local volume in its status, and names it before its machine is removed', async () => {
+    const { server, members, call } = of()
+    const made = await call('POST', '/api/v1/persistentvolumes', localVolume('notes', server.name, 'default'))
+    expect(made.status, made.text).toBe(201)
+    for (const member of members) {
+      const status = async () => (await member.muster(['status'])).stdout
+      await expect
+        .poll(status, { timeout: PATIENCE_MS, interval: 2_000 })
+        .toMatch(/not in the backup +1 volume/)
+      // The only server cannot be removed.
+      const { exitCode, stderr } = await member.muster(['node', 'remove', server.name, '--yes'])
+      expect([exitCode, stderr]).toEqual([1, expect.stringContaining('/storage/pvc-1_default_notes')])
+    }
   })
 }

@@ -67,6 +67,12 @@ describeNeeds(['double'], 'an app whose volume is on the leader', () => {
 
     await cluster.lab.powerOn(leader)
     await leader.startDaemon()
+    await expectOneCluster(cluster, hosts, 3)
+    // A real kubelet reports its pods again.
+    const { metadata, status: ready } = pod('till', leader.name, own)
+    await callApi(other, 'PATCH', `/api/v1/namespaces/default/pods/${metadata.name}/status`, {
+      body: { status: ready },
+    })
     await expect.poll(told, soon).toEqual([down, 'app.up: default/till is up again'])
     const recorded = async () => (await leader.muster(['events', '--json'])).stdout
     await expect.poll(recorded, soon).toContain('"app.up"')

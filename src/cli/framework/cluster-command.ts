@@ -122,7 +122,7 @@ async function requireKnownMachines(
 }
 
 /** By name, by the beginning or end of the ID, or by the host name if the node's name has a suffix. */
-function machinesNamed(word: string, nodes: readonly StatusNode[]): StatusNode[] {
+export function machinesNamed(word: string, nodes: readonly StatusNode[]): StatusNode[] {
   const plainly = nodes.filter(({ id, name }) => name === word || id.startsWith(word))
   if (plainly.length > 0) return plainly
   const end = word.startsWith('…') ? word.slice(1) : word

@@ -1,11 +1,14 @@
 /** A command about the cluster, for its verb and its button of `muster page`. */
 import type { Command as Verb } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
+import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
+import { nullIfUnanswered, remarkVolumes, volumeLines } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
   confirmSendPrint,
+  machinesNamed,
   withCommandOptions,
   withYesOption,
 } from './cluster-command.ts'
@@ -21,6 +24,8 @@ export interface CommandSpec {
   readonly question: ((...names: readonly string[]) => string) | null
   /** Asked at a terminal only. Scripts get it with the answer. */
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
+  /** The machine of the first argument leaves the cluster, with its volumes. */
+  readonly departure?: Departure
   command(names: readonly string[], flags: ReadonlySet<string>): Command
   readonly help?: string
   /** @returns false to send the command after all */
@@ -40,6 +45,22 @@ export async function warningOf(
   return warning === undefined ? null : warning(await context.connect(options).status(), ...names)
 }
 
+export async function departingVolumes(
+  departure: CommandSpec['departure'],
+  [word = '']: readonly string[],
+  options: SocketOption,
+  context: Context,
+): Promise<string[]> {
+  if (departure === undefined) return []
+  const client = context.connect(options)
+  // The command itself reports a daemon that is missing, and a name that is wrong.
+  const status = await client.status().catch(nullIfUnanswered)
+  const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
+  const [machine, ...others] = machinesNamed(word, members)
+  if (status === null || machine === undefined || others.length > 0) return []
+  return await volumeLines(client, status, (volumes) => departureLines(volumes, machine.name, departure))
+}
+
 export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, context: Context): void {
   const command = withCommandOptions(group.command(verb)).summary(spec.summary).description(spec.description)
   if (spec.question !== null || spec.warning !== undefined || spec.runInstead !== undefined)
@@ -55,6 +76,10 @@ export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, con
     const question =
       spec.question?.(...command.args) ??
       (isAsked ? await warningOf(spec.warning, command.args, options, context) : null)
-    await confirmSendPrint(spec.command(command.args, given), question, options, context)
+    const volumes =
+      isAsked || options.yes ? await departingVolumes(spec.departure, command.args, options, context) : []
+    if (!isAsked) remarkVolumes(volumes, context)
+    const whole = question === null ? null : [question, ...volumes].join('\n')
+    await confirmSendPrint(spec.command(command.args, given), whole, options, context)
   })
 }

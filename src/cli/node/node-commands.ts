@@ -5,7 +5,7 @@ const NODE = 'its name, or the beginning of its ID'
 
 const about = (
   verb: 'promote' | 'demote' | 'remove' | 'revoke',
-  texts: Pick<CommandSpec, 'summary' | 'description' | 'question'>,
+  texts: Pick<CommandSpec, 'summary' | 'description' | 'question' | 'departure'>,
 ): CommandSpec => ({
   ...texts,
   args: { node: NODE },
@@ -50,6 +50,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     description:
       'The machine leaves mesh, datastore and cluster. Its address is never used again. After `muster reset` it can join as a new machine with the token.',
     question: (name) => `${name} leaves the cluster for good.`,
+    departure: 'remove',
   }),
   revoke: about('revoke', {
     summary: 'shut a machine out for ever, such as a stolen one',
@@ -57,6 +58,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
       'Like remove, but at once, and its key can never join again. Because it still knows the token, newcomers need `muster node approve` from then on.',
     question: (name) =>
       `${name} is shut out for ever, and from now on newcomers need \`muster node approve\`.`,
+    departure: 'remove',
   }),
   replace: {
     summary: 'give a reinstalled machine its name back',
@@ -65,6 +67,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     args: { old: `the old node: ${NODE}`, new: `the new one: ${NODE}` },
     flags: {},
     question: (old, successor) => `${old} leaves the cluster for good, and ${successor} takes its name.`,
+    departure: 'replace',
     command: ([old = '', successor = '']) => ({ verb: 'replace', old, new: successor }),
   },
 }

@@ -4,7 +4,7 @@ import { ACT_BREAK_DESCRIPTION, actBreakCommand } from '../act/act.ts'
 import { diffLines, effectLines, sendSettings } from '../config/change-settings.ts'
 import { changesBetween } from '../config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../framework/cluster-command.ts'
-import { type CommandSpec, warningOf } from '../framework/command-spec.ts'
+import { type CommandSpec, departingVolumes, warningOf } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { NODE_COMMANDS } from '../node/node-commands.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../rollout/rollout-commands.ts'
@@ -57,6 +57,7 @@ const actionOf = ({
   flags,
   question,
   warning,
+  departure,
   command,
 }: CommandSpec): PageAction => ({
   title: summary,
@@ -68,7 +69,10 @@ const actionOf = ({
     const words = Object.keys(args).map((name) => given.get(name) ?? '')
     const chosen = new Set(Object.keys(flags).filter((flag) => given.has(flag)))
     return {
-      question: [question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? []].flat(),
+      question: [
+        question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
+        await departingVolumes(departure, words, options, context),
+      ].flat(),
       carryOut: (by) => confirmAndSend(command(words, chosen), null, by, context),
     }
   },

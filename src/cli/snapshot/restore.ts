@@ -6,7 +6,9 @@ import { encodeToken } from '../../core/base/token.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../core/plan/backup.ts'
 import { stepFault } from '../../core/plan/revisions.ts'
+import { restoreLines } from '../../core/status/apps/volumes.ts'
 import type { BackupDocument } from '../../host/api/answer-schemas.ts'
+import { remarkVolumes, volumeLines } from '../framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -28,9 +30,10 @@ interface Options extends CommandOptions {
 }
 
 const HELP = `
-Run it on a server that is a member of the datastore. Everything that was written since the backup is lost. Each server
-moves its former data aside, and \`muster status\` says where to. If restoring fails, \`muster act break\` lets another
-server go on with its data. The command ends once the restore has begun: \`muster status --wait ready\` waits for its end.
+Run it on a server that is a member of the datastore. Everything that was written to it since the backup is lost. Volumes
+keep their present data, and are named before you are asked. Each server moves its former data aside, and \`muster status\`
+says where to. If restoring fails, \`muster act break\` lets another server go on with its data. The command ends once the
+restore has begun: \`muster status --wait ready\` waits for its end.
 
 The cluster's manifests become those of the backup. If a backup does not contain them, muster stops applying the present
 ones, which could delete restored objects. A cluster with other --cluster-cidr, --service-cidr or --secrets-encryption than
@@ -71,7 +74,8 @@ async function restore(from: string, options: Options, context: Context): Promis
   })
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { backup, takeover } = answer
-  const { self, distribution } = await client.status()
+  const status = await client.status()
+  const { self, distribution } = status
   const step = versionStep(backup.version, distribution.version)
   if (step !== null) context.remark(step)
   const isKept = options.keepManifests === true
@@ -81,7 +85,10 @@ async function restore(from: string, options: Options, context: Context): Promis
   const isSaid = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
   const manifests = isSaid ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] } : {}
   const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
-  const message = await confirmAndSend(command, questionOf(backup, context.io.now()), options, context)
+  const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
+  if (options.yes === true) remarkVolumes(volumes, context)
+  const question = [questionOf(backup, context.io.now()), ...volumes].join('\n')
+  const message = await confirmAndSend(command, question, options, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(`${plain(message)}\n${FOLLOW}`)
 }
@@ -104,4 +111,4 @@ function versionStep(made: string | null, running: string | null): string | null
 }
 
 const questionOf = (backup: BackupDocument, now: Date): string =>
-  `The datastore is replaced by the backup ${backup.name}: ${originText(backup, now)}, ${sizeText(backup.bytes)}${keyCountText(backup)}. What was written since is lost, and the datastore is down for some minutes.`
+  `The datastore is replaced by the backup ${backup.name}: ${originText(backup, now)}, ${sizeText(backup.bytes)}${keyCountText(backup)}. What was written to it since is lost, and the datastore is down for some minutes.`

@@ -29,7 +29,9 @@ export function addSnapshotSave(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('save')))
     .argument('[name]', 'its name (default: the network’s name and the time)')
     .summary('back up the datastore now')
-    .description('Makes a backup of the datastore.')
+    .description(
+      'Makes a backup of the datastore. It does not contain the data of volumes: see docs/volumes.md.',
+    )
     .addHelpText('after', HELP)
     .action((name: string | undefined, options: JsonOption & SocketOption) =>
       save(name ?? null, options, context),

@@ -81,6 +81,9 @@ export type StatusRollout = Inferred<typeof rolloutSchema>
 export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['kind'] | 'command' =>
   command === undefined ? kind : 'command'
 
+export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
+  ['k3s', 'k0s'].includes(distribution.kind)
+
 export function countDone({ nodes }: StatusRollout): { readonly done: number; readonly all: number } {
   const count = (wanted: StatusRollout['nodes'][number]['state']): number =>
     nodes.filter(({ state }) => state === wanted).length

@@ -2,12 +2,14 @@
  * Answers the routes of routes.ts. `allRoutes` is the whole API, and for people elsewhere what their keys
  * permit (remote-access.ts). `openRoutes` is for whoever reaches an address: no secrets, no commands.
  */
+
 import { isAbsolute } from 'node:path'
 import { Readable } from 'node:stream'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { parseToken } from '../../core/base/token.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
+import { askVolumes } from '../observe/health/ask-servers.ts'
 import { InquiryError, type InquiryQuestion } from '../observe/inquiry/protocol.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
@@ -80,12 +82,16 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
     ...openHandlers(view),
     logs: ({ node, of, age, lines, follow }, signal) =>
       inquire(view, node, { about: 'logs', of, ageMs: age, lines, follow: follow === '1' }, signal),
-    notices: ({ node, follow }, signal) =>
-      inquire(view, node, { about: 'events', follow: follow === '1' }, signal),
+    notices: ({ node, follow, apps }, signal) =>
+      inquire(view, node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal),
     support: ({ node }, signal) => inquire(view, node, { about: 'support' }, signal),
     events: () => logStream(view),
     traffic: async () => ({ apiVersion, traffic: await view.traffic() }),
     health: () => view.health(),
+    volumes: async () => ({
+      apiVersion,
+      volumes: await askVolumes({ status: () => view.status(), ask: (...asked) => view.inquire(...asked) }),
+    }),
     apps: async ({ objects }) => ({ apiVersion, apps: await view.apps(objects === '1') }),
     hasLeftovers: async ({ app }) => ({
       apiVersion,

@@ -51,8 +51,15 @@ const number = (max: number) => z.coerce.number<number>().int().min(0).max(max)
 const YEAR_MS = 366 * 24 * 3_600_000
 
 export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nullable().default(null) })
-export const noticesQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
-export const logsQuerySchema = noticesQuerySchema.extend({
+const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
+export const noticesQuerySchema = followQuerySchema.extend({
+  /**
+   * The client knows `app.down` and `app.up`.
+   * @until 14
+   */
+  apps: z.literal('1').optional(),
+})
+export const logsQuerySchema = followQuerySchema.extend({
   of: z.enum(['muster', 'program', 'all']).default('muster'),
   /** In milliseconds. */
   age: number(YEAR_MS).nullable().default(null),

@@ -10,6 +10,7 @@ import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/eras/survey.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
+import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { healthSchema } from '../../core/status/health.ts'
 import { noticeSchema } from '../../core/status/notices.ts'
 import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
@@ -102,6 +103,10 @@ export const ROUTES = {
     answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
   }),
   health: get('/v1/health', 'read', { answer: healthSchema }),
+  /** Lists Kubernetes' volumes, or gives null if no server can tell. */
+  volumes: get('/v1/volumes', 'read', {
+    answer: documentOf({ volumes: z.array(volumeSchema).nullable() }).transform(({ volumes }) => volumes),
+  }),
   /** Tells what became of each manifest, and with `objects` also the kinds and names of its objects. */
   apps: get('/v1/apps', 'read', {
     request: z.object({ objects: z.literal('1').optional().catch(undefined) }),

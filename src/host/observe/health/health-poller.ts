@@ -11,7 +11,7 @@ import {
   appRemarksSchema,
   type ClusterHealth,
 } from '../../../core/status/health.ts'
-import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
+import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import { type Asked, itemsFrom, itemsFromAnyServer, type Members } from './ask-servers.ts'
 
 export interface HealthPoller {
@@ -81,9 +81,6 @@ const MACHINE: Asked<MachineHealthReport> = {
   itemsMax: 1,
   answerMs: ANSWER_MS,
 }
-
-export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
-  ['k3s', 'k0s'].includes(distribution.kind)
 
 const silentIn = ({ nodes }: StatusDocument): string =>
   nodes

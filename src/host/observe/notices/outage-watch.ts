@@ -8,6 +8,7 @@ import {
   watchApps,
 } from '../../../core/status/apps/outages.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
+import { hasKubernetes } from '../../../core/status/status.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import {
   type Asked,
@@ -16,7 +17,7 @@ import {
   liveServers,
   type Members,
 } from '../health/ask-servers.ts'
-import { APPS_MAX, appsAsked, hasKubernetes } from '../health/health-poller.ts'
+import { APPS_MAX, appsAsked } from '../health/health-poller.ts'
 
 export interface OutageWatchOptions extends Members {
   /** From before this daemon started. */

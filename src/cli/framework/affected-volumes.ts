@@ -1,0 +1,30 @@
+/** Names the volumes that a command affects. The command goes on whether or not anybody can tell. */
+import type { Volume } from '../../core/status/apps/volumes.ts'
+import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
+import type { Context } from './context.ts'
+
+export const VOLUMES_UNKNOWN =
+  'Kubernetes cannot be asked, so it is not known which volumes this affects. muster does not back them up.'
+
+/** A release before 15 does not know the request. */
+export function nullIfUnanswered(error: unknown): null {
+  if (error instanceof DaemonApiError || error instanceof NoDaemonError) return null
+  throw error
+}
+
+export async function volumeLines(
+  client: Pick<DaemonClient, 'volumes'>,
+  status: StatusDocument,
+  describe: (volumes: readonly Volume[]) => string[],
+): Promise<string[]> {
+  if (!hasKubernetes(status)) return []
+  const volumes = await client.volumes().catch(nullIfUnanswered)
+  return volumes === null ? [VOLUMES_UNKNOWN] : describe(volumes)
+}
+
+/** For a script, which gets no question. */
+export function remarkVolumes(lines: readonly string[], { remark }: Context): void {
+  for (const line of lines) if (line !== VOLUMES_UNKNOWN) remark(line)
+}

@@ -1,0 +1,60 @@
+import { beforeEach, expect, it } from 'vitest'
+import type { Volume } from '../../src/core/status/apps/volumes.ts'
+import { node } from '../host/api/fixtures.ts'
+import { useDaemon } from './daemon.ts'
+import { run } from './run.ts'
+
+const lab = useDaemon()
+const at = (...words: string[]): string[] => [...words, '--socket', lab().socket]
+const asked = async (...words: string[]): Promise<string> =>
+  (await run(at(...words), { isInteractive: true, stdin: 'n\n' })).stderr
+
+const volume = (claim: string, machine: string): Volume => ({
+  name: `pvc-${claim}`,
+  claim: `shop/${claim}`,
+  machine,
+  path: `/storage/${claim}`,
+  createdAt: 0,
+})
+/** The machine that is asked first does not answer. */
+const has = (...volumes: Volume[]): void =>
+  void lab().daemon.answers.set(node(2).id, async function* () {
+    yield* volumes
+  })
+
+beforeEach(async () => {
+  await lab().start()
+  const { daemon } = lab()
+  daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+})
+
+it.each([
+  [['node', 'remove', 'rack-1'], 'until you restore them on another machine'],
+  [['node', 'revoke', node(0).id], 'until you restore them on another machine'],
+  [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
+  [['reset'], 'until it has joined again'],
+])('%j names that machine’s volumes before it asks', async (words, fate) => {
+  has(volume('till', 'rack-1'), volume('stock', 'rack-2'))
+  const question = await asked(...words)
+  expect(question).toContain(fate)
+  expect(question).toMatch(/Only rack-1 has these volumes.*:\n {2}shop\/till: \/storage\/till\nContinue\?/)
+  expect(lab().daemon.orders).toEqual([])
+})
+
+it('a machine without volumes is removed without a word about them', async () => {
+  has(volume('stock', 'rack-2'))
+  expect(await asked('node', 'remove', 'rack-1')).not.toContain('volume')
+})
+
+it('a script finds them on stderr, and only the first twenty', async () => {
+  has(...Array.from({ length: 25 }, (_, n) => volume(`db-${n}`, 'rack-2')))
+  const { code, stdout, stderr } = await run(at('node', 'remove', 'rack-2', '--yes'))
+  expect([code, stdout]).toEqual([0, 'done\n'])
+  expect(stderr).toMatch(/shop\/db-19: \/storage\/db-19\n *and 5 more/)
+})
+
+it('where Kubernetes cannot be asked the question says so, and the verb works', async () => {
+  const ran = await run(at('node', 'remove', 'rack-2'), { isInteractive: true, stdin: 'y\n' })
+  expect(ran.stderr).toContain('it is not known which volumes this affects')
+  expect([ran.code, lab().daemon.orders.length]).toEqual([0, 1])
+})
