@@ -99,6 +99,13 @@ describe('muster doctor', () => {
     expect((await doctor(settings(nowhere))).stdout).toMatch(/^no {2}k3s\n {4}error: .*\n(.*\n)* {6}hint: /m)
   })
 
+  it('finds no fault with a k3s that muster is going to download', async () => {
+    const distribution = 'distribution: { version: v1.83.1+k3s1 }'
+    const state = `state: ${join(lab().directory, 'state')}`
+    const { stdout } = await doctor(['vpn: { mode: none }', distribution, state])
+    expect(stdout).toMatch(/^ok {2}k3s: v1\.83\.1\+k3s1 is not here: .* muster downloads it$/m)
+  })
+
   it('shows every fault of a configuration with its cure', async () => {
     const { code, stdout } = await doctor(['servers: 2', 'admision: open'])
     expect(code).toBe(1)
