@@ -1,15 +1,10 @@
 // Runs a command that runs vitest, for .ci/run; counts its tests, and says at the end which failed and why.
-// Files that failed run a second time, by themselves: much of what is tested here are real processes against real
-// time, and two busy cores make one of some thousand miss its turn. Whatever then fails, fails; what passes only then
-// is named all the same.
+// Nothing runs twice: a test that passes only on a second try is a fault.
 //
 //   node .ci/tests.mjs COUNTS COMMAND… [-- FILTER…]
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { relative } from 'node:path'
-
-/** More than that is no accident, and would take as long as the first run. */
-const MOST_FILES_AGAIN = 3
 
 const [counts, ...given] = process.argv.slice(2)
 const end = given.includes('--') ? given.indexOf('--') : given.length
@@ -38,29 +33,13 @@ const whyFailed = (file) => {
 const isFailed = (file) =>
   file.status === 'failed' || file.assertionResults.some((result) => result.status === 'failed')
 
-const first = run(given.slice(end + 1))
-if (first === null) process.exit(1)
-let { isGreen, files } = first
-const suspects = files.filter(isFailed)
-const notes = []
-if (suspects.length > 0 && suspects.length <= MOST_FILES_AGAIN) {
-  console.log(`again, by themselves: ${suspects.map(name).join(' ')}`)
-  const second = run(suspects.map(name))
-  if (second !== null) {
-    files = [...files.filter((file) => !suspects.includes(file)), ...second.files]
-    isGreen = second.isGreen && second.files.length === suspects.length
-    const recovered = suspects.filter(
-      (file) => !second.files.some((other) => other.name === file.name && isFailed(other)),
-    )
-    notes.push(...recovered.flatMap(whyFailed).map((why) => `failed at first, beside others: ${why}`))
-  }
-}
-notes.push(
-  ...files
-    .filter(isFailed)
-    .flatMap(whyFailed)
-    .map((why) => `failed: ${why}`),
-)
+const report = run(given.slice(end + 1))
+if (report === null) process.exit(1)
+const { isGreen, files } = report
+const notes = files
+  .filter(isFailed)
+  .flatMap(whyFailed)
+  .map((why) => `failed: ${why}`)
 
 const results = files.flatMap((file) => file.assertionResults)
 const passed = results.filter((result) => result.status === 'passed').length

@@ -26,8 +26,11 @@ describe('the search for secrets', () => {
   it('sees command lines and environments of processes', async () => {
     const child = spawn('sleep', ['60.5'], { env: { ...process.env, MARK: 'of a test' } })
     onTestFinished(() => void child.kill())
-    const seen = (await new ProcessWatch().texts()).join('\n')
-    expect(seen).toContain('sleep 60.5')
-    expect(seen).toContain('MARK=of a test')
+    // The kernel shows them a moment after `spawn` has returned. A failure must not print other processes' variables.
+    const missing = async () => {
+      const seen = (await new ProcessWatch().texts()).join('\n')
+      return ['sleep 60.5', 'MARK=of a test'].filter((text) => !seen.includes(text))
+    }
+    await expect.poll(missing).toEqual([])
   })
 })
