@@ -7,7 +7,7 @@
 # the environment over files; but MUSTER_TOKEN_FILE beside a token in a file is refused.
 #
 # Once there is a cluster, it keeps these settings itself, and editing a machine's file changes none of them: servers,
-# admission, promote, replace_after, operators, max_nodes, address, vpn.mode, vpn.cidr, and those of distribution that are
+# admission, promote, replace_after, failover_after, operators, max_nodes, address, vpn.mode, vpn.cidr, and those of distribution that are
 # not marked "this machine". Change them with `muster config set KEY VALUE`; vpn.mode, vpn.cidr and distribution.kind can
 # never change. All other keys belong to the machine, and take effect when muster restarts there.
 #
@@ -38,6 +38,12 @@ muster:
   # A server that is silent for this long is replaced, if another machine can take its place. never: only by a person.
   # muster waits longer if replaced servers came back before, as they do when machines are switched off every night.
   replace_after: 900s
+
+  # If a machine is silent for this long, and most servers reach neither muster nor its kubelet there, muster tells
+  # Kubernetes: its pods leave their Services, and those that may move start elsewhere (docs/apps.md). With it, k3s' Ingress
+  # and DNS run on several machines. 6s to 5m; a new cluster gets 6s. never, or not set: Kubernetes alone decides, after some
+  # six minutes.
+  # failover_after: 6s
 
   # Public keys (of `muster operator new`) whose holders may command the cluster from any machine, agents too.
   # `reader:12D3KooW…` may only look. Up to 16 together.

@@ -53,7 +53,7 @@ const PAGES = [
   'README.md',
   'LICENSE',
   'docs/*.md',
-  'config/{,kubernetes/,prometheus/}*.{yaml,cfg,json}',
+  'config/{,examples/,kubernetes/,prometheus/}*.{yaml,cfg,json}',
   'config/kairos/*',
   'config/debian/Dockerfile',
 ]

@@ -83,6 +83,8 @@ const HAPPENINGS = [
   'commands under acts over',
   'reboots without an act told',
   'addresses taken',
+  'machines given up',
+  'kubelets that answered',
 ] as const
 
 /** Must move in every run of {@link ENOUGH_SEEDS} seeds or more, or the run proves nothing. */

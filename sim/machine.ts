@@ -16,6 +16,7 @@ import { createDatastorePart, type DatastoreCopy, type DatastorePart } from './d
 import { type CrashPoint, createDisk, type Disk, type Trap } from './disk.ts'
 import { createDistances } from './distances.ts'
 import { createGuardedCommandPart, type GuardedCommandPart } from './guarded-command.ts'
+import { probeKubelets } from './kubelets.ts'
 import { addressesOf, type Endpoint } from './network.ts'
 import { createMeshPart, type MeshPart } from './parts.ts'
 import { type Random, randomFrom } from './random.ts'
@@ -303,6 +304,16 @@ export function createMachine(
       case 'address':
         address.order(effect.order)
         return
+      case 'failover':
+        oracles.failover.ordered(machine, effect.order)
+        return
+      case 'probe':
+        probeKubelets(world, machine, effect)
+        return
+      case 'ask-apps':
+        // There are no pods here. The answer takes no time, as it waits for nothing.
+        world.at(world.now, () => handle({ kind: 'apps', at: effect.at, short: [] }))
+        return
       case 'os':
         os?.order(effect.order)
         return
@@ -502,6 +513,7 @@ export function createMachine(
     disconnected: (peer) => distances.closed(peer),
     receive: (from, message) => {
       oracles.people.received(machine, from)
+      oracles.failover.received(machine, from)
       handle({ kind: 'message', from, message })
     },
   }

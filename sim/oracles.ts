@@ -7,6 +7,7 @@ import { type BoundsOracle, createBounds } from './oracles/bounds.ts'
 import { type Copies, createCopies } from './oracles/copies.ts'
 import { createDatastoreOracle } from './oracles/datastores.ts'
 import { createEraOracle, type EraOracle } from './oracles/eras.ts'
+import { createFailoverOracle, type FailoverOracle } from './oracles/failover.ts'
 import { createFoundingOracle } from './oracles/founding.ts'
 import { createOsOracle } from './oracles/os.ts'
 import { createPeople, type People } from './oracles/people.ts'
@@ -37,6 +38,7 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   readonly founding: ReturnType<typeof createFoundingOracle>
   readonly eras: EraOracle
   readonly addresses: AddressOracle
+  readonly failover: FailoverOracle
 }
 
 export function createOracles(
@@ -89,6 +91,7 @@ export function createOracles(
     founding,
     eras,
     addresses: createAddressOracle(violate, world, copies, liars),
+    failover: createFailoverOracle(violate, world, copies, liars),
     settled: (machine) => {
       status.settled(machine)
       datastores.settled(machine)

@@ -11,6 +11,7 @@ import { CLUSTER } from './ordinary.ts'
 import { type Random, randomFrom } from './random.ts'
 import { withCommandsForAll } from './seeds/commands-for-all.ts'
 import { type OwnFile, withDifferingFiles } from './seeds/differing-files.ts'
+import { withFailoverSetting } from './seeds/failovers.ts'
 import { drawFaults } from './seeds/faults.ts'
 import { drawHunts, type Focus } from './seeds/hunts.ts'
 import { withNewImages } from './seeds/new-images.ts'
@@ -77,6 +78,7 @@ const SUBJECTS: readonly Subject[] = [
   withCommandsForAll,
   withSharedAddress,
   withDifferingFiles,
+  withFailoverSetting,
 ]
 
 export function drawSchedule(seed: number): Schedule {

@@ -85,6 +85,11 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     }
     case 'address':
       return null
+    case 'probed':
+      return `finds silent: the kubelet of ${event.silent.map(nameOf).join(', ') || 'nobody'}`
+    case 'apps':
+    case 'errand.wanted':
+      return null
     case 'address.leave':
       return 'is about to end'
     case 'os': {
@@ -135,6 +140,10 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return effect.order.kind === 'none'
         ? 'orders no distribution'
         : `orders the datastore to ${effect.order.action} (epoch ${effect.order.epoch})`
+    case 'failover':
+      return `gives up ${effect.order.lost.map(({ name }) => name).join(', ') || 'nobody'}`
+    case 'probe':
+    case 'ask-apps':
     case 'manifests':
     case 'address':
       return null
@@ -295,6 +304,14 @@ export function messageText(message: Message, nameOf: (id: string) => string): s
       return `${message.ordered.who} commands: ${commandText(message.ordered.command)}`
     case 'command.answer':
       return `${message.ok ? 'yes' : 'no'}, ${message.message}`
+    case 'probe':
+      return message.nodes.length === 0
+        ? 'are you there?'
+        : `do you reach ${message.nodes.map(nameOf).join(', ')}?`
+    case 'probe.answer':
+      return message.unreachable === null
+        ? 'I am here'
+        : `I miss ${message.unreachable.map(nameOf).join(', ') || 'nobody'}`
     case 'permit.ask':
       return `may I ${message.act} (act ${message.attempt})?`
     case 'permit':

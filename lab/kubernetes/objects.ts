@@ -98,6 +98,8 @@ export const KINDS: readonly ResourceKind[] = [
   ADDONS,
   // No controller of the doubles acts on the kinds below. They are only stored.
   namespaced('Service', 'services'),
+  namespaced('EndpointSlice', 'endpointslices', '/apis/discovery.k8s.io/v1'),
+  namespaced('Lease', 'leases', '/apis/coordination.k8s.io/v1'),
   namespaced('PersistentVolumeClaim', 'persistentvolumeclaims'),
   clusterWide('PersistentVolume', 'persistentvolumes'),
   namespaced('DaemonSet', 'daemonsets', APPS),

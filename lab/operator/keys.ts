@@ -5,11 +5,11 @@ import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { Random } from '../../sim/random.ts'
 import { musterKeys, musterSchema } from '../../src/config/schema.ts'
-import { CLUSTER_KEYS } from '../../src/core/base/setting-keys.ts'
+import { keysWhere } from '../../src/core/base/setting-keys.ts'
 import { ANY_WORDS, FOR_KEYS, samplesFor } from './samples.ts'
 
 /** Those that `muster config set` changes. */
-export const clusterKeys = (): string[] => [...new Set(Object.values(CLUSTER_KEYS).flat())]
+export const clusterKeys = (): string[] => keysWhere(() => true)
 
 const FOUNDED = 'the machine would belong to another network, or to none'
 const MOVED = 'the machine would lose its data or its program'

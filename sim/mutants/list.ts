@@ -7,6 +7,7 @@
 import { addressMutants } from './address.ts'
 import { eraMutants } from './eras.ts'
 import { errandMutants } from './errands.ts'
+import { failoverMutants } from './failover.ts'
 import { k3sMutants } from './k3s.ts'
 import { membershipMutants } from './membership.ts'
 import type { Mutant } from './mutant.ts'
@@ -361,6 +362,7 @@ export const mutants: readonly Mutant[] = [
   ...membershipMutants,
   ...osMutants,
   ...addressMutants,
+  ...failoverMutants,
   ...errandMutants,
   ...statusMutants,
   // --- gossip, persistence

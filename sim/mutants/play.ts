@@ -3,12 +3,13 @@
  * for this bug, then a few seeds, because most bugs die in them, then all of the corpus, then seeds again.
  * Ends at the first failure, and says what failed.
  */
+import { failoverAfterMs } from '../../src/core/kubernetes/failover-setting.ts'
 import { tallyOf } from '../campaign.ts'
 import { readCorpus } from '../corpus.ts'
 import { flagsOf, runCommand, wholeNumber } from '../flags.ts'
 import { drawSchedule, type Schedule } from '../schedule.ts'
 
-const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from N] [--slots] [--errands] [--ruins] [--address] [--cpu N]
+const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from N] [--slots] [--errands] [--ruins] [--address] [--failover] [--cpu N]
 
   --seeds N    give up after so many seeds (4000)
   --from N     the first of them (1)
@@ -16,6 +17,7 @@ const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from
   --errands    only those in which people run commands under acts
   --ruins      only seeds in which most servers burn, and a person recovers
   --address    only seeds whose cluster has a shared address
+  --failover   only seeds whose cluster has failover_after
   --cpu N      begin no other schedule after so many seconds of the processor (3600)
 
 Says what came of it on stdout, as JSON. Exit codes: 0, 2 wrong usage`
@@ -42,6 +44,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     errands: { type: 'boolean', default: false },
     ruins: { type: 'boolean', default: false },
     address: { type: 'boolean', default: false },
+    failover: { type: 'boolean', default: false },
     cpu: { type: 'string', default: '3600' },
   })
   const seeds = wholeNumber('seeds', values.seeds, 1)
@@ -57,6 +60,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     const isWanted =
       (!values.slots || schedule.hasSlots === true) &&
       (!values.address || schedule.cluster.address !== undefined) &&
+      (!values.failover || failoverAfterMs(schedule.cluster.k3s) !== null) &&
       (!values.errands || schedule.hasErrands === true) &&
       (!values.ruins || schedule.faults.some(({ kind }) => kind === 'ruin'))
     return isWanted ? schedule : nextFrom(seed + 1)

@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import { isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../core/base/problem.ts'
-import { CLUSTER_KEYS } from '../core/base/setting-keys.ts'
+import { keysWhere } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
 import { clusterKeys } from './cluster-keys.ts'
 import { checkTopKeys } from './config-documents.ts'
@@ -108,16 +108,14 @@ function read(text: string, before: ClusterSettings): Reading {
   return { cluster: { ...cluster, k3s }, manifests: brought, faults, advice }
 }
 
-/** The address of an external datastore is in each server's own file. */
-const OF_CLUSTER = Object.entries(CLUSTER_KEYS)
-  .filter(([setting]) => setting !== 'k3s.external')
-  .flatMap(([, keys]) => keys)
-  .map((key) => key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'))
+const OF_CLUSTER = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
+  key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'),
+)
 
 const isOfCluster = (key: string): boolean => OF_CLUSTER.some((known) => `${key}.`.startsWith(`${known}.`))
 
 /** Fixed at the founding. */
-export const FIXED_KEYS = ['vpn.mode', 'vpn.cidr', 'distribution.kind'] as const
+export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
 
 function keyFault(key: string, { distribution }: ClusterSettings): ConfigFault | null {
   const known = musterKeys()
@@ -133,12 +131,12 @@ function keyFault(key: string, { distribution }: ClusterSettings): ConfigFault |
     return above === undefined
       ? fault('unknown key', suggestion(key.split('.'), known, 'muster'))
       : fault('unknown key', `muster.${above} is a single value: set it as a whole`)
-  if (FIXED_KEYS.some((fixed) => fixed === key))
+  if (FIXED_KEYS.includes(key))
     return fault('cannot change after founding', 'create a new cluster with the other value, and move to it')
   if (distribution === 'etcd' && key.startsWith('distribution.download'))
     return { ...fault('', ''), ...ownKeyFault(key) }
   if (isOfCluster(key)) return null
-  const [example] = below.filter(isOfCluster).filter((each) => !FIXED_KEYS.some((fixed) => fixed === each))
+  const [example] = below.filter(isOfCluster).filter((each) => !FIXED_KEYS.includes(each))
   if (example !== undefined) return fault('is a group of settings', `name one of them, such as ${example}`)
   return { ...fault('', ''), ...ownKeyFault(key) }
 }

@@ -1,6 +1,8 @@
 /** The cluster's settings as keys below `muster:`. */
 
+import { durationOrNever, PLAIN_SETTINGS, SETTINGS, writtenValue } from '../core/base/setting-keys.ts'
 import type { ClusterSettings, DistributionKind } from '../core/base/settings.ts'
+import { failoverAfterMs, withFailover } from '../core/kubernetes/failover-setting.ts'
 import type { K3sArguments, KubernetesSettings } from '../core/kubernetes/settings.ts'
 
 type Show = (given: K3sArguments) => K3sArguments
@@ -15,17 +17,25 @@ export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Reco
   },
 })
 
-export const membershipKeys = (cluster: ClusterSettings): object => ({
-  servers: cluster.servers,
-  admission: cluster.admission,
-  promote: cluster.promote,
-  replace_after: cluster.replaceAfterMs === 0 ? 'never' : durationText(cluster.replaceAfterMs),
-  operators: [...cluster.operators],
-  max_nodes: cluster.maxNodes,
-  ...(cluster.address === undefined ? {} : { address: cluster.address }),
-})
+/** Those directly below `muster:`. */
+export function membershipKeys(cluster: ClusterSettings): object {
+  const failoverMs = failoverAfterMs(cluster.k3s)
+  return {
+    ...plainKeys(cluster, ''),
+    ...(failoverMs !== null && { failover_after: durationOrNever(failoverMs) }),
+  }
+}
 
-export const vpnKeys = ({ vpnMode, vpnCidr }: ClusterSettings): object => ({ mode: vpnMode, cidr: vpnCidr })
+export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 'vpn.')
+
+const plainKeys = (cluster: ClusterSettings, section: string): object =>
+  Object.fromEntries(
+    PLAIN_SETTINGS.flatMap((name) => {
+      const [[key], value] = [SETTINGS[name].keys, writtenValue(cluster, name)]
+      const below = key.slice(section.length)
+      return key.startsWith(section) && !below.includes('.') && value !== undefined ? [[below, value]] : []
+    }),
+  )
 
 export const downloadKeys = (artefacts: KubernetesSettings['artefacts']): object =>
   Object.fromEntries(
@@ -34,16 +44,32 @@ export const downloadKeys = (artefacts: KubernetesSettings['artefacts']): object
 
 export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, show: Show): object {
   const isK3s = kind === 'k3s'
+  const {
+    version,
+    artefacts,
+    images,
+    manifests,
+    server,
+    agent,
+    flannel,
+    registry,
+    kubevip,
+    rules,
+    ...others
+  } = withFailover(k3s, null)
+  // The compiler asks here for a new setting. An external datastore is named in each server's own file.
+  const { external: _, ...unprinted } = others
+  unprinted satisfies Record<string, never>
   return {
-    ...orNothing({ version: k3s.version }),
-    ...(k3s.artefacts.length === 0 ? {} : { download: downloadKeys(k3s.artefacts) }),
-    images: k3s.images.map(fileKeys),
-    ...(k3s.manifests === undefined ? {} : { manifests: k3s.manifests.map(fileKeys) }),
-    ...argumentKeys(show(k3s.server), isK3s),
-    agent: argumentKeys(show(k3s.agent), isK3s),
-    ...(isK3s ? { flannel: k3s.flannel, registry: k3s.registry } : {}),
-    ...(k3s.kubevip === null ? {} : { kubevip: orNothing(k3s.kubevip) }),
-    rules: k3s.rules.map(({ match: { names, role }, labels, taints }) => ({
+    ...orNothing({ version }),
+    ...(artefacts.length === 0 ? {} : { download: downloadKeys(artefacts) }),
+    images: images.map(fileKeys),
+    ...(manifests === undefined ? {} : { manifests: manifests.map(fileKeys) }),
+    ...argumentKeys(show(server), isK3s),
+    agent: argumentKeys(show(agent), isK3s),
+    ...(isK3s ? { flannel, registry } : {}),
+    ...(kubevip === null ? {} : { kubevip: orNothing(kubevip) }),
+    rules: rules.map(({ match: { names, role }, labels, taints }) => ({
       ...orNothing({ names, role }),
       labels,
       taints,
@@ -62,8 +88,6 @@ const argumentKeys = ({ args, env, replaceArgs, replaceEnv }: K3sArguments, isK3
   env,
   ...(isK3s ? { replace_args: replaceArgs, replace_env: replaceEnv } : {}),
 })
-
-export const durationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
 
 export const orNothing = (keys: Readonly<Record<string, unknown>>): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => value !== null))

@@ -1,10 +1,10 @@
 import { stringify } from 'yaml'
 import type { NodeConfig } from '../config.ts'
+import { durationText } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
 import {
   clusterKeys,
   downloadKeys,
-  durationText,
   membershipKeys,
   orNothing,
   settingsKeys,

@@ -5,6 +5,7 @@ import * as z from 'zod'
 import { nodeId } from '../core/base/ids.ts'
 import type { ServerTarget, VpnMode } from '../core/base/settings.ts'
 import { DISCOVERY_MS } from '../core/base/timing.ts'
+import { FAILOVER_AFTER_MAX_MS } from '../core/kubernetes/failover-setting.ts'
 import { MESH_INTERFACE, MESH_PORT } from '../host/net/mesh/mesh.ts'
 import { listenFault, peerFault, rendezvousFault } from './addresses.ts'
 import { backupKeys } from './backups.ts'
@@ -151,6 +152,7 @@ function makeKeys() {
     admission: oneOf(['open', 'approve'], 'open or approve'),
     promote: oneOf(['founders', 'any'], 'founders or any'),
     replace_after: duration(REPLACE_AFTER_MAX_MS, '720h', 'never'),
+    failover_after: duration(FAILOVER_AFTER_MAX_MS, '5m', 'never'),
     operators: z
       .array(checked('a public key', operatorFault).transform(nodeId), wants('a list of public keys'))
       .max(16, 'has more than 16 items'),

@@ -148,10 +148,13 @@ function readKubernetes(
 /** Our own block has a fault then, Kairos' a warning. */
 function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
   const { muster, faults } = inputs
-  for (const key of Object.keys(muster.values.distribution ?? {})) {
-    if (key === 'kind' || (key === 'download' && kind === 'etcd')) continue
+  const { distribution = {}, failover_after: failover } = muster.values
+  const keys = Object.keys(distribution)
+    .filter((key) => key !== 'kind' && !(key === 'download' && kind === 'etcd'))
+    .map((key) => `distribution.${key}`)
+  for (const key of failover === undefined ? keys : [...keys, 'failover_after']) {
     faults.push({
-      ...muster.place(`distribution.${key}`),
+      ...muster.place(key),
       message: `cannot be used when distribution.kind is ${kind}`,
       hint: 'remove it, or set distribution.kind to k3s',
     })

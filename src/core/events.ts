@@ -1,6 +1,6 @@
 /** The interface between core and host: events go in, effects come out. */
 
-import type { Digest, NodeId } from './base/ids.ts'
+import type { Digest, Millis, NodeId } from './base/ids.ts'
 import type { Claim } from './base/record.ts'
 import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
@@ -16,6 +16,7 @@ import type {
   AddressOrder,
   DistributionFacts,
   DistributionOrder,
+  FailoverOrder,
   ManifestsOrder,
   MeshFacts,
   MeshOrder,
@@ -78,6 +79,10 @@ export type Event =
   | { readonly kind: 'address'; readonly facts: AddressFacts }
   /** The daemon is about to end: another server should take the shared address. */
   | { readonly kind: 'address.leave' }
+  /** Answers the effect `probe` after PROBE_MS: whose kubelet's port has neither accepted nor refused. */
+  | { readonly kind: 'probed'; readonly at: Millis; readonly silent: readonly NodeId[] }
+  /** Answers the effect `ask-apps`: the apps that lack replicas. Null if Kubernetes does not say. */
+  | { readonly kind: 'apps'; readonly at: Millis; readonly short: readonly string[] | null }
   /** Null: this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: OsFacts | null }
   /** What would keep a cluster from forming on this machine. */
@@ -103,6 +108,8 @@ export type Event =
       readonly process: string
       readonly reboots: boolean
     }
+  /** The command that will begin under that act waits for a drain. */
+  | { readonly kind: 'errand.wanted'; readonly attempt: number }
   /** Nothing here needs that act any more. */
   | { readonly kind: 'errand.cancel'; readonly attempt: number }
   /** `fault`: why the command that the plan ordered failed or cannot begin; null if it succeeded. */
@@ -142,6 +149,13 @@ export type Effect =
   | { readonly kind: 'distribution'; readonly order: DistributionOrder }
   | { readonly kind: 'manifests'; readonly order: ManifestsOrder }
   | { readonly kind: 'address'; readonly order: AddressOrder }
+  | { readonly kind: 'failover'; readonly order: FailoverOrder }
+  | {
+      readonly kind: 'probe'
+      readonly at: Millis
+      readonly machines: readonly { readonly id: NodeId; readonly address: string }[]
+    }
+  | { readonly kind: 'ask-apps'; readonly at: Millis }
   | { readonly kind: 'os'; readonly order: OsOrder }
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Kept beside the state; a failed write does no harm. */

@@ -55,6 +55,8 @@ import {
 } from './errands/errand.ts'
 import { startErrand } from './errands/errand-phase.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
+import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
+import { handleProbe, takeProbed } from './failover/witness.ts'
 import { adoptMachine, blockIfForeign, tickClone } from './foreign-state.ts'
 import { foundingDeadlines, startFounding, tickFounding } from './founding/founding.ts'
 import { startJoining } from './founding/joining.ts'
@@ -88,6 +90,7 @@ import { genesisIdOf } from './plan/genesis.ts'
 import { genesisRoot } from './plan/plan.ts'
 import type { NodeFacts } from './protocol.ts'
 import { handleMessage, noteAlive } from './receive.ts'
+import { appsWaitDeadlines, takeApps, tickAppsWait } from './rollouts/apps-wait.ts'
 import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
 import { heldActDeadlines, tickHeldAct } from './rollouts/held-act.ts'
 import { stageOf } from './rollouts/node-stage.ts'
@@ -147,6 +150,9 @@ export function start(
     os: startOs(),
     address: startAddress(now),
     manifests: startManifests(now),
+    failover: startFailover(),
+    probing: null,
+    appsWaits: new Map(),
     mesh: { up: false, peers: [], problems: [] },
     distribution: given.distribution,
     meshUpAt: null,
@@ -233,7 +239,14 @@ function handleEvent(step: Step, event: Event): void {
     case 'latencies':
       state.latencies = new Map(event.peers.map(({ id, ms }) => [id, ms]))
       return
+    case 'probed':
+      takeProbed(step, event)
+      return
+    case 'apps':
+      takeApps(step, event)
+      return
     case 'mesh':
+      noteDirectPaths(step, event.facts)
       state.mesh = event.facts
       state.meshUpAt = event.facts.up ? (state.meshUpAt ?? now) : null
       return
@@ -260,6 +273,9 @@ function handleEvent(step: Step, event: Event): void {
       return
     case 'errand.begin':
       beginErrand(step, event)
+      return
+    case 'errand.wanted':
+      state.errand.wanted = { attempt: event.attempt, at: now }
       return
     case 'errand.cancel':
       cancelErrand(step, event)
@@ -306,6 +322,7 @@ function handleEvent(step: Step, event: Event): void {
  *     giveHostOrders        the plan, the permits
  *     tickManifests     the plan, the leader's heartbeats   which manifests k3s or k0s may see
  *     tickAddress       the voters, the permits             who has the shared address
+ *     tickFailover      the plan, who was heard             which machines Kubernetes is to give up
  *     showAll           all of it, for others and for people
  */
 function finish(step: Step): Effect[] {
@@ -318,6 +335,7 @@ function finish(step: Step): Effect[] {
   giveHostOrders(step)
   tickManifests(step)
   tickAddress(step)
+  tickFailover(step, (request) => handleProbe(step, step.state.id, request))
   showAll(step)
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
   return step.effects
@@ -346,6 +364,7 @@ function keepAct(step: Step): void {
 function proposeChanges(step: Step): void {
   tickMembership(step)
   tickCommands(step)
+  tickAppsWait(step)
   tickPriorities(step)
 }
 
@@ -472,5 +491,7 @@ const DEADLINES: readonly ((state: NodeState, now: Millis) => readonly Deadline[
   errandDeadlines,
   manifestDeadlines,
   addressDeadlines,
+  failoverDeadlines,
+  appsWaitDeadlines,
   problemDeadlines,
 ]

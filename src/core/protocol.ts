@@ -16,7 +16,7 @@ import {
   signedRecordSchema,
   termSchema,
 } from './base/record.ts'
-import { CAUSES_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
+import { CAUSES_MAX, PROBED_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
 import { eraSchema } from './eras/era.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { orderedCommandSchema } from './plan/commands.ts'
@@ -341,6 +341,22 @@ export const messageSchema = z.discriminatedUnion('kind', [
     run: z.string().length(16),
     /** Of the last request that is void. */
     asked: countSchema,
+  }),
+  // failover/lost-machines.ts
+  z.strictObject({
+    kind: z.literal('probe'),
+    /** The answer repeats both. */
+    run: z.string().max(64),
+    asked: countSchema,
+    /** To try. Without any, the sender only wants an answer. */
+    nodes: z.array(nodeIdSchema).max(PROBED_MAX),
+  }),
+  z.strictObject({
+    kind: z.literal('probe.answer'),
+    run: z.string().max(64),
+    asked: countSchema,
+    /** Null if it tried none. */
+    unreachable: z.array(nodeIdSchema).max(PROBED_MAX).nullable(),
   }),
   // admission.ts
   z.strictObject({ kind: z.literal('join'), era: digestSchema, record: signedRecordSchema }),

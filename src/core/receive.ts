@@ -16,6 +16,8 @@ import { certifiedOf, eraOf } from './consensus/voters.ts'
 import { handleEraShare } from './eras/enter-era.ts'
 import { handleEraPull, seeEra } from './eras/eras.ts'
 import { handleSurvey, handleSurveyWord } from './eras/recover.ts'
+import { handleProbeAnswer } from './failover/lost-machines.ts'
+import { handleProbe } from './failover/witness.ts'
 import {
   handleAccepted,
   handlePrepare,
@@ -143,6 +145,12 @@ export function handleMessage(
       return
     case 'address.release':
       handleAddressRelease(step, from, message)
+      return
+    case 'probe':
+      handleProbe(step, from, message)
+      return
+    case 'probe.answer':
+      handleProbeAnswer(step, from, message)
       return
     case 'join':
       handleJoin(step, from, message)

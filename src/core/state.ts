@@ -20,6 +20,8 @@ import type { ErasState } from './eras/eras.ts'
 import type { RecoverState } from './eras/recover.ts'
 import type { ErrandState } from './errands/errand-phase.ts'
 import type { ErrandQueue } from './errands/errand-queue.ts'
+import type { FailoverState } from './failover/lost-machines.ts'
+import type { Probing } from './failover/witness.ts'
 import type { FoundingState } from './founding/founding.ts'
 import type { JoiningState } from './founding/joining.ts'
 import type { CloneState } from './gossip/clones.ts'
@@ -37,6 +39,7 @@ import type { DistributionFacts, MeshFacts } from './plan/orders.ts'
 import { type CertifiedPlan, certifiedPlanSchema, type EraRoot, planSchema } from './plan/plan.ts'
 import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
+import type { AppsWait } from './rollouts/apps-wait.ts'
 import type { TurnTimes } from './rollouts/turns.ts'
 import type { AddressState } from './shared-address/lease.ts'
 import type { SharedProblemsState } from './status/shared-problems.ts'
@@ -207,6 +210,9 @@ export interface NodeState extends StateOfEra {
   readonly os: OsState
   readonly address: AddressState
   readonly manifests: ManifestState
+  readonly failover: FailoverState
+  probing: Probing | null
+  readonly appsWaits: Map<RolloutKind, AppsWait>
   mesh: MeshFacts
   distribution: DistributionFacts
   meshUpAt: Millis | null

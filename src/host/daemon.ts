@@ -10,7 +10,13 @@ import { type DaemonOptions, openContext } from './daemon/context.ts'
 import { startBackupPart, startCore } from './daemon/core.ts'
 import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './daemon/ending.ts'
 import { openNetwork } from './daemon/network.ts'
-import { startDatastore, startFileParts, startMeshParts, startSystemParts } from './daemon/parts.ts'
+import {
+  startDatastore,
+  startFailoverPart,
+  startFileParts,
+  startMeshParts,
+  startSystemParts,
+} from './daemon/parts.ts'
 import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
 import { startServices } from './daemon/services.ts'
 import { handleSignals } from './daemon/signals.ts'
@@ -38,7 +44,8 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const distribution = startDatastore(base, files)
     const system = startSystemParts(base, files, distribution)
     const backups = startBackupPart(base, distribution, files.content)
-    const ordered = { ...mesh, ...files, ...system, distribution, backups }
+    const failover = startFailoverPart(base, distribution)
+    const ordered = { ...mesh, ...files, ...system, distribution, backups, failover }
 
     const core = await startCore(base, ordered)
     const served = { ...ordered, driver: core.driver }

@@ -59,6 +59,28 @@ describe('muster act run', () => {
     ])
   })
 
+  it('with --drain begins once the machine is drained, and not at all if pods stay', async () => {
+    await giving()
+    const { daemon } = lab()
+    daemon.drainAnswers.push(LATER('this machine is being drained'))
+    const drained = await actRun(script('exit 7'), {}, '--drain')
+    expect(drained).toMatchObject({
+      code: 7,
+      stderr: expect.stringContaining('waiting: this machine is being drained'),
+    })
+
+    daemon.errands = []
+    daemon.drainAnswers.push({
+      ok: false,
+      message: 'shop/till-0 did not leave',
+      hint: 'mend it',
+      later: false,
+    })
+    const stuck = await actRun(script('exit 7'), {}, '--drain')
+    expect(stuck).toMatchObject({ code: 125, stderr: expect.stringContaining('shop/till-0 did not leave') })
+    expect(daemon.errands).toEqual([{ cancelled: 7 }])
+  })
+
   it('does not let it begin before the daemon says so', async () => {
     await giving()
     const { daemon } = lab()

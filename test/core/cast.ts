@@ -57,6 +57,8 @@ export interface Cast {
   now: Millis
   /** Messages for which it is true get lost. */
   drop: (from: Actor, to: Actor, message: Message) => boolean
+  /** What Kubernetes says of the apps that lack replicas; `silent`: the host never answers. */
+  shortApps: readonly string[] | null | 'silent'
   actor(index: number): Actor
   tell(actor: Actor, event: Event): void
   /** `from` need not exist. */
@@ -136,6 +138,10 @@ export async function cast(casting: Casting): Promise<Cast> {
           stage.tell(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
           break
         }
+        case 'ask-apps':
+          if (stage.shortApps !== 'silent')
+            stage.tell(actor, { kind: 'apps', at: effect.at, short: stage.shortApps })
+          break
         case 'bug':
           throw effect.error
         case 'distribution':
@@ -176,6 +182,7 @@ export async function cast(casting: Casting): Promise<Cast> {
     actors,
     now: millis(0),
     drop: () => false,
+    shortApps: [],
     actor: (index) => {
       const actor = actors[index]
       if (actor === undefined) throw new RangeError(`there is no actor ${index}`)

@@ -4,6 +4,7 @@
  */
 export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   // Other tests take these from the pages, too.
+  '.ci/run types it': ['npm test'],
   'test/lab/demo-modes.slow.test.ts plays it': ['npm run demo'],
   'test/lab/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
   'test/lab/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],
@@ -31,7 +32,7 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'muster token rotate',
   ],
   'the story runs the weekly update in its place; test/lab/errand.slow.test.ts has other commands': [
-    'muster act run --all -- CMD',
+    'muster act run --all --drain -- CMD',
   ],
   'it runs until Ctrl-C: test/lab/top.test.ts': ['muster top'],
   'it runs until Ctrl-C: test/cli/page.test.ts': ['muster page'],

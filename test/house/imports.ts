@@ -113,7 +113,7 @@ const FLOORS: readonly (readonly string[])[] = [
   ['datastore'],
   ['os'],
   ['errands'],
-  ['rollouts', 'shared-address'],
+  ['rollouts', 'shared-address', 'failover'],
   ['eras'],
   ['status'],
 ]

@@ -245,7 +245,10 @@ it('changes a setting of muster, for which nothing restarts', async () => {
   const starts = await k3sStarts()
   await shop.typeAsRoot(rack3, COMMANDS.set, { fill: { KEY: 'replace_after', VALUE: '30m' } })
   await expectAllWell()
-  expect(await shop.shell(rack1, 'muster config print --plan')).toContain('replace_after: 1800s')
+  await shop.typeAsRoot(rack2, COMMANDS.setFailover, { fill: { 'after 6s': 'after 8s' } })
+  const settings = await shop.shell(rack1, 'muster config print --plan')
+  expect(settings).toContain('replace_after: 1800s')
+  expect(settings).toContain('failover_after: 8s')
   expect(await k3sStarts()).toEqual(starts)
 })
 

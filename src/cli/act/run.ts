@@ -50,7 +50,7 @@ Ctrl-C before the command starts leaves nothing behind. On an agent, you need an
 
 With --all every machine runs it, one after another: servers first, each while the others are a healthy majority, the
 leader last; then agents. Start it on any server, or elsewhere with an operator's --key. It continues by itself, and
-\`muster rollout status\` shows how far it is. If the command fails, or a machine is not healthy within --timeout, the
+\`muster rollout status\` shows how far it is. Between two machines it waits until the apps have their replicas again. If the command fails, or a machine is not healthy within --timeout, the
 rollout halts: \`muster rollout resume\` runs the command there again, and \`muster rollout abort\` ends the rollout. The
 command runs as root, without input. All machines store it, and so does the history: put no secrets into it.
 
@@ -61,7 +61,8 @@ stderr. With --all: 0 accepted, 1 refused; {"ok": true, "message"}.
 Examples:
   muster act run -- systemctl reboot          for kured: --reboot-command="muster act run -- systemctl reboot"
   muster act run --timeout 2h --why "new firmware" -- ./update-firmware
-  muster act run --all --timeout 2h --why "weekly updates" -- sh -c '
+  muster act run --drain -- reboot
+  muster act run --all --drain --timeout 2h --why "weekly updates" -- sh -c '
     apt-get update &&
     apt-get -y --with-new-pkgs -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=600 upgrade &&
     { [ ! -e /run/reboot-required ] || reboot; }'`
@@ -73,7 +74,7 @@ export function addActRun(act: Verb, context: Context): void {
     .usage('[options] -- <command...>')
     .argument('<command...>', 'with its arguments')
     .option('--all', 'on every machine of the cluster, one after another')
-    .option('--drain', 'with --all: drain each machine first')
+    .option('--drain', 'move the pods away first, so that an app with replicas fails no request')
     .option(
       '--timeout <time>',
       'give up if it cannot start within this time; with --all: the time for each machine',
@@ -107,8 +108,6 @@ async function runAll(words: string[], options: Options, context: Context): Prom
 }
 
 async function run(words: readonly string[], options: Options, context: Context): Promise<void> {
-  if (options.drain === true)
-    throw new UsageError('--drain needs --all', 'on a single machine, run `kubectl drain` first')
   const timeoutMs = parseDuration(options.timeout)
   const settleMs = parseDuration(options.settle)
   const client = context.connect(options)
@@ -192,6 +191,8 @@ async function waitForPermission(asking: ActRequest, gated: GatedProcess, reboot
     const answer: CommandAnswer | null = await ifDaemonAnswers(async () => {
       if (held !== null) {
         const attempt = held
+        const drained = options.drain === true ? await drain(asking, attempt) : null
+        if (drained?.ok === false) return drained
         return await client.beginErrand({ attempt, process: gated.process, reboots })
       }
       const { acceptDowntime = false } = options
@@ -205,6 +206,16 @@ async function waitForPermission(asking: ActRequest, gated: GatedProcess, reboot
     else await remarkWhyWaiting(asking, answer)
     if (answer?.ok !== true) await pause(RETRY_MS, over, asking.stop)
   }
+}
+
+/** @throws if pods stay. The act then ends, and they may come back. */
+async function drain({ client, self }: ActRequest, attempt: number): Promise<CommandAnswer> {
+  const answer = await client.drainForErrand({ attempt })
+  if (answer.ok || answer.later) return answer
+  const { act } = await client.status()
+  if (act?.attempt !== attempt || act.node !== self.name) return answer
+  await client.cancelErrand({ attempt })
+  throw new VerbError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
 }
 
 /** Null while the daemon restarts: ask again. */

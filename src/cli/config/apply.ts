@@ -2,7 +2,9 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Command as Verb } from 'commander'
 import { withoutSecrets } from '../../config/secrecy.ts'
 import { readConfig } from '../../config.ts'
+import { settingsWhere } from '../../core/base/setting-keys.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/base/settings.ts'
+import { failoverAfterMs, withFailover } from '../../core/kubernetes/failover-setting.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { manifestWarnings } from '../app/manifest-warnings.ts'
@@ -28,7 +30,7 @@ import { changesBetween, type SettingChange, settingChangeLines } from './settin
 const HELP = `${COMMAND_HELP}
 Keys that the files leave out go back to their defaults. You are asked about these separately; --keep keeps them, and with
 --yes alone they are reset and listed. A list is one key: if a file has it, it replaces the cluster's. The keys of operators
-and readers stay, and the manifests, and so do distribution.version and distribution.download, unless you add
+and readers stay, the manifests and failover_after, and so do distribution.version and distribution.download, unless you add
 --allow-downgrade. To change a single setting, use \`muster config set KEY VALUE\`.
 
 With --dry-run --json {"changes": [{"key", "from", "to", "isDefault"}], "settings": [{"key", "from", "to"}]}: the
@@ -63,9 +65,9 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
     isForOthers: true,
   })
   const { settings: current } = await context.connect(options).settings()
-  // Operators' keys and apps have verbs of their own, and the founding fixed the rest: leaving them out resets
-  // nothing.
-  const stays = [...NEVER_RESET, ...(options.allowDowngrade ? [] : PROGRAM)]
+  const stays: readonly string[] = settingsWhere(
+    ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
+  )
   // Downloads of the old version are useless once the file has another version.
   const isOtherVersion =
     !unsaid.includes('k3s.version') && settings.cluster.k3s?.version !== current.k3s?.version
@@ -123,10 +125,6 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
 
 const BACK = ' (reset to the default: no file sets it)'
 
-const NEVER_RESET = ['operators', 'k3s.manifests', 'vpnMode', 'vpnCidr']
-/** Without these, machines would go back to the binary that they came with. */
-const PROGRAM = ['k3s.version', 'k3s.artefacts']
-
 /** @param settings by internal names: `admission`, `k3s.version` */
 function keepingCurrent(
   current: ClusterSettings,
@@ -138,7 +136,10 @@ function keepingCurrent(
     wanted,
   )
   const kept = all as ClusterSettings
-  return { ...kept, maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)) }
+  // It is stored among the servers' variables, but does not go with them.
+  const failover = failoverAfterMs((settings.includes('k3s.failoverAfterMs') ? current : wanted).k3s)
+  const k3s = kept.k3s && withFailover(kept.k3s, failover)
+  return { ...kept, k3s, maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)) }
 }
 
 /** `into` with the value of `from` at this path, if both have one. */
@@ -157,7 +158,11 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
     })
-  return differing(from, to, '')
+  const flat = ({ k3s, ...others }: ClusterSettings): object => ({
+    ...others,
+    k3s: k3s && { ...withFailover(k3s, null), failoverAfterMs: failoverAfterMs(k3s) },
+  })
+  return differing(flat(from), flat(to), '')
 }
 
 /** Arguments and environment may contain secrets. */

@@ -240,7 +240,7 @@ function reasonFor(changes: readonly SettingChange[], why: string | undefined): 
 }
 
 export function refuseFixedKeys(changes: readonly SettingChange[]): void {
-  const fixed = changes.find(({ key }) => FIXED_KEYS.some((known) => known === key))
+  const fixed = changes.find(({ key }) => FIXED_KEYS.includes(key))
   if (fixed === undefined) return
   throw new VerbError(
     'MUSTER_E_REFUSED',

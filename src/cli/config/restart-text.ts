@@ -1,7 +1,7 @@
 /** Says where new settings restart k3s or k0s. Each machine decides that itself, by its restart fingerprint. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { type KubernetesSettings, withSharedOf } from '../../core/kubernetes/settings.ts'
 
 /**
  * @param running the version on the machine that was asked
@@ -12,7 +12,8 @@ export function restartLines(
   wanted: ClusterSettings,
   running: string | null,
 ): string[] {
-  const [from, to, kind] = [current.k3s, wanted.k3s, wanted.distribution]
+  const { k3s: to, distribution: kind } = wanted
+  const from = current.k3s && withSharedOf(current.k3s, to)
   if (from === null || to === null) return []
   const differs = (key: keyof KubernetesSettings): boolean => !isDeepStrictEqual(from[key], to[key])
   const isOtherVersion = to.version !== null && to.version !== (from.version ?? running)

@@ -154,6 +154,7 @@ export const PROBLEMS = {
 
   'events.untold': 'Events cannot be sent to the webhook.',
 
+  'failover.not-told': 'A machine is lost, and muster cannot tell Kubernetes.',
   'firewall.mesh': 'Packets from this machine through the mesh do not reach another machine.',
   'firewall.mesh-here': 'Packets from another machine through the mesh do not arrive here.',
   'firewall.udp': 'Packets from this machine do not reach another machine’s WireGuard port.',
@@ -246,6 +247,8 @@ export const PROBLEMS = {
   'rendezvous.unmet': 'The rendezvous servers know other machines, but this one reaches none of them.',
   'rendezvous.unreached': 'No rendezvous server answers.',
 
+  'rollout.apps':
+    'A rollout waits, because apps have not got their replicas back since the last machine’s turn.',
   'rollout.few-servers': 'A rollout waits, because the datastore has too few servers to spare one.',
   'rollout.halted': 'The rollout of new settings or a new version is halted.',
   'rollout.paused': 'The rollout of new settings or a new version is paused.',

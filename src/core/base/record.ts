@@ -47,11 +47,15 @@ export type Claim = z.infer<typeof claimSchema>
  * `rules` in records: what a machine understands (gossip/release-compatibility.ts).
  *
  *     14   0.1.0
- *     15   0.2.0: manifests outside of rollouts, and in backups; a downgrade has to be asked for
+ *     15   0.2.0: manifests outside of rollouts, and in backups; a downgrade has to be asked for; probes
  */
 export const RELEASE = 15
 /** From this release on manifests change without a rollout, and only servers need them. @until 14 */
 export const MANIFESTS_AT_ONCE_SINCE = 15
+/** From this release on a command can have `allowDowngrade`. @until 14 */
+export const DOWNGRADE_GUARD_SINCE = 15
+/** From this release on a machine knows the message `probe`. @until 14 */
+export const FAILOVER_SINCE = 15
 
 export const recordSchema = z.strictObject({
   id: nodeIdSchema,

@@ -1,36 +1,90 @@
-/** The keys below `muster:` with which people write the cluster's settings. */
+/**
+ * The cluster's settings, and the keys below `muster:` with which people write them. The compiler asks for a row
+ * for each field of `ClusterSettings`. What a command may change, what `config apply` resets, what is printed, and
+ * what a machine compares with its own file all follow from here.
+ */
+import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
+import type { ClusterSettings } from './settings.ts'
 
-const ROLE = ['args', 'env', 'replace_args', 'replace_env'] as const
+type Role = 'server' | 'agent'
+export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s'>
+/** A path in `ClusterSettings`, except for the last one: see kubernetes/failover-setting.ts. */
+export type SettingName =
+  | PlainSetting
+  | `k3s.${keyof KubernetesSettings}`
+  | `k3s.${Role}.${keyof K3sArguments}`
+  | 'k3s.failoverAfterMs'
 
-/** By the plan's names. */
-export const CLUSTER_KEYS: Readonly<Record<string, readonly string[]>> = {
-  servers: ['servers'],
-  admission: ['admission'],
-  promote: ['promote'],
-  replaceAfterMs: ['replace_after'],
-  operators: ['operators'],
-  maxNodes: ['max_nodes'],
-  address: ['address'],
-  vpnMode: ['vpn.mode'],
-  vpnCidr: ['vpn.cidr'],
-  distribution: ['distribution.kind'],
-  'k3s.version': ['distribution.version'],
-  'k3s.artefacts': ['distribution.download'],
-  'k3s.images': ['distribution.images'],
-  'k3s.manifests': ['distribution.manifests'],
-  'k3s.server': ROLE.map((key) => `distribution.${key}`),
-  'k3s.agent': ROLE.map((key) => `distribution.agent.${key}`),
-  'k3s.server.args': ['distribution.args'],
-  'k3s.server.env': ['distribution.env'],
-  'k3s.server.replaceArgs': ['distribution.replace_args'],
-  'k3s.server.replaceEnv': ['distribution.replace_env'],
-  'k3s.agent.args': ['distribution.agent.args'],
-  'k3s.agent.env': ['distribution.agent.env'],
-  'k3s.agent.replaceArgs': ['distribution.agent.replace_args'],
-  'k3s.agent.replaceEnv': ['distribution.agent.replace_env'],
-  'k3s.flannel': ['distribution.flannel'],
-  'k3s.registry': ['distribution.registry'],
-  'k3s.external': ['distribution.external_db', 'distribution.external_db_file'],
-  'k3s.kubevip': ['distribution.kubevip.eip'],
-  'k3s.rules': ['distribution.rules'],
+interface SettingRow {
+  /** Messages name the first. */
+  readonly keys: readonly [string, ...string[]]
+  /** Nothing can change it after the founding. */
+  readonly isFixed?: true
+  /**
+   * If the file of `config apply` leaves it out, it goes back to its default, unless it `stays`. Without the
+   * `program` machines would go back to the binary that they came with, so that stays unless a person allows it.
+   */
+  readonly leftOut?: 'stays' | 'program'
+  /** The plan has only a trace of it, and `config set` cannot change it. */
+  readonly isOfMachine?: true
+  /** As people write it, if that is not as it is stored. */
+  readonly written?: (cluster: ClusterSettings) => unknown
 }
+
+export const durationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
+export const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : durationText(ms))
+
+const ofRole = (under: string): SettingRow => ({
+  keys: [`${under}.args`, `${under}.env`, `${under}.replace_args`, `${under}.replace_env`],
+})
+
+const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
+  servers: { keys: ['servers'] },
+  admission: { keys: ['admission'] },
+  promote: { keys: ['promote'] },
+  replaceAfterMs: { keys: ['replace_after'], written: (all) => durationOrNever(all.replaceAfterMs) },
+  operators: { keys: ['operators'], leftOut: 'stays' },
+  maxNodes: { keys: ['max_nodes'] },
+  address: { keys: ['address'] },
+  // Addresses were given, and the datastore was made for this distribution.
+  vpnMode: { keys: ['vpn.mode'], isFixed: true, leftOut: 'stays' },
+  vpnCidr: { keys: ['vpn.cidr'], isFixed: true, leftOut: 'stays' },
+  distribution: { keys: ['distribution.kind'], isFixed: true },
+}
+
+export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
+  ...PLAIN,
+  'k3s.version': { keys: ['distribution.version'], leftOut: 'program' },
+  'k3s.artefacts': { keys: ['distribution.download'], leftOut: 'program' },
+  'k3s.images': { keys: ['distribution.images'] },
+  'k3s.manifests': { keys: ['distribution.manifests'], leftOut: 'stays' },
+  'k3s.server': ofRole('distribution'),
+  'k3s.agent': ofRole('distribution.agent'),
+  'k3s.server.args': { keys: ['distribution.args'] },
+  'k3s.server.env': { keys: ['distribution.env'] },
+  'k3s.server.replaceArgs': { keys: ['distribution.replace_args'] },
+  'k3s.server.replaceEnv': { keys: ['distribution.replace_env'] },
+  'k3s.agent.args': { keys: ['distribution.agent.args'] },
+  'k3s.agent.env': { keys: ['distribution.agent.env'] },
+  'k3s.agent.replaceArgs': { keys: ['distribution.agent.replace_args'] },
+  'k3s.agent.replaceEnv': { keys: ['distribution.agent.replace_env'] },
+  'k3s.flannel': { keys: ['distribution.flannel'] },
+  'k3s.registry': { keys: ['distribution.registry'] },
+  'k3s.external': { keys: ['distribution.external_db', 'distribution.external_db_file'], isOfMachine: true },
+  'k3s.kubevip': { keys: ['distribution.kubevip.eip'] },
+  'k3s.rules': { keys: ['distribution.rules'] },
+  'k3s.failoverAfterMs': { keys: ['failover_after'], leftOut: 'stays' },
+}
+
+export const PLAIN_SETTINGS = Object.keys(PLAIN) as readonly PlainSetting[]
+
+export const settingsWhere = (test: (row: SettingRow) => boolean): SettingName[] =>
+  (Object.keys(SETTINGS) as SettingName[]).filter((name) => test(SETTINGS[name]))
+
+export const keysWhere = (test: (row: SettingRow) => boolean): string[] => [
+  ...new Set(settingsWhere(test).flatMap((name) => SETTINGS[name].keys)),
+]
+
+/** Undefined if it is not set. */
+export const writtenValue = (cluster: ClusterSettings, name: PlainSetting): unknown =>
+  SETTINGS[name].written?.(cluster) ?? cluster[name]

@@ -111,6 +111,28 @@ export const MANIFEST_STEADY_MS = 3_000
 /** For a silent server's lease to end: a deposed leader's check-quorum, one more heartbeat, the lease, a margin. */
 export const MANIFEST_HANDOVER_MS = LEADER_QUORUM_MS + LEADER_HEARTBEAT_MS + MANIFEST_LEASE_MS + 1_000
 
+/** A voter knocks at a kubelet for so long: the kernel repeats a lost SYN after a second. */
+export const PROBE_MS = 2_000
+/** The leader asks again after a probe and a slow round trip. */
+export const PROBE_ROUND_MS = 3_000
+/** An answer counts from when it was asked for until that of the next round is due. */
+export const PROBE_VALID_MS = 2 * PROBE_ROUND_MS + TIMER_SLACK_MS
+/** Machines in one round. */
+export const PROBED_MAX = 64
+/** The least wait for a machine that the mesh reaches only through its daemon: above a restart of muster. */
+export const FAILOVER_RELAYED_MS = 60_000
+/** After so much silence Kubernetes has done everything by itself. */
+export const FAILOVER_END_MS = 8 * 60_000
+/** Then a machine no longer counts as one of most that are silent. By then none that went with it is a suspect. */
+export const FAILOVER_FORGET_MS = 10 * 60_000
+
+/** Between two looks at the apps that a rollout waits for. */
+export const APPS_LOOK_MS = 2_000
+/** Above the host's timeouts for all its requests. */
+export const APPS_ANSWER_MS = 30_000
+/** Then the wait is a problem. A leader that does not know which apps were ready before goes on. */
+export const APPS_PATIENCE_MS = 5 * 60_000
+
 export const REPLICATION_RETRY_MS = 400
 
 /** For mesh paths to all living nodes: one machine with a broken WireGuard must not hold up the others. */

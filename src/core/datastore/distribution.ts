@@ -11,6 +11,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
 import { plainEtcdHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
+import { withFailover } from '../kubernetes/failover-setting.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownAct } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
@@ -72,6 +73,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const isServing =
     member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
   const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
+  const forHost = ({ settings }: Revision) => withFailover(withManifests(settings, manifests), null)
   const next = settingsUnderWay(plan)?.state === 'halted' ? revision : target
   return {
     kind: plan.settings.distribution,
@@ -90,10 +92,10 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     agentSecret,
     otherAgentSecret,
     renews: !isBefore,
-    settings: withManifests(revision.settings, manifests),
+    settings: forHost(revision),
     revision: revision.revision,
     version: revision.settings.version,
-    prepare: { revision: next.revision, settings: withManifests(next.settings, manifests) },
+    prepare: { revision: next.revision, settings: forHost(next) },
     snapshot: snapshotWanted(state, plan),
     source: action === 'reset' ? snapshotToTake(plan) : null,
     ...from,

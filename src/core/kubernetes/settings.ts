@@ -6,6 +6,7 @@ import * as z from 'zod'
 import { encode, sameBytes } from '../base/codec.ts'
 import { NAME_PATTERN } from '../base/record.ts'
 import type { KubernetesKind } from '../base/settings.ts'
+import { FAILOVER_AFTER_MS, failoverAfterMs, withFailover } from './failover-setting.ts'
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 const urlSchema = z.string().min(1).max(1_024)
@@ -112,6 +113,12 @@ export const plainKubernetes = (): KubernetesSettings => ({
   rules: [],
 })
 
+/** What a new cluster gets where its files are silent. Those that exist keep their behaviour. */
+export function withFoundingDefaults(settings: KubernetesSettings): KubernetesSettings {
+  const founded = withFailover(settings, failoverAfterMs(settings) ?? FAILOVER_AFTER_MS)
+  return kubernetesSettingsSchema.safeParse(founded).success ? founded : settings
+}
+
 const compared = new WeakMap<
   KubernetesSettings,
   { readonly here: KubernetesSettings; readonly differences: string[] }
@@ -144,13 +151,15 @@ function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): 
   // A machine without a release in its configuration agrees with any: `muster k3s upgrade` gives them all the
   // same.
   const isOpen = here.version === null && here.artefacts.length === 0
-  return differingKeys(here, inPlan)
+  const [own, theirs] = [withFailover(here, null), withFailover(inPlan, null)]
+  return differingKeys(own, theirs)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
     .flatMap((key) =>
       key === 'server' || key === 'agent'
-        ? differingKeys(here[key], inPlan[key]).map((part) => `${key}.${part}`)
+        ? differingKeys(own[key], theirs[key]).map((part) => `${key}.${part}`)
         : key,
     )
+    .concat(failoverAfterMs(here) === failoverAfterMs(inPlan) ? [] : 'failoverAfterMs')
 }
 
 /** An optional key, such as `manifests`, may be absent on either side. */
@@ -175,9 +184,15 @@ export function withManifests(
   return manifests.length === 0 ? settings : { ...settings, manifests: [...manifests] }
 }
 
-/** Whether machines get the change one after another. Manifests are the cluster's, and need no turns. */
+/** `settings`, with what `source` has of the settings that are the cluster's, and need no turns. */
+export const withSharedOf = (
+  settings: KubernetesSettings,
+  source: KubernetesSettings | null,
+): KubernetesSettings => withFailover(withManifests(settings, manifestsOf(source)), failoverAfterMs(source))
+
+/** Whether machines get the change one after another. */
 export const needsRollout = (a: KubernetesSettings | null, b: KubernetesSettings | null): boolean =>
-  a !== null && b !== null && !sameKubernetes(withManifests(a, []), withManifests(b, []))
+  a !== null && b !== null && !sameKubernetes(withSharedOf(a, b), b)
 
 export interface K3sVersion {
   readonly kind: KubernetesKind

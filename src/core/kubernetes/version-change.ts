@@ -3,8 +3,6 @@ import { type KubernetesSettings, k3sVersion } from './settings.ts'
 
 type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
 
-/** The first release that knows `allowDowngrade` in a command. */
-export const DOWNGRADE_GUARD_SINCE = 15
 export const DOWNGRADE_FLAG = '--allow-downgrade'
 
 export interface Downgrade {

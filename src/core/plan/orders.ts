@@ -213,3 +213,19 @@ export interface AddressFacts {
   readonly isLeased?: true
   readonly problems: readonly HostProblem[]
 }
+
+/** Whom Kubernetes is to give up (core/failover/lost-machines.ts). */
+export interface FailoverOrder {
+  readonly lost: readonly LostMachine[]
+  /** Their addresses, in case this machine's own Kubernetes does not answer. */
+  readonly otherServers: readonly string[]
+  /** By the core's clock. */
+  readonly until: Millis
+}
+
+export interface LostMachine {
+  readonly name: string
+  readonly address: string
+  /** Kubernetes' leases name their holder by it. Null if another server has the same. */
+  readonly hostName: string | null
+}

@@ -15,6 +15,7 @@ import type { Cause } from '../plan/causes.ts'
 import { ERRAND_FAULT_MAX } from '../plan/errand-rollout.ts'
 import { actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
+import { appsAwaited } from './apps-wait.ts'
 import type { StateAt } from './node-reports.ts'
 
 export interface RolloutStrategy {
@@ -46,7 +47,10 @@ export function nextOf(look: StateAt, plan: Plan, course: RolloutStrategy): Node
 export function waitsFor(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId): string | null {
   const goesAsServer = isServer(plan, id)
   const waits = course.lacks(id) ?? othersFirst(plan, course, goesAsServer)
-  if (waits !== null || !goesAsServer) return waits
+  if (waits !== null) return waits
+  const apps = appsAwaited(look.state, course.rollout.kind)
+  if (apps !== null) return `waits for ${apps}`
+  if (!goesAsServer) return null
   if (hasUncountedVoter(look, plan)) return 'waits for another server to join the datastore'
   const lack = course.rollout.acceptDowntime ? null : whyNotSpared(look, plan, id)
   if (lack !== null) return `waits for ${lack.unwell.join(', ') || 'more servers'} to be healthy`

@@ -5,6 +5,7 @@ import { awaitsReboot, rebootHint } from '../errands/awaited-reboot.ts'
 import { lostText, osTargetText, savedText, steerText } from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
+import { appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
 import type { StateAt } from '../rollouts/node-reports.ts'
 
 export const rolloutProblems = (look: StateAt, plan: Plan): HostProblem[] =>
@@ -12,6 +13,8 @@ export const rolloutProblems = (look: StateAt, plan: Plan): HostProblem[] =>
     const rollout = rolloutOf(plan, kind)
     const left = rollout === null ? [] : leftIn(look, rollout)
     if (rollout?.state === 'halted') return [halted(look, plan, rollout, left.length)]
+    const apps = isAwaitedLong(look.state, kind, look.now) ? appsAwaited(look.state, kind) : null
+    if (apps !== null) return [awaitsApps(plan, kind, apps)]
     return rollout?.state === 'paused' && left.length > 0 ? [paused(plan, rollout, left.length)] : []
   })
 
@@ -41,6 +44,13 @@ function paused(plan: Plan, { kind, reason }: Rollout, left: number): HostProble
     hint: `${wayOn(plan, kind)} continues it`,
   }
 }
+
+const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem => ({
+  code: 'rollout.apps',
+  severity: 'warning',
+  message: `the rollout of ${contentText(plan, kind)} takes no further machine, because it waits for ${apps}`,
+  hint: `mend what \`muster status\` says of them; to go on without them, run \`muster rollout pause\`, then ${wayOn(plan, kind)}`,
+})
 
 const wayOn = (plan: Plan, kind: RolloutKind): string =>
   kind === 'image' ? steerText(plan, 'resume') : '`muster rollout resume`'

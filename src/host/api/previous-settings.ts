@@ -5,12 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
-import {
-  kubernetesSettingsSchema,
-  manifestsOf,
-  needsRollout,
-  withManifests,
-} from '../../core/kubernetes/settings.ts'
+import { kubernetesSettingsSchema, needsRollout, withSharedOf } from '../../core/kubernetes/settings.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { pollEvery } from '../base/shared-timer.ts'
@@ -60,7 +55,7 @@ export function trackPreviousSettings(
       if (plan === null) return null
       const before = plan.before ?? remembered?.before ?? null
       // Manifests never go back: a former one would delete what the present one has added.
-      return { ...plan, before: before && withManifests(before, manifestsOf(plan.settings.k3s)) }
+      return { ...plan, before: before && withSharedOf(before, plan.settings.k3s) }
     },
     stop: async () => {
       end()

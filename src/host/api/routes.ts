@@ -191,6 +191,11 @@ export const ROUTES = {
     request: z.strictObject({ attempt: countSchema, process: processSchema, reboots: z.boolean() }),
     answer: commandAnswerSchema,
   }),
+  /** Drains this machine for the command that will begin under an act. Says `later` until that is done. */
+  drainForErrand: post('/v1/errand/drain', 'act', {
+    request: z.strictObject({ attempt: countSchema }),
+    answer: commandAnswerSchema,
+  }),
   cancelErrand: post('/v1/errand/cancel', 'act', {
     request: z.strictObject({ attempt: countSchema }),
     answer: commandAnswerSchema,

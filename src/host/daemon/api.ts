@@ -86,6 +86,10 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     testEvent: inquiry.testEvent,
     inquire: inquiry.ask,
     beginErrand: driver.beginErrand,
+    async drainForErrand({ attempt }) {
+      driver.handle({ kind: 'errand.wanted', attempt })
+      return parts.errandDrain.ask(attempt)
+    },
     cancelErrand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
     endErrand: errands.ended,
     survey: ({ from, ...by }) => driver.survey(from, by),

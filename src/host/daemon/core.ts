@@ -1,12 +1,16 @@
 /** Starts the core, and connects its effects to the parts that carry them out. */
 import { randomBytes } from 'node:crypto'
 import type { NodeStart } from '../../core/events.ts'
+import { withFoundingDefaults } from '../../core/kubernetes/settings.ts'
 import { meshNames } from '../../core/mesh-order.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import { startNodeBackups } from '../distribution/backups/node-backups.ts'
 import type { Distribution } from '../distribution/distribution.ts'
+import type { Failover } from '../distribution/failover/failover.ts'
+import { isKubeletSilent } from '../distribution/failover/kubelet-probe.ts'
+import { shortApps } from '../distribution/kubernetes/short-apps.ts'
 import type { Content } from '../downloads/content.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import { type PreflightConfig, runChecks } from '../observe/preflight/checks.ts'
@@ -18,10 +22,11 @@ import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineSigns } from '../state/identity/fingerprint.ts'
 import { keepSilence, readSilence } from '../state/silence-file.ts'
 import type { DaemonContext } from './context.ts'
-import type { FileParts, MeshParts, SystemParts } from './parts.ts'
+import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
 
 interface OrderedParts extends MeshParts, FileParts, SystemParts {
   readonly distribution: Distribution
+  readonly failover: Failover
 }
 
 export interface Core {
@@ -37,9 +42,10 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
   // Members check later, without delaying a restart.
   const isMember = (durable?.certified ?? null) !== null
   const first = isMember ? { problems: [], routes: '' } : await runChecks(prospect)
+  const k3s = settings.cluster.k3s && withFoundingDefaults(settings.cluster.k3s)
   const start: NodeStart = {
     id: identity.id,
-    settings: { ...settings, unsaid: config.unsaid },
+    settings: { ...settings, cluster: { ...settings.cluster, k3s }, unsaid: config.unsaid },
     claim,
     version: base.version,
     fingerprint: machineFingerprint(),
@@ -98,6 +104,9 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     orderDistribution: (order) => distribution.apply(order),
     orderManifests: (order) => parts.manifests.apply(order),
     orderAddress: sharedAddress.apply,
+    orderFailover: parts.failover.apply,
+    isKubeletSilent,
+    shortApps: () => shortApps(controlPlaneOf(base, distribution)),
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderErrand: errandOrders.apply,
     watchErrand: errands.watch,

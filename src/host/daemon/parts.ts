@@ -3,7 +3,9 @@ import { join } from 'node:path'
 import { nodeId } from '../../core/base/ids.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
+import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { type Distribution, startDistribution } from '../distribution/distribution.ts'
+import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { holdingsAsker } from '../distribution/kubernetes/program/holdings.ts'
 import { ManifestKeeper } from '../distribution/manifests/keeper.ts'
@@ -19,6 +21,7 @@ import { ServersElsewhere } from '../net/p2p/addresses/other-sites.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
 import { distributionPaths } from '../observe/left-running.ts'
 import { type Bundles, startBundles } from '../os/bundles/loaded-bundles.ts'
+import { type ErrandDrain, startErrandDrain } from '../os/errands/errand-drain.ts'
 import { type ErrandRunner, startErrandRunner } from '../os/errands/errand-runner.ts'
 import { type ErrandWatch, startErrandWatch } from '../os/errands/errand-watch.ts'
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
@@ -152,11 +155,29 @@ export function startDatastore(base: DaemonContext, { content, bundles }: FilePa
   return distribution
 }
 
+/** Only for use once the core runs. */
+export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distribution): LocalControlPlane => ({
+  distribution: () => {
+    const known = core.planned()
+    return known && { kind: known.settings.distribution, index: known.index }
+  },
+  status: () => core.driver.status(),
+  kubeconfig: () => distribution.kubeconfig('mesh'),
+})
+
+export function startFailoverPart(base: DaemonContext, distribution: Distribution): Failover {
+  const failover = startFailover({ ...controlPlaneOf(base, distribution), log: base.report.log })
+  base.opened.defer(failover.stop)
+  base.problems.push(failover.problems)
+  return failover
+}
+
 export interface SystemParts {
   /** Not awaited: detection runs one program after another. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
   readonly errands: ErrandWatch
+  readonly errandDrain: ErrandDrain
   readonly errandOrders: ErrandRunner
 }
 
@@ -191,6 +212,15 @@ export function startSystemParts(
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
   opened.defer(() => errands.stop())
+  const errandDrain = startErrandDrain({
+    mark: join(config.stateDirectory, 'errand.emptied'),
+    drainer,
+    heldAct: () => {
+      const { act, self } = core.driver.status()
+      return act?.kind === 'run' && act.node === self.name ? act.attempt : null
+    },
+  })
+  opened.defer(errandDrain.stop)
   const errandOrders = startErrandRunner({
     directory: join(config.stateDirectory, 'errand'),
     env: { ...env, PATH: process.env.PATH },
@@ -198,9 +228,9 @@ export function startSystemParts(
     begin: (errand) => core.driver.beginErrand(errand),
     onVerdict: (attempt, fault) => core.report({ kind: 'errand.verdict', attempt, fault }),
     withoutSecrets: (text) => redactor.text(text),
-    drainer,
+    drain: errandDrain.drain,
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
   opened.defer(() => errandOrders.stop())
-  return { slots, rebooters, errands, errandOrders }
+  return { slots, rebooters, errands, errandDrain, errandOrders }
 }

@@ -7,8 +7,8 @@ import { startRolloutController } from '../api/rollout-resource/controller.ts'
 import type { DaemonView } from '../api/view.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import { prepareRestore } from '../distribution/backups/node-backups.ts'
-import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import type { Distribution } from '../distribution/distribution.ts'
+import { startSpreading } from '../distribution/k3s/spread-add-ons.ts'
 import { manifestDirectory, manifestPath, ownerOf } from '../distribution/manifests/files.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { startApps } from '../observe/apps/apps.ts'
@@ -17,7 +17,7 @@ import { type Inquiry, startInquiry } from '../observe/inquiry/start-inquiry.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
-import type { FileParts, MeshParts, SystemParts } from './parts.ts'
+import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
 
 interface Served extends MeshParts, FileParts, SystemParts {
   readonly distribution: Distribution
@@ -42,18 +42,13 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   }
   const image: DaemonView['image'] = async (wanted, signal) => offeredImage(await slots, wanted, signal)
 
-  const own: LocalControlPlane = {
-    distribution: () => {
-      const known = core.planned()
-      return known && { kind: known.settings.distribution, index: known.index }
-    },
-    status: driver.status,
-    kubeconfig: () => distribution.kubeconfig('mesh'),
-  }
+  const own = controlPlaneOf(base, distribution)
   rebooters.join(own)
   // Pods get these from whichever server leads, even if this machine keeps none for itself.
   const podNames = startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write })
   opened.defer(podNames.stop)
+  const spreading = startSpreading({ ...own, settings: () => core.settings(), log: log.write })
+  opened.defer(() => spreading.stop())
   if (config.os.kubernetes) {
     const rollouts = startRolloutController({ ...own, history: driver.history, order, image, log: log.write })
     opened.defer(() => rollouts.stop())

@@ -36,7 +36,13 @@ import {
   type SignedCommand,
 } from '../../core/plan/commands.ts'
 import type { ErrandOrder } from '../../core/plan/errand-rollout.ts'
-import type { AddressOrder, DistributionOrder, ManifestsOrder, MeshOrder } from '../../core/plan/orders.ts'
+import type {
+  AddressOrder,
+  DistributionOrder,
+  FailoverOrder,
+  ManifestsOrder,
+  MeshOrder,
+} from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
 import { type EraRoot, memberOf } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
@@ -64,6 +70,11 @@ export interface CoreHost {
   orderDistribution(order: DistributionOrder): void
   orderManifests(order: ManifestsOrder): void
   orderAddress(order: AddressOrder): void
+  orderFailover(order: FailoverOrder): void
+  /** After PROBE_MS. */
+  isKubeletSilent(address: string): Promise<boolean>
+  /** The apps that lack replicas; null if Kubernetes does not say. */
+  shortApps(): Promise<readonly string[] | null>
   orderOs(order: OsOrder): void
   /** This machine's turn in `muster act run --all`; null when over. */
   orderErrand(order: ErrandOrder | null): void
@@ -291,6 +302,11 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     storeProblem = null
   }
 
+  const probe = async ({ at, machines }: Extract<Effect, { kind: 'probe' }>): Promise<void> => {
+    const results = await Promise.all(machines.map(({ address }) => machine.isKubeletSilent(address)))
+    handle({ kind: 'probed', at, silent: machines.flatMap(({ id }, i) => (results[i] ? id : [])) })
+  }
+
   const perform = (effect: Effect): void => {
     switch (effect.kind) {
       case 'persist':
@@ -313,6 +329,15 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         return
       case 'address':
         machine.orderAddress(effect.order)
+        return
+      case 'failover':
+        machine.orderFailover(effect.order)
+        return
+      case 'probe':
+        void probe(effect)
+        return
+      case 'ask-apps':
+        void machine.shortApps().then((short) => handle({ kind: 'apps', at: effect.at, short }))
         return
       case 'os':
         machine.orderOs(effect.order)

@@ -318,6 +318,12 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.errandAnswers.shift() ?? this.answer)
   }
 
+  drainAnswers: CommandAnswer[] = []
+
+  drainForErrand(): Promise<CommandAnswer> {
+    return Promise.resolve(this.drainAnswers.shift() ?? this.answer)
+  }
+
   cancelErrand(attempt: number): void {
     this.#hear({ cancelled: attempt })
   }

@@ -102,6 +102,9 @@ class Notes implements CoreHost {
   orderManifests: CoreHost['orderManifests'] = () => undefined
   orderAddress: CoreHost['orderAddress'] = () => undefined
   orderOs: CoreHost['orderOs'] = () => undefined
+  orderFailover = (): void => undefined
+  isKubeletSilent = async () => false
+  shortApps = async () => null
   orderErrand = (): void => undefined
   watchErrand = (): void => undefined
   keepSigns = (): void => undefined

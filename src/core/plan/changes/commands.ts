@@ -3,9 +3,11 @@
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
 import type { SignedRecord } from '../../base/record.ts'
+import { PLAIN_SETTINGS, SETTINGS } from '../../base/setting-keys.ts'
 import { isKubernetes } from '../../base/settings.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
+import { failoverAfterMs, withFailover } from '../../kubernetes/failover-setting.ts'
 import {
   type KubernetesSettings,
   kubernetesSettingsSchema,
@@ -372,14 +374,15 @@ function otherSources(remains: Plan['datastore']['remains']): Plan['datastore'][
 
 type ConfigCommand = Extract<Command, { verb: 'config' }>
 
-/** Addresses were given, and the datastore was made for this distribution. */
-const FIXED = ['vpnMode', 'vpnCidr', 'distribution'] as const
+const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
-/** The manifests change first, so that only the other settings can call for a rollout. */
+/** The manifests and `failover_after` change first, so that only the other settings can call for a rollout. */
 function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Obeyed | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
-  return isRefusal(settings) ? settings : configure({ ...plan, settings }, command)
+  if (isRefusal(settings)) return settings
+  const shared = k3s == null ? settings.k3s : settings.k3s && withFailover(settings.k3s, failoverAfterMs(k3s))
+  return configure({ ...plan, settings: { ...settings, k3s: shared } }, command)
 }
 
 function configure(

@@ -41,6 +41,9 @@ export function sendRequest(asked: HttpsRequest): Promise<HttpsResponse> {
       reject(new Error(`${new URL(url).host}: ${cause.message}`, { cause }))
     }
     outgoing.on('error', fail)
-    outgoing.end(body === null ? undefined : JSON.stringify(body))
+    const text = body === null ? undefined : JSON.stringify(body)
+    // For DELETE, Node would send the body without a length.
+    if (text !== undefined) outgoing.setHeader('content-length', Buffer.byteLength(text))
+    outgoing.end(text)
   })
 }

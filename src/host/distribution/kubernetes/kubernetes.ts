@@ -114,7 +114,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.data = { path: paths.server, markerPath: paths.marker }
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
-    this.drainer = localDrainer(distro, () => reconciler.loop.order, options)
+    this.drainer = localDrainer(
+      distro,
+      { order: () => reconciler.loop.order, isAlone: () => reconciler.facts().nodes.length === 1 },
+      options,
+    )
     const sources = { paths, local: binary, store: content, checksums: this.#checksums, path: PATH, ask }
     this.#supply =
       this.kind === 'k3s' && releases !== undefined && content !== null

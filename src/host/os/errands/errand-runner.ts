@@ -3,7 +3,7 @@
  * may be updating, so output and exit code go to files, `ATTEMPT.log` and `ATTEMPT.code`. Without a code, a
  * power cut interrupted it.
  */
-import { closeSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
@@ -11,7 +11,6 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
 import type { ErrandOrder } from '../../../core/plan/errand-rollout.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
-import type { NodeDrainer } from '../../distribution/node-drainer.ts'
 import type { ErrandBegin } from '../../state/core-driver.ts'
 import type { HealthChecks } from '../turn/health-checks.ts'
 import { isShuttingDown } from './errand-watch.ts'
@@ -32,19 +31,15 @@ export interface ErrandRunnerOptions {
   begin(errand: ErrandBegin): Promise<CommandAnswer>
   onVerdict(attempt: number, fault: string | null): void
   withoutSecrets(text: string): string
-  readonly drainer: NodeDrainer
+  drain(over: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
   readonly isGoingDown?: () => Promise<boolean>
   readonly patienceMs?: number
-  readonly startMs?: number
 }
 
 const POLL_MS = 500
 const ASK_MS = 1_000
-/** By then the core knows whether the earlier turn goes on. */
-const START_MS = 30_000
-const REFILL_MS = 5_000
 /** Services start one after another. */
 const PATIENCE_MS = 10 * 60_000
 const WORDS_MAX = 300
@@ -81,7 +76,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     }
     rmSync(directory, { recursive: true, force: true })
     mkdirSync(directory, { recursive: true, mode: 0o700 })
-    if (drains) await drain(over)
+    if (drains) await options.drain(over)
     const gated = await startGated(attempt, words)
     if (gated === null) throw new Error('the shell that should run it exited at once')
     while (!over.aborted) {
@@ -94,26 +89,6 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     }
     gated.shut()
     return null
-  }
-
-  /** Marks a drained machine, so that the next daemon can undo it. */
-  const drainedMark = `${directory}.emptied`
-
-  const drain = async (over: AbortSignal): Promise<void> => {
-    writeFileSync(drainedMark, '')
-    await options.drainer.drain(over)
-  }
-
-  const restoreWorkloads = async (): Promise<void> => {
-    while (turn === null && existsSync(drainedMark) && !stopped.signal.aborted) {
-      try {
-        await options.drainer.uncordon()
-        rmSync(drainedMark, { force: true })
-      } catch {
-        // The API is down, or somebody changed the Node at the same moment.
-        await pause(REFILL_MS, stopped.signal)
-      }
-    }
   }
 
   const startGated = async (attempt: number, words: readonly string[]): Promise<GatedProcess | null> => {
@@ -190,15 +165,12 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     return said === '' ? how : `${how}: ${said.length > WORDS_MAX ? '…' : ''}${said.slice(-WORDS_MAX)}`
   }
 
-  void pause(options.startMs ?? START_MS, stopped.signal).then(restoreWorkloads)
-
   return {
     apply: (order) => {
       if (order !== null && order.attempt === turn?.attempt) return
       turn?.over.abort()
       if (order === null) {
         turn = null
-        void restoreWorkloads()
         return
       }
       const over = new AbortController()

@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { CommandAnswer } from '../../../../src/core/plan/commands.ts'
 import type { ErrandOrder } from '../../../../src/core/plan/errand-rollout.ts'
-import type { NodeDrainer } from '../../../../src/host/distribution/node-drainer.ts'
 import {
   type ErrandRunner,
   type ErrandRunnerOptions,
@@ -52,7 +51,7 @@ function start(options: Partial<ErrandRunnerOptions> = {}) {
     },
     onVerdict: (attempt, fault) => void verdicts.push([attempt, fault]),
     withoutSecrets: (text) => text.replaceAll('hunter2', '[secret]'),
-    drainer: { drain: async () => false, uncordon: async () => undefined },
+    drain: async () => undefined,
     watchHealth: () => startHealthChecks({ commands: [], timeoutMs: 5_000, env: {} }),
     pollMs: 20,
     isGoingDown: async () => false,
@@ -154,37 +153,20 @@ it('is through only once the machine’s own checks pass, and says which one doe
   await expect.poll(() => sick.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
 })
 
-it('empties the machine first where that is asked for, and lets work come back once its turn is over', async () => {
+it('empties the machine first where that is asked for', async () => {
   const did: string[] = []
-  let isAway = true
-  const drainer: NodeDrainer = {
-    drain: async () => {
-      did.push(existsSync(note()) ? 'too late' : 'empty')
-      return true
-    },
-    uncordon: async () => {
-      if (isAway) throw new Error('the API is away')
-      did.push('restore')
-    },
-  }
-  const { part, verdicts } = start({ drainer, startMs: 1 })
+  const { part, verdicts } = start({
+    drain: async () => void did.push(existsSync(note()) ? 'too late' : 'empty'),
+  })
   part.apply(order(`echo ran >${note()}`, { drains: true }))
   await expect.poll(() => verdicts).toEqual([[7, null]])
   expect(did).toEqual(['empty'])
-  part.apply(null)
-  part.stop()
-  // The daemon restarted before the API answered.
-  isAway = false
-  start({ drainer, startMs: 1 })
-  await expect.poll(() => did).toEqual(['empty', 'restore'])
 })
 
 it('that cannot be emptied runs nothing, and says why', async () => {
-  const drainer: NodeDrainer = {
+  const { part, verdicts, asked } = start({
     drain: () => Promise.reject(new Error('shop/till-0 did not leave')),
-    uncordon: async () => undefined,
-  }
-  const { part, verdicts, asked } = start({ drainer })
+  })
   part.apply(order(`echo ran >${note()}`, { drains: true }))
   await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('till-0 did not leave')]])
   expect(asked).toEqual([])

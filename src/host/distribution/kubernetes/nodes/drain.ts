@@ -21,6 +21,8 @@ export interface DrainOptions {
   name(): string | null
   /** With 0 no pod is evicted. */
   readonly timeoutMs: number
+  /** This is the only Node: its pods have nowhere to go, and a disruption budget would keep it up for ever. */
+  isAlone?(): boolean
   readonly log: WriteLog
   readonly pauseMs?: number
 }
@@ -35,7 +37,7 @@ const SHOWN = 4
 
 export function localDrainer(
   { kubeletApi, hasNode }: Pick<Distro, 'kubeletApi' | 'hasNode'>,
-  orderOf: () => DistributionOrder | null,
+  { order: orderOf, isAlone }: { order(): DistributionOrder | null; isAlone(): boolean },
   { drainTimeoutMs, log }: { readonly drainTimeoutMs: number; log: DrainOptions['log'] },
 ): NodeDrainer {
   const order = (): KubernetesOrder | null => {
@@ -56,6 +58,7 @@ export function localDrainer(
     },
     name: () => order()?.self.name ?? null,
     timeoutMs: drainTimeoutMs,
+    isAlone,
     log,
   })
 }
@@ -89,7 +92,7 @@ export function nodeDrainer(drained: DrainOptions): NodeDrainer {
         try {
           const left = await withNode(async (api, node) => {
             await cordon(api, node, log)
-            return drained.timeoutMs === 0 ? [] : await ask(api, node.name, refusals)
+            return drained.timeoutMs === 0 || drained.isAlone?.() ? [] : await ask(api, node.name, refusals)
           })
           if (left === null) {
             log('info', 'drain.nothing', { why: 'this machine has no Node' })

@@ -1,0 +1,97 @@
+/** Rule 14: Kubernetes is told to give up only a machine that is silent, out of reach, and not one of most. */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import { failoverAfterMs } from '../../src/core/kubernetes/failover-setting.ts'
+import type { FailoverOrder } from '../../src/core/plan/orders.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
+import type { Machine } from '../machine.ts'
+import type { World } from '../world.ts'
+import type { Copies } from './copies.ts'
+import type { Violate } from './watch.ts'
+
+export interface FailoverOracle {
+  received(machine: Machine, from: NodeId): void
+  /** The machine knocked at this one's kubelet in vain. */
+  missed(machine: Machine, id: NodeId): void
+  ordered(machine: Machine, order: FailoverOrder): void
+}
+
+/** Two rounds of probes, a slow clock, and a slow disk. */
+const LATELY_MS = 10_000
+/** From a decision to its effect, and from a message to its receiver. */
+const UNDER_WAY_MS = 700
+/** Machines that were off for longer may no longer count. */
+const LONG_GONE_MS = 9 * 60_000
+
+export function createFailoverOracle(
+  violate: Violate,
+  world: () => World,
+  copies: Copies,
+  liars: ReadonlySet<NodeId>,
+): FailoverOracle {
+  /** By receiver's index, then sender. Only clusters with the setting fill these. */
+  const receivedAt = new Map<number, Map<NodeId, number>>()
+  const missedAt = new Map<string, number>()
+  const given = new Map<number, readonly string[]>()
+  const planOf = ({ disk }: Machine): Plan | undefined => disk.durable?.certified?.plan
+
+  const faultOf = (leader: Machine, plan: Plan, id: NodeId, isNew: boolean): string | null => {
+    const { now, swift } = world()
+    const waitMs = failoverAfterMs(plan.settings.k3s)
+    if (!waitMs) return 'failover_after is off'
+    if (!swift) return null
+    const witnesses = plan.voters.filter(
+      (voter) => now - (missedAt.get(`${voter} ${id}`) ?? -LATELY_MS) < LATELY_MS,
+    )
+    if (2 * witnesses.length <= plan.voters.length) return 'no majority of the servers has missed its kubelet'
+    const silentMs = now - (receivedAt.get(leader.index)?.get(id) ?? Number.NEGATIVE_INFINITY)
+    if (silentMs > UNDER_WAY_MS && silentMs < 0.95 * waitMs) return `it spoke ${silentMs} ms ago`
+    const lost = world().machineOf(id)
+    if (lost === undefined || !isNew) return null
+    const talking = plan.voters.filter((voter) => isTalking(world(), world().machineOf(voter), lost))
+    if (2 * talking.length > plan.voters.length) return 'most servers reach its daemon'
+    const alike = plan.members.filter((member) => {
+      const { state, leftAt } = world().machineOf(member.id) ?? lost
+      return state === null && Math.abs(leftAt - lost.leftAt) < UNDER_WAY_MS && now - leftAt < LONG_GONE_MS
+    })
+    const wasHeard = silentMs < now - lost.leftAt + UNDER_WAY_MS + 4_500
+    return wasHeard && 2 * alike.length > plan.members.length ? 'most machines fell silent with it' : null
+  }
+
+  return {
+    received: (machine, from) => {
+      if (planOf(machine)?.settings.k3s == null) return
+      const own = receivedAt.get(machine.index) ?? new Map<NodeId, number>()
+      receivedAt.set(machine.index, own.set(from, world().now))
+    },
+    missed: (machine, id) => missedAt.set(`${machine.keys.id} ${id}`, world().now),
+    ordered: (machine, { lost }) => {
+      const before = given.get(machine.index) ?? []
+      given.set(
+        machine.index,
+        lost.map(({ name }) => name),
+      )
+      const plan = planOf(machine)
+      if (plan === undefined || plan.members.some(({ id }) => liars.has(id) || copies.has(id))) return
+      for (const { id, name } of plan.members) {
+        if (!lost.some((each) => each.name === name)) continue
+        const isNew = !before.includes(name)
+        if (isNew) world().counters.add('machines given up')
+        const fault = faultOf(machine, plan, id, isNew)
+        if (fault !== null) violate(14, `${machine.name} gives up ${name}, but ${fault}`)
+      }
+    },
+  }
+}
+
+/** Both have been awake, and connected without loss, for all the time that a probe can have taken. */
+function isTalking({ now, network, lossy }: World, voter: Machine | undefined, other: Machine): boolean {
+  if (voter === undefined || voter === other || lossy) return false
+  return (
+    [voter, other].every(
+      ({ state, paused, awakeSince }) => state !== null && !paused && now - awakeSince > LATELY_MS,
+    ) &&
+    network.connects(voter.index, other.index) &&
+    network.peersOf(voter.index, LATELY_MS).includes(other.index) &&
+    network.peersOf(other.index, LATELY_MS).includes(voter.index)
+  )
+}

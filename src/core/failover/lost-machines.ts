@@ -1,0 +1,215 @@
+/**
+ * Finds the machines that Kubernetes is to give up (rule 14). By itself it notices a dead one after a minute, and
+ * moves its pods after six.
+ *
+ *     silent for `failover_after` ─▶ suspect ─▶ the leader asks the voters ─▶ lost ─▶ the host tells Kubernetes
+ *
+ * Each voter sends a suspect's daemon a message, and knocks at its kubelet. A machine is lost while the leader and
+ * a majority of the voters reach neither. So a restart of muster moves nothing. Nor does a switch that fails: at
+ * least half of the machines must have been heard since the suspicion began.
+ */
+import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import { FAILOVER_SINCE } from '../base/record.ts'
+import { after, type Deadline, log, type Step, send, sendAll } from '../base/step.ts'
+import {
+  FAILOVER_END_MS,
+  FAILOVER_FORGET_MS,
+  FAILOVER_RELAYED_MS,
+  IDLE_MEMBER_HEARTBEAT_MS,
+  MEMBERSHIP_MS,
+  PROBE_ROUND_MS,
+  PROBE_VALID_MS,
+  PROBED_MAX,
+} from '../base/timing.ts'
+import { silentAfterMs } from '../consensus/heartbeat-timing.ts'
+import { isAlive } from '../consensus/heartbeats.ts'
+import { isLargeCluster, isLeader, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
+import { recordOf } from '../gossip/gossip.ts'
+import { failoverAfterMs } from '../kubernetes/failover-setting.ts'
+import { silentMs } from '../membership/silence.ts'
+import type { Member } from '../plan/genesis.ts'
+import { voteOutcome } from '../plan/joint-config.ts'
+import type { MeshFacts } from '../plan/orders.ts'
+import type { Plan } from '../plan/plan.ts'
+import type { MessageOf } from '../protocol.ts'
+import type { NodeState } from '../state.ts'
+
+interface Suspect {
+  readonly since: Millis
+  /** Voters that did not reach it, and when they were asked. */
+  readonly witnesses: Map<NodeId, Millis>
+}
+
+export interface FailoverState {
+  /** A new leader knows how long this one has been silent. The others did not talk to it before. */
+  formerLeader: NodeId | null
+  /** When the mesh's path to a peer stopped being direct. */
+  readonly directUntil: Map<NodeId, Millis>
+  readonly suspects: Map<NodeId, Suspect>
+  lookAt: Millis
+  askedAt: Millis | null
+  /** As the host was told last. */
+  lost: readonly NodeId[]
+}
+
+export const startFailover = (): FailoverState => ({
+  formerLeader: null,
+  directUntil: new Map(),
+  suspects: new Map(),
+  lookAt: millis(0),
+  askedAt: null,
+  lost: [],
+})
+
+/** 0 unless this node watches. */
+function waitMs(state: NodeState): number {
+  if (!isLeader(state) || state.blocked !== null) return 0
+  return failoverAfterMs(planOf(state)?.settings.k3s ?? null) ?? 0
+}
+
+export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) => void): void {
+  const { state, now } = step
+  const own = state.failover
+  const { leader } = state.replication
+  const plan = planOf(state)
+  if (failoverAfterMs(plan?.settings.k3s ?? null) && leader !== null && leader !== state.id)
+    own.formerLeader = leader
+  if (plan === null || waitMs(state) === 0) {
+    own.suspects.clear()
+    order(step, [])
+    return
+  }
+  // Waiting messages may be signs of life.
+  if (now < own.lookAt || step.isBehind === true) return
+  const hasNew = findSuspects(step, plan)
+  if (own.suspects.size > 0 && now >= (own.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
+    const nodes = [...own.suspects.keys()]
+    const request: MessageOf<'probe'> = { kind: 'probe', run: state.session, asked: now, nodes }
+    own.askedAt = now
+    sendAll(step, knowingProbes(state, votersOf(state)), request)
+    probe(request)
+  }
+  // Agents would answer by their next heartbeat, but that takes seconds.
+  if (hasNew && !isLargeCluster(plan)) ping(step, idsOf(plan))
+  order(step, lostMembers(step, plan))
+}
+
+const idsOf = ({ members }: Plan): NodeId[] => members.map(({ id }) => id)
+
+/** @until 14 */
+const knowingProbes = (state: NodeState, ids: readonly NodeId[]): NodeId[] =>
+  ids.filter((id) => (recordOf(state, id)?.rules ?? 0) >= FAILOVER_SINCE)
+
+/** Whoever gets it answers. */
+export function ping(step: Step, ids: readonly NodeId[]): void {
+  const { state, now } = step
+  for (const id of knowingProbes(state, ids))
+    send(step, id, { kind: 'probe', run: state.session, asked: now, nodes: [] })
+}
+
+/** @returns whether there is a new one */
+function findSuspects(step: Step, plan: Plan): boolean {
+  const { state, now } = step
+  const own = state.failover
+  const before = new Map(own.suspects)
+  own.suspects.clear()
+  own.lookAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
+  for (const { id } of plan.members) {
+    if (id === state.id || (silentMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
+    const dueAt = suspectAt(state, id, now)
+    own.lookAt = millis(Math.min(own.lookAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
+    if (now < dueAt || isAlive(state, id, now) || own.suspects.size === PROBED_MAX) continue
+    const known = before.get(id)
+    const isSame = known !== undefined && !isHeardSince(state, id, known.since)
+    own.suspects.set(id, isSame ? known : { since: now, witnesses: new Map() })
+  }
+  return [...own.suspects.values()].some(({ since }) => since === now)
+}
+
+function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
+  const { formerLeader, directUntil } = state.failover
+  const leadsSince = state.replication.leadership?.since ?? now
+  const heard = state.heard.get(id) ?? leadsSince
+  const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
+  const dueAt = since + Math.max(waitMs(state), silentAfterMs(state, id))
+  if (now < dueAt) return dueAt
+  // A relayed path leads through the machine's daemon, so it ends with a mere restart of muster.
+  const wasDirect =
+    state.mesh.peers.some((peer) => peer.id === id && peer.path === 'direct') ||
+    (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= heard
+  return wasDirect ? dueAt : Math.max(dueAt, since + FAILOVER_RELAYED_MS)
+}
+
+/** Call this before the state gets the new facts. */
+export function noteDirectPaths({ state, now }: Step, facts: MeshFacts): void {
+  const { directUntil } = state.failover
+  const paths = new Map(facts.peers.map(({ id, path }) => [id, path]))
+  for (const { id, path } of state.mesh.peers)
+    if (path === 'direct' && paths.get(id) !== 'direct') directUntil.set(id, now)
+  for (const id of directUntil.keys()) if (!paths.has(id)) directUntil.delete(id)
+}
+
+export const isHeardSince = ({ heard }: NodeState, id: NodeId, since: Millis): boolean =>
+  (heard.get(id) ?? Number.NEGATIVE_INFINITY) >= since
+
+export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'probe.answer'>): void {
+  const { state, now } = step
+  const own = state.failover
+  const { run, asked, unreachable } = answer
+  if (run !== state.session || asked !== own.askedAt || unreachable === null) return
+  for (const [id, { since, witnesses }] of own.suspects) {
+    if (asked >= since && unreachable.includes(id)) witnesses.set(from, millis(asked))
+    else witnesses.delete(from)
+  }
+  own.lookAt = now
+}
+
+function lostMembers({ state, now }: Step, plan: Plan): Member[] {
+  const { suspects } = state.failover
+  if (suspects.size === 0) return []
+  const counted = idsOf(plan).filter((id) => (silentMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS)
+  return plan.members.filter(({ id }) => {
+    const suspect = suspects.get(id)
+    if (suspect === undefined) return false
+    const witnesses = [...suspect.witnesses].filter(([, asked]) => now < asked + PROBE_VALID_MS)
+    const agreeing = new Set(witnesses.map(([voter]) => voter))
+    if (!agreeing.has(state.id) || voteOutcome(jointConfigOf(state), agreeing) !== 'won') return false
+    const answering = counted.filter(
+      (other) => other === state.id || isHeardSince(state, other, suspect.since),
+    )
+    return 2 * answering.length >= counted.length
+  })
+}
+
+/** An order with machines is a lease, renewed with each look: a core that hangs must not keep them marked. */
+function order(step: Step, lost: readonly Member[]): void {
+  const { state, now } = step
+  const own = state.failover
+  if (lost.length === 0 && own.lost.length === 0) return
+  for (const { id, name } of lost) if (!own.lost.includes(id)) log(step, 'warn', 'failover.begun', { name })
+  own.lost = lost.map(({ id }) => id)
+  const members = planOf(state)?.members ?? []
+  const hostNameOf = (id: NodeId): string | null => recordOf(state, id)?.claim.name ?? null
+  const isOnlyOne = (id: NodeId): boolean =>
+    members.every(
+      (other) => other.id === id || other.role === 'agent' || hostNameOf(other.id) !== hostNameOf(id),
+    )
+  const servers = members.filter(
+    ({ id, role }) => role === 'server' && id !== state.id && isAlive(state, id, now),
+  )
+  step.effects.push({
+    kind: 'failover',
+    order: {
+      lost: lost.map(({ id, name, address }) => ({
+        name,
+        address,
+        hostName: isOnlyOne(id) ? hostNameOf(id) : null,
+      })),
+      otherServers: servers.map(({ address }) => address),
+      until: after(step, PROBE_ROUND_MS),
+    },
+  })
+}
+
+export const failoverDeadlines = (state: NodeState): Deadline[] =>
+  waitMs(state) === 0 ? [] : [{ at: state.failover.lookAt, why: 'looking for lost machines' }]

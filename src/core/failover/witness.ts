@@ -1,0 +1,50 @@
+/** A voter's part in rule 14: it tries the daemons and kubelets of the machines that its leader names. */
+import type { Millis, NodeId } from '../base/ids.ts'
+import { type Step, send } from '../base/step.ts'
+import { PROBE_ROUND_MS } from '../base/timing.ts'
+import { isVoter, planOf } from '../consensus/voters.ts'
+import type { Event } from '../events.ts'
+import { memberOf } from '../plan/plan.ts'
+import type { MessageOf } from '../protocol.ts'
+import { handleProbeAnswer, isHeardSince, ping } from './lost-machines.ts'
+
+/** What the host is trying now. */
+export interface Probing {
+  readonly at: Millis
+  readonly leader: NodeId
+  readonly request: MessageOf<'probe'>
+}
+
+export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'>): void {
+  const { state, now } = step
+  const plan = planOf(state)
+  if (plan === null || memberOf(plan, from) === undefined) return
+  const { run, asked, nodes } = request
+  const machines = nodes.flatMap((id) => (id === state.id ? [] : (memberOf(plan, id) ?? [])))
+  // Without its own mesh a voter reaches nobody, which proves nothing.
+  if (machines.length === 0 || from !== state.replication.leader || !isVoter(state) || !state.mesh.up) {
+    send(step, from, { kind: 'probe.answer', run, asked, unreachable: null })
+    return
+  }
+  state.probing = { at: now, leader: from, request }
+  ping(step, nodes)
+  step.effects.push({
+    kind: 'probe',
+    at: now,
+    machines: machines.map(({ id, address }) => ({ id, address })),
+  })
+}
+
+export function takeProbed(step: Step, { at, silent }: Extract<Event, { kind: 'probed' }>): void {
+  const { state, now } = step
+  const { probing } = state
+  if (probing?.at !== at) return
+  state.probing = null
+  // After so long this machine has stood still, and answers may be waiting.
+  if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
+  const { run, asked } = probing.request
+  const unreachable = silent.filter((id) => !isHeardSince(state, id, at))
+  const answer: MessageOf<'probe.answer'> = { kind: 'probe.answer', run, asked, unreachable }
+  if (probing.leader === state.id) handleProbeAnswer(step, state.id, answer)
+  else send(step, probing.leader, answer)
+}

@@ -1,0 +1,101 @@
+/**
+ * Between two turns of a rollout the leader waits until the apps have their replicas again. A machine is healthy
+ * long before its pods are: without this, the next one took the last ready replica away.
+ *
+ * Apps that lacked replicas when the rollout began, or when a person resumed it, do not count. Nor is anything
+ * awaited while Kubernetes does not answer, because the rollout may be what mends it.
+ */
+import type { Millis } from '../base/ids.ts'
+import { joinNames } from '../base/join-names.ts'
+import { after, type Deadline, NEVER, type Step } from '../base/step.ts'
+import { APPS_ANSWER_MS, APPS_LOOK_MS, APPS_PATIENCE_MS } from '../base/timing.ts'
+import { isLeader, planOf } from '../consensus/voters.ts'
+import type { Event } from '../events.ts'
+import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
+import type { NodeState } from '../state.ts'
+
+/** A leader's, for one rollout. */
+export interface AppsWait {
+  readonly number: number
+  /** `next`: those of the next answer. Null for a leader that came later, and cannot know. */
+  excused: readonly string[] | 'next' | null
+  /** From the end of one turn to the start of the next. */
+  gap: {
+    readonly moved: number
+    readonly since: Millis
+    /** Null unless an answer is due. */
+    askedAt: Millis | null
+    askAt: Millis
+    /** Null until the first answer. */
+    short: readonly string[] | null
+  } | null
+}
+
+export function tickAppsWait(step: Step): void {
+  const { state } = step
+  const plan = planOf(state)
+  if (plan?.settings.k3s == null || !isLeader(state)) {
+    state.appsWaits.clear()
+    return
+  }
+  for (const kind of ROLLOUT_KINDS) {
+    const rollout = rolloutOf(plan, kind)
+    if (rollout === null || rollout.left.length === 0) state.appsWaits.delete(kind)
+    else follow(step, rollout, plan.act === null && rollout.under.length === 0)
+  }
+}
+
+function follow(step: Step, rollout: Rollout, isFree: boolean): void {
+  const { state, now } = step
+  const { kind, number } = rollout
+  const moved = rollout.moved.length
+  const known = state.appsWaits.get(kind)
+  const wait: AppsWait = known?.number === number ? known : { number, excused: null, gap: null }
+  state.appsWaits.set(kind, wait)
+  if (rollout.state !== 'running' || (moved === 0 && isFree && wait.excused === null)) wait.excused = 'next'
+  if (rollout.state !== 'running' || !isFree) {
+    wait.gap = null
+    return
+  }
+  if (wait.gap?.moved !== moved) wait.gap = { moved, since: now, askedAt: null, askAt: now, short: null }
+  const { gap } = wait
+  if (now < gap.askAt) return
+  if (gap.askedAt !== null) {
+    gap.askedAt = null
+    gap.short = []
+    gap.askAt = NEVER
+    return
+  }
+  gap.askedAt = now
+  gap.askAt = after(step, APPS_ANSWER_MS)
+  step.effects.push({ kind: 'ask-apps', at: now })
+}
+
+export function takeApps(step: Step, { at, short }: Extract<Event, { kind: 'apps' }>): void {
+  const { state, now } = step
+  for (const wait of state.appsWaits.values()) {
+    const { gap } = wait
+    if (gap?.askedAt !== at) continue
+    const isOverdue = wait.excused === null && now >= gap.since + APPS_PATIENCE_MS
+    const excused = wait.excused === 'next' || isOverdue ? short : wait.excused
+    wait.excused = excused
+    const known = new Set(excused)
+    gap.short = (short ?? []).filter((app) => !known.has(app))
+    gap.askedAt = null
+    gap.askAt = gap.short.length === 0 ? NEVER : after(step, APPS_LOOK_MS)
+  }
+}
+
+/** After "waits for"; null if the next turn may begin. */
+export function appsAwaited({ appsWaits }: NodeState, kind: RolloutKind): string | null {
+  const gap = appsWaits.get(kind)?.gap ?? null
+  if (gap === null || gap.short?.length === 0) return null
+  if (gap.short === null) return 'Kubernetes to say how the apps are'
+  return `all replicas of ${joinNames(gap.short)}`
+}
+
+export const isAwaitedLong = ({ appsWaits }: NodeState, kind: RolloutKind, now: Millis): boolean =>
+  now >= (appsWaits.get(kind)?.gap?.since ?? NEVER) + APPS_PATIENCE_MS
+
+export const appsWaitDeadlines = ({ appsWaits }: NodeState): Deadline[] =>
+  [...appsWaits.values()].map(({ gap }) => ({ at: gap?.askAt ?? NEVER, why: 'asking for the apps' }))

@@ -1,0 +1,90 @@
+/** Carries out the leader's order to give machines up (core/failover/lost-machines.ts), for as long as it holds. */
+import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { FailoverOrder } from '../../../core/plan/orders.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
+import type { WriteLog } from '../../base/log/log.ts'
+import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
+import { connectKubernetes } from '../kubernetes/api.ts'
+import { serverUrl } from '../kubernetes/paths.ts'
+import { giveUp } from './give-up.ts'
+
+export interface Failover {
+  apply(order: FailoverOrder): void
+  problems(): HostProblem[]
+  stop(): Promise<void>
+}
+
+/** Clients wait. And etcd is often still electing a leader, which takes k3s 5 to 10 s. */
+const RETRY_MS = 200
+/** So many failures are no election any more. */
+const FAILURES_QUICK = 20
+/** For a pod that was on its way to the machine, or a controller that had not heard yet. */
+const AGAIN_MS = 5_000
+const IDLE_MS = 3_600_000
+
+export function startFailover(options: Pick<LocalControlPlane, 'kubeconfig'> & { log: WriteLog }): Failover {
+  const { log } = options
+  let order: FailoverOrder | null = null
+  let told = new Set<string>()
+  let failures = 0
+  let lastError = ''
+  const lostNow = (): FailoverOrder['lost'] =>
+    order !== null && performance.now() < order.until ? order.lost : []
+
+  const tell = async (): Promise<number> => {
+    if (order === null || lostNow().length === 0) return IDLE_MS
+    const { server, credentials } = parseKubeconfig(await options.kubeconfig())
+    const servers = [server, ...order.otherServers.map(serverUrl)]
+    const api = connectKubernetes(servers[failures % servers.length] ?? server, credentials)
+    try {
+      const results = await Promise.allSettled(
+        lostNow().map(async (machine) => {
+          const { name } = machine
+          const moved = await giveUp(api, machine)
+          if (!told.has(name) || moved > 0) log('warn', 'failover.told', { name, moved })
+          told.add(name)
+        }),
+      )
+      for (const result of results) if (result.status === 'rejected') throw result.reason
+    } finally {
+      api.close()
+    }
+    failures = 0
+    return AGAIN_MS
+  }
+
+  const loop = new ControllerLoop({
+    reconcile: tell,
+    onError: (error) => {
+      failures += 1
+      lastError = errorText(error)
+      log('debug', 'failover.retry', { message: lastError })
+      return failures < FAILURES_QUICK ? RETRY_MS : AGAIN_MS
+    },
+  })
+
+  return {
+    apply(next) {
+      const before = new Set(lostNow().map(({ name }) => name))
+      order = next
+      told = new Set(next.lost.flatMap(({ name }) => (told.has(name) ? name : [])))
+      if (next.lost.every(({ name }) => before.has(name))) return
+      failures = 0
+      loop.wake()
+    },
+    problems() {
+      const names = lostNow().flatMap(({ name }) => (told.has(name) ? [] : name))
+      if (names.length === 0 || failures < FAILURES_QUICK) return []
+      return [
+        {
+          code: 'failover.not-told',
+          severity: 'warning',
+          message: `cannot tell Kubernetes that ${names.join(', ')} is lost, so requests still go there: ${lastError}`,
+          hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
+        },
+      ]
+    },
+    stop: () => loop.stop(),
+  }
+}

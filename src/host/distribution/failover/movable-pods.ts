@@ -1,0 +1,63 @@
+/**
+ * Which pods of a lost machine may start elsewhere at once. The machine may only be cut off, so its pods may still
+ * run: whatever must not run twice, or has data, is left to Kubernetes and to people.
+ */
+import * as z from 'zod'
+import { metadataSchema } from '../kubernetes/objects.ts'
+
+export const UNREACHABLE = 'node.kubernetes.io/unreachable'
+
+const tolerationSchema = z.object({
+  key: z.string().default(''),
+  effect: z.string().default(''),
+  tolerationSeconds: z.number().nullish(),
+})
+
+export const podSchema = z.object({
+  metadata: metadataSchema.extend({
+    uid: z.string(),
+    deletionTimestamp: z.string().nullish(),
+    ownerReferences: z.array(z.object({ kind: z.string(), controller: z.boolean().nullish() })).default([]),
+  }),
+  spec: z
+    .object({
+      volumes: z.array(z.record(z.string(), z.unknown())).default([]),
+      tolerations: z.array(tolerationSchema).default([]),
+    })
+    .prefault({}),
+  status: z
+    .object({
+      phase: z.string().default(''),
+      conditions: z.array(z.looseObject({ type: z.string(), status: z.string() })).default([]),
+    })
+    .prefault({}),
+})
+
+const REPLACING: ReadonlySet<string> = new Set(['ReplicaSet', 'ReplicationController'])
+/** The fields of a volume that holds nothing for longer than its pod lives. */
+const WITHOUT_DATA: ReadonlySet<string> = new Set([
+  'name',
+  'configMap',
+  'secret',
+  'projected',
+  'downwardAPI',
+  'emptyDir',
+  'image',
+])
+/** Kubernetes gives this toleration to every pod that has none of its own. */
+const DEFAULT_SECONDS = 300
+
+export function mayMove({ metadata, spec, status }: z.infer<typeof podSchema>): boolean {
+  const isOver = metadata.deletionTimestamp != null || ['Succeeded', 'Failed'].includes(status.phase)
+  return (
+    !isOver &&
+    metadata.ownerReferences.some(({ kind, controller }) => controller === true && REPLACING.has(kind)) &&
+    spec.volumes.every((volume) => Object.keys(volume).every((field) => WITHOUT_DATA.has(field))) &&
+    !spec.tolerations.some(isOwnToleration)
+  )
+}
+
+const isOwnToleration = ({ key, effect, tolerationSeconds }: z.infer<typeof tolerationSchema>): boolean =>
+  ['', UNREACHABLE].includes(key) &&
+  ['', 'NoExecute'].includes(effect) &&
+  !(key === UNREACHABLE && tolerationSeconds === DEFAULT_SECONDS)

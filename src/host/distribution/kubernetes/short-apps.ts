@@ -1,0 +1,48 @@
+/** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
+import * as z from 'zod'
+import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
+import { connectKubernetes } from './api.ts'
+import { listObjects, metadataSchema, type Requests } from './objects.ts'
+
+const count = z.number().optional()
+const workloadSchema = z.object({
+  metadata: metadataSchema,
+  spec: z.object({ replicas: count }).prefault({}),
+  status: z
+    .object({
+      observedGeneration: count,
+      readyReplicas: count,
+      numberReady: count,
+      desiredNumberScheduled: count,
+    })
+    .prefault({}),
+})
+
+/** Null if Kubernetes does not say. */
+export async function shortApps({
+  kubeconfig,
+}: Pick<LocalControlPlane, 'kubeconfig'>): Promise<string[] | null> {
+  try {
+    const { server, credentials } = parseKubeconfig(await kubeconfig())
+    const api = connectKubernetes(server, credentials)
+    return await shortAppsIn(api).finally(api.close)
+  } catch {
+    return null
+  }
+}
+
+export async function shortAppsIn(api: Requests): Promise<string[]> {
+  const lists = await Promise.all(
+    ['deployments', 'statefulsets', 'daemonsets'].map((plural) =>
+      listObjects(api, `/apis/apps/v1/${plural}`, workloadSchema),
+    ),
+  )
+  const short = lists.flat().filter(({ spec, status }) => {
+    const wanted = status.desiredNumberScheduled ?? spec.replicas ?? 1
+    // What no controller has seen yet has lost nothing.
+    return (
+      status.observedGeneration !== undefined && (status.numberReady ?? status.readyReplicas ?? 0) < wanted
+    )
+  })
+  return [...new Set(short.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`))]
+}

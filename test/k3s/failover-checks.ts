@@ -1,0 +1,110 @@
+/** What k3s and k0s have in common when a machine dies. The doubles run no controllers, so the test makes the objects. */
+import { expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { until } from '../../lab/machines/until.ts'
+import { type Cluster, logged, statusOf } from '../lab/cluster.ts'
+import { PATIENCE_MS } from './machines.ts'
+
+export interface FailingCluster {
+  readonly cluster: Cluster
+  /** It stays on. */
+  readonly server: LabHost
+  readonly victim: LabHost
+  call(method: string, path: string, body?: object): Promise<{ status: number; text: string }>
+}
+
+const PODS = '/api/v1/namespaces/default/pods'
+const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices'
+const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
+const UNREACHABLE = 'node.kubernetes.io/unreachable'
+const tolerating = (tolerationSeconds: number) => ({
+  tolerations: [{ key: UNREACHABLE, operator: 'Exists', effect: 'NoExecute', tolerationSeconds }],
+})
+
+export function failoverChecks(failing: () => FailingCluster): void {
+  const read = async (path: string) => JSON.parse((await failing().call('GET', path)).text)
+  const make = async (path: string, object: object) =>
+    expect(await failing().call('POST', path, object)).toMatchObject({ status: 201 })
+  const makePod = (name: string, { name: nodeName }: LabHost, kind: string, spec: object = {}) =>
+    make(PODS, {
+      metadata: { name, ownerReferences: [{ kind, name: 'owner', uid: 'u', controller: true }] },
+      spec: { nodeName, ...tolerating(300), ...spec },
+      status: { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] },
+    })
+  const podStates = async () => {
+    const states: Record<string, string> = {}
+    for (const { metadata, status } of (await read(PODS)).items)
+      if (!metadata.deletionTimestamp) states[metadata.name] = `ready: ${status.conditions[0].status}`
+    return states
+  }
+  const eventsOf = (event: string) => failing().cluster.lab.hosts.flatMap((host) => logged(host, event))
+
+  it('gives a new cluster failover_after, which changes without a rollout', async () => {
+    const { server } = failing()
+    expect((await server.muster(['config', 'print', '--plan'])).stdout).toContain('failover_after: 6s')
+    const changed = await server.muster(['config', 'set', 'failover_after', '7s', '--yes'])
+    expect(changed.exitCode, changed.stderr).toBe(0)
+    const { stdout } = await server.muster(['config', 'print', '--plan'])
+    expect(stdout).toContain('failover_after: 7s')
+    expect(stdout).not.toContain('MUSTER_')
+    expect((await statusOf(server)).rollout).toBeNull()
+  })
+
+  it('moves nothing while only muster is down on a machine', async () => {
+    const { server, victim } = failing()
+    await makePod('web', victim, 'ReplicaSet', { volumes: [{ name: 'pages', configMap: { name: 'pages' } }] })
+    await victim.kill9()
+    // Twice the wait, and two rounds of probes.
+    const isLong = async () =>
+      (await statusOf(server)).nodes.some(
+        ({ name, lastSeenMs }) => name === victim.name && (lastSeenMs ?? 0) > 20_000,
+      )
+    await until('it has been silent for long', isLong, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+    expect(eventsOf('failover.begun')).toEqual([])
+    expect(await podStates()).toEqual({ web: 'ready: True' })
+  })
+
+  it('takes the pods of a machine without power out of their Services, and moves those that may move', async () => {
+    const { cluster, server, victim } = failing()
+    await makePod('elsewhere', server, 'ReplicaSet')
+    await makePod('database', victim, 'StatefulSet')
+    await makePod('log', victim, 'DaemonSet')
+    await makePod('patient', victim, 'ReplicaSet', tolerating(3_600))
+    await makePod('till', victim, 'ReplicaSet', {
+      volumes: [{ name: 'v', persistentVolumeClaim: { claimName: 'v' } }],
+    })
+    await make(SLICES, {
+      metadata: {
+        name: 'web',
+        labels: { 'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io' },
+      },
+      endpoints: [victim, server].map(({ name }) => ({
+        nodeName: name,
+        conditions: { ready: true, serving: true },
+      })),
+    })
+    const holders = { 'kube-controller-manager': victim, 'kube-scheduler': server }
+    for (const [name, host] of Object.entries(holders))
+      await make(LEASES, { metadata: { name }, spec: { holderIdentity: `${host.name}_5c2f` } })
+
+    await cluster.lab.powerOff(victim)
+    await until('Kubernetes is told', () => eventsOf('failover.told').length > 0, { timeoutMs: PATIENCE_MS })
+
+    expect(await podStates()).toEqual({
+      elsewhere: 'ready: True',
+      database: 'ready: False',
+      log: 'ready: False',
+      patient: 'ready: False',
+      till: 'ready: False',
+    })
+    expect((await read(`${SLICES}/web`)).endpoints).toMatchObject([
+      { nodeName: victim.name, conditions: { ready: false, serving: false } },
+      { nodeName: server.name, conditions: { ready: true } },
+    ])
+    const { spec, status } = await read(`/api/v1/nodes/${victim.name}`)
+    expect(spec.taints).toContainEqual({ key: UNREACHABLE, effect: 'NoSchedule' })
+    expect(status.conditions).toContainEqual(expect.objectContaining({ type: 'Ready', status: 'Unknown' }))
+    expect((await read(`${LEASES}/kube-controller-manager`)).spec.holderIdentity).toBe('')
+    expect((await read(`${LEASES}/kube-scheduler`)).spec.holderIdentity).toBe(`${server.name}_5c2f`)
+  })
+}
