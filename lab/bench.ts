@@ -4,6 +4,7 @@
  */
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/flags.ts'
+import { apps } from './bench/apps.ts'
 import { crowd } from './bench/crowd.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
@@ -35,6 +36,7 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   images,
   staging,
   pods,
+  apps,
   crowd,
 }
 /** Only run by name: a hundred daemons keep both cores busy for minutes. */
@@ -51,6 +53,7 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [-
   --json        one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`, and \`pods\` needs it.
+\`apps\` needs K3S_BIN and K3S_IMAGES, and TRAEFIK_BIN if these images cannot install k3s' own Traefik.
 EDGEVPN_BIN=/path/to/edgevpn measures that program too, beside \`idle\` and \`throughput\`.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {
