@@ -41,7 +41,7 @@ muster:
 
   # If a machine is silent for this long, and most servers reach neither muster nor its kubelet there, muster tells
   # Kubernetes: its pods leave their Services, and those that may move start elsewhere (docs/apps.md). With it, k3s' Ingress
-  # and DNS run on several machines. 6s to 5m; a new cluster gets 6s. never, or not set: Kubernetes alone decides, after some
+  # and DNS run on several machines. Up to 5m; a new cluster gets 6s. never, or not set: Kubernetes alone decides, after some
   # six minutes.
   # failover_after: 6s
 

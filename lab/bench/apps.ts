@@ -13,7 +13,7 @@ const QUIET_MS = 20_000
 export async function apps(bench: Bench): Promise<Figure[]> {
   const parts = realParts(process.env)
   if (parts === null) {
-    bench.say('apps: left out, for the double runs no pods; K3S_BIN and K3S_IMAGES name the real k3s')
+    bench.say('apps: left out, for the double runs no pods; K3S_BIN and TRAEFIK_BIN name the real programs')
     return []
   }
   await installMissing('pods', bench.say)
@@ -67,6 +67,7 @@ export async function powerCut(shop: Shop, host: LabHost, { say }: Pick<Bench, '
     (Math.max(cutAt, ...failuresSince(shop, site, cutAt).map(({ at }) => at)) - cutAt) / 1_000
   const outage = { replicas: lastOf(SITES.replicas), single: lastOf(SITES.single) }
   say(`  ${outage.replicas} s with replicas, ${outage.single} s with one`)
+  for (const site of Object.values(SITES)) say(`  ${site}: ${timeline(shop, site, cutAt)}`)
   await shop.powerOn(host)
   await shop.untilWell()
   return outage
@@ -74,6 +75,22 @@ export async function powerCut(shop: Shop, host: LabHost, { say }: Pick<Bench, '
 
 const failuresSince = ({ requests }: Shop, site: string, from: number) =>
   requests.filter((request) => request.site === site && request.at >= from && request.failure !== null)
+
+/** `0.1–8.2 s, 31 × timeout; …`: one late failure is another matter than a long outage. */
+function timeline(shop: Shop, site: string, from: number): string {
+  const spells: { first: number; last: number; count: number; failure: string | null }[] = []
+  for (const { at, failure } of failuresSince(shop, site, from).sort((a, b) => a.at - b.at)) {
+    const spell = spells.at(-1)
+    if (spell?.failure === failure && at - spell.last < 2_000)
+      Object.assign(spell, { last: at, count: spell.count + 1 })
+    else spells.push({ first: at, last: at, count: 1, failure })
+  }
+  const second = (at: number): string => ((at - from) / 1_000).toFixed(1)
+  const words = spells.map(
+    ({ first, last, count, failure }) => `${second(first)}–${second(last)} s, ${count} × ${failure}`,
+  )
+  return words.slice(-8).join('; ').replaceAll('\n', '')
+}
 
 /** Kubernetes moves no pod back to a machine that has returned. */
 async function placeOn(shop: Shop, host: LabHost): Promise<void> {
@@ -132,7 +149,7 @@ export async function rebootAll(shop: Shop, { say }: Pick<Bench, 'say'>): Promis
   say(
     `  ${failures.length} of ${all.length} requests failed, in ${Math.round((Date.now() - from) / 1_000)} s`,
   )
-  for (const { at, failure } of failures.slice(0, 10)) say(`  after ${(at - from) / 1_000} s: ${failure}`)
+  if (failures.length > 0) say(`  ${timeline(shop, SITES.replicas, from)}`)
   return failures.length
 }
 

@@ -47,7 +47,7 @@ export async function withLab<T>(
     program: bench.program,
     ...(wires === undefined ? {} : { wires }),
     // Fixed paths of k3s and k0s.
-    ownDirectories: isKubernetes(distribution) ? ['/etc', '/var/lib'] : [],
+    ownDirectories: isKubernetes(distribution) ? ['/etc', '/var/lib', '/var/log'] : [],
   })
   // Each poll costs both sides some milliseconds.
   const watch = new StatusWatch(() => lab.hosts, hosts > 5 || isKubernetes(distribution) ? 400 : 100)

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { failoverAfterMs, withFailover } from '../../src/core/kubernetes/failover-setting.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run, Screen } from './run.ts'
@@ -363,5 +364,55 @@ describe('muster config apply', () => {
     ) as { changes: object[]; settings: object[] }
     expect(changes).toContainEqual({ key: 'k3s.registry', from: false, to: true, isDefault: false })
     expect(named).toContainEqual({ key: 'distribution.registry', from: false, to: true })
+  })
+})
+
+describe('failover_after', () => {
+  const planned = (ms: number | null) => ({ ...settings, k3s: withFailover(k3s, ms) })
+  const orderedMs = () => {
+    const command = lab().daemon.orders.at(-1)?.command
+    return command?.verb === 'config' ? failoverAfterMs(command.settings.k3s ?? null) : undefined
+  }
+  const fileWith = (more: string): string => {
+    const path = join(lab().directory, 'failover.yaml')
+    const token = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
+    writeFileSync(path, `muster:\n  token: ${token}\n${more}`, { mode: 0o600 })
+    return path
+  }
+
+  it('is set under its own name, and nobody is told of a restart', async () => {
+    const words = ['set', 'failover_after', '30s']
+    const { stderr } = await config(words, { isInteractive: true, stdin: 'y\n' })
+    expect(stderr).toContain('failover_after: not set → 30s')
+    expect(stderr).not.toMatch(/restart|rollout|MUSTER_/)
+    expect(orderedMs()).toBe(30_000)
+  })
+
+  it.each([null, 0, 6_000])(
+    'stays %s when the servers’ variables change, or a file leaves it out',
+    async (ms) => {
+      await config(['set', '--yes', 'distribution.env', '{A: b}'], undefined, planned(ms))
+      expect(orderedMs()).toBe(ms)
+      await config(['apply', '--yes', fileWith('  distribution: {env: {C: d}}\n')], undefined, planned(ms))
+      expect(ordered()).toMatchObject({ settings: { k3s: { server: { env: { C: 'd' } } } } })
+      expect(orderedMs()).toBe(ms)
+    },
+  )
+
+  it('follows a file that names it, while the variables are kept', async () => {
+    await config(
+      ['apply', '--keep', '--yes', fileWith('  failover_after: never\n')],
+      undefined,
+      planned(6_000),
+    )
+    expect(ordered()).toMatchObject({ settings: { k3s: withFailover(k3s, 0) } })
+  })
+
+  it.each([
+    ['10m', settings, 'from 0s to 5m'],
+    ['6s', { ...settings, distribution: 'etcd', k3s: null }, 'cannot be used when distribution.kind is etcd'],
+  ] as const)('refuses %s, and says why', async (value, cluster, why) => {
+    const { code, stderr } = await config(['set', '--yes', 'failover_after', value], undefined, cluster)
+    expect([code === 0, stderr]).toEqual([false, expect.stringContaining(why)])
   })
 })

@@ -4,7 +4,8 @@
  *
  *     node client.ts ADDRESS SITE…
  */
-import { get } from 'node:http'
+import { get, type IncomingMessage } from 'node:http'
+import { text } from 'node:stream/consumers'
 
 export interface Request {
   readonly site: string
@@ -16,16 +17,23 @@ export interface Request {
 
 const [address, ...sites] = process.argv.slice(2)
 
-function ask(site: string): void {
-  const at = Date.now()
-  const report = (failure: string | null): void =>
-    console.log(JSON.stringify({ site, at, failure } satisfies Request))
+async function failureOf(site: string): Promise<string | null> {
   const options = { headers: { host: site }, agent: false, signal: AbortSignal.timeout(2_000) }
-  get(`http://${address}/`, options, (response) => {
-    response.on('error', () => undefined).resume()
-    report(response.statusCode === 200 ? null : `status ${response.statusCode}`)
-  }).on('error', (error) => report(error.message))
+  const response = await new Promise<IncomingMessage>((resolve, reject) =>
+    get(`http://${address}/`, options, resolve).on('error', reject),
+  )
+  const page = await text(response)
+  // Another app may answer in the place of one without pods.
+  return page.includes(`the ${site.split('.')[0]}.`) ? null : `${response.statusCode} ${page.slice(0, 40)}`
 }
 
-setInterval(() => sites.forEach(ask), 200)
+async function ask(site: string): Promise<void> {
+  const at = Date.now()
+  const failure = await failureOf(site).catch((error: Error) => error.message)
+  console.log(JSON.stringify({ site, at, failure } satisfies Request))
+}
+
+setInterval(() => {
+  for (const site of sites) void ask(site)
+}, 200)
 process.stdin.on('end', () => process.exit(0)).resume()

@@ -4,6 +4,7 @@ import { constants, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import * as z from 'zod'
+import { pauseImage } from '../../k3s/pause.ts'
 import { withLibraries, writeImages } from '../../kubernetes/images.ts'
 import type { LabHost } from '../../machines/host.ts'
 import { fileIn } from '../../machines/real-program.ts'
@@ -15,11 +16,12 @@ import { TRAEFIK_IMAGE, traefikManifest } from './traefik.ts'
 
 const ADDRESS = '10.77.0.100'
 export const PATIENCE_MS = 900_000
-/** The example's Ingress takes every name that no other has. */
+/** The example's Ingress takes every name that no other has. Each page says the first word of its site. */
 export const SITES = { replicas: 'shop.test', single: 'single.test' } as const
 
 const EXAMPLE = readFileSync(join(import.meta.dirname, '../../../config/examples/shop.yaml'), 'utf8')
 const SINGLE = EXAMPLE.replaceAll(/(name|app): shop/g, '$1: single')
+  .replace('the shop.', 'the single.')
   .replace('replicas: 3', 'replicas: 1')
   .replace('- http:', `- host: ${SITES.single}\n      http:`)
 
@@ -30,6 +32,7 @@ cat >rancher/k3s/agent/etc/containerd/config-v3.toml.d/lab.toml && cp "$@" ranch
 
 export interface RealParts {
   readonly k3s: string
+  /** Without k3s' own there is no DNS, and kube-proxy takes the place of its load balancer. */
   readonly images: readonly string[]
   /** Null: k3s installs its own, from `images`. */
   readonly traefik: string | null
@@ -37,12 +40,13 @@ export interface RealParts {
 
 export function realParts(env: NodeJS.ProcessEnv): RealParts | null {
   const [k3s, images] = [fileIn(env, 'K3S_BIN'), fileIn(env, 'K3S_IMAGES', constants.R_OK)]
-  if (k3s === null || images === null) return null
-  const archives = statSync(images).isDirectory()
-    ? readdirSync(images).map((name) => join(images, name))
-    : [images]
-  return { k3s, images: archives, traefik: fileIn(env, 'TRAEFIK_BIN') }
+  const traefik = fileIn(env, 'TRAEFIK_BIN')
+  if (k3s === null || (images ?? traefik) === null) return null
+  return { k3s, images: images === null ? [] : archivesAt(images), traefik }
 }
+
+const archivesAt = (path: string): string[] =>
+  statSync(path).isDirectory() ? readdirSync(path).map((name) => join(path, name)) : [path]
 
 const Workloads = z.object({
   items: z.array(
@@ -50,6 +54,15 @@ const Workloads = z.object({
       metadata: z.object({ generation: z.number() }),
       spec: z.object({ replicas: z.number() }),
       status: z.record(z.string(), z.unknown()),
+    }),
+  ),
+})
+
+const Pods = z.object({
+  items: z.array(
+    z.object({
+      metadata: z.object({ deletionTimestamp: z.string().optional() }),
+      spec: z.object({ nodeName: z.string().optional() }),
     }),
   ),
 })
@@ -69,11 +82,18 @@ export class Shop {
 
   async open(): Promise<void> {
     const { lab } = this.#setting
-    const { images, traefik } = this.#parts
+    const { k3s, images, traefik } = this.#parts
+    const [first] = this.servers
+    const pause = first === undefined || images.length > 0 ? [] : [await pauseImage(first, k3s)]
     const archive = join(lab.directory, 'apps.tar')
-    const files = traefik === null ? [] : await withLibraries(traefik).catch(() => [traefik])
+    // Some builds need the system's loader, of which ldd says nothing.
+    const files = traefik === null ? [] : [traefik, ...(await withLibraries('/usr/bin/true'))]
     await writeImages(archive, [
-      { names: [/image: (\S+)/.exec(EXAMPLE)?.[1] ?? ''], files: ['/usr/bin/busybox'], command: [] },
+      {
+        names: [/image: (\S+)/.exec(EXAMPLE)?.[1] ?? '', ...pause],
+        files: ['/usr/bin/busybox'],
+        command: ['/usr/bin/busybox', 'sleep', '2147483647'],
+      },
       { names: [TRAEFIK_IMAGE], files, command: [] },
     ])
     for (const host of this.servers)
@@ -97,8 +117,9 @@ export class Shop {
   async runHelm(): Promise<boolean> {
     const get = ['-n', 'kube-system', 'get', 'helmchartconfig', 'traefik', '--ignore-not-found']
     const values = await this.kubectl([...get, '-o', 'jsonpath={.spec.valuesContent}'])
-    const { traefik } = this.#parts
-    if (traefik !== null) await this.kubectl(['apply', '-f', '-'], traefikManifest(traefik, values))
+    const { traefik, images } = this.#parts
+    const address = images.length === 0 ? ADDRESS : null
+    if (traefik !== null) await this.kubectl(['apply', '-f', '-'], traefikManifest(traefik, values, address))
     return values !== ''
   }
 
@@ -116,10 +137,14 @@ export class Shop {
     return status
   }
 
-  /** @param selector of labels. @returns a name for each running pod */
+  /** @param selector of labels. @returns a name for each pod that stays */
   async machinesOf(selector: string): Promise<string[]> {
-    const names = 'jsonpath={.items[?(@.status.phase=="Running")].spec.nodeName}'
-    return (await this.kubectl(['get', 'pods', '-A', '-l', selector, '-o', names])).split(' ')
+    const pods = Pods.parse(
+      JSON.parse(await this.kubectl(['get', 'pods', '-A', '-l', selector, '-o', 'json'])),
+    )
+    return pods.items.flatMap(({ metadata, spec }) =>
+      metadata.deletionTimestamp ? [] : (spec.nodeName ?? []),
+    )
   }
 
   powerOff(host: LabHost): Promise<void> {
@@ -175,7 +200,12 @@ function succeeded({ exitCode, stdout, stderr }: Awaited<ReturnType<LabHost['exe
 }
 
 export function withShop<T>(bench: Bench, parts: RealParts, use: (shop: Shop) => Promise<T>): Promise<T> {
-  const args = ['--disable=metrics-server,local-storage', '--kubelet-arg=fail-cgroupv1=false']
+  const without = [
+    'metrics-server',
+    'local-storage',
+    ...(parts.images.length === 0 ? ['coredns', 'servicelb'] : []),
+  ]
+  const args = [`--disable=${without}`, '--kubelet-arg=fail-cgroupv1=false']
   return withLab(
     bench,
     3,

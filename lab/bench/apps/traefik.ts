@@ -22,8 +22,11 @@ const metadata = { name: 'traefik', namespace: 'kube-system' }
 const labels = { 'app.kubernetes.io/name': 'traefik' }
 const RBAC = 'rbac.authorization.k8s.io'
 
-/** @param program path in the image */
-export function traefikManifest(program: string, valuesContent: string): string {
+/**
+ * @param program path in the image
+ * @param address at which its Service answers; null: that is the load balancer's business
+ */
+export function traefikManifest(program: string, valuesContent: string, address: string | null): string {
   const values = valuesSchema.parse(parse(valuesContent) ?? {})
   const ping = { httpGet: { path: '/ping', port: 8080 }, initialDelaySeconds: 2, timeoutSeconds: 2 }
   const container = {
@@ -37,6 +40,7 @@ export function traefikManifest(program: string, valuesContent: string): string 
       '--entryPoints.websecure.address=:8443',
       '--ping=true',
       '--providers.kubernetesingress',
+      '--providers.kubernetesingress.allowEmptyServices=true',
       ...values.additionalArguments,
     ],
     env: values.env,
@@ -78,7 +82,11 @@ export function traefikManifest(program: string, valuesContent: string): string 
       apiVersion: 'v1',
       kind: 'Service',
       metadata: { ...metadata, labels },
-      spec: { type: 'LoadBalancer', selector: labels, ports: [{ name: 'web', port: 80, targetPort: 8000 }] },
+      spec: {
+        ...(address === null ? { type: 'LoadBalancer' } : { externalIPs: [address] }),
+        selector: labels,
+        ports: [{ name: 'web', port: 80, targetPort: 8000 }],
+      },
     },
   ]
   return JSON.stringify({ apiVersion: 'v1', kind: 'List', items })

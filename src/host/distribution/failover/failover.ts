@@ -41,8 +41,8 @@ export function startFailover(options: Pick<LocalControlPlane, 'kubeconfig'> & {
       const results = await Promise.allSettled(
         lostNow().map(async (machine) => {
           const { name } = machine
-          const moved = await giveUp(api, machine)
-          if (!told.has(name) || moved > 0) log('warn', 'failover.told', { name, moved })
+          await giveUp(api, machine, told.has(name))
+          if (!told.has(name)) log('warn', 'failover.told', { name })
           told.add(name)
         }),
       )

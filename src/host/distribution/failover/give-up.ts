@@ -33,6 +33,8 @@ const nodeSchema = z.object({
   status: z.object({ conditions }).prefault({}),
 })
 
+type KubernetesNode = z.infer<typeof nodeSchema>
+
 const isReady = (all: readonly Condition[]): boolean =>
   all.some(({ type, status }) => type === 'Ready' && status === 'True')
 
@@ -48,20 +50,23 @@ const withReady = (all: readonly Condition[], change: object): Condition[] =>
       : one,
   )
 
-/** @returns how many pods were deleted, so that their ReplicaSets make others */
-export async function giveUp(api: Requests, machine: LostMachine): Promise<number> {
-  const [, moved] = await all([freeLeases(api, machine), emptyNode(api, machine.name)])
-  return moved
+/** @param isAgain Kubernetes has been told. If the Node is ready nevertheless, its kubelet lives, and is right. */
+export async function giveUp(api: Requests, machine: LostMachine, isAgain: boolean): Promise<void> {
+  const node = await readObject(api, nodePath(machine.name), nodeSchema)
+  if (isAgain && node !== null && isReady(node.status.conditions)) return
+  // A controller of k0s may have no Node.
+  await all([freeLeases(api, machine), ...(node === null ? [] : [emptyNode(api, node, isAgain)])])
 }
 
 /** Like Promise.all, but nothing goes on behind the caller's back after a failure. */
-async function all<T extends readonly unknown[] | []>(steps: T): Promise<{ [K in keyof T]: Awaited<T[K]> }> {
+async function all(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.allSettled(steps)
-  return await Promise.all(steps)
+  await Promise.all(steps)
 }
 
-async function emptyNode(api: Requests, name: string): Promise<number> {
-  if (!(await markNode(api, name))) return 0
+async function emptyNode(api: Requests, node: KubernetesNode, isAgain: boolean): Promise<void> {
+  const { name } = node.metadata
+  await markNode(api, node)
   const own = encodeURIComponent(`spec.nodeName=${name}`)
   const pods = await listObjects(api, `/api/v1/pods?fieldSelector=${own}`, podSchema)
   const ready = pods.filter(({ status }) => isReady(status.conditions))
@@ -75,36 +80,31 @@ async function emptyNode(api: Requests, name: string): Promise<number> {
   )
   const moving = pods.filter(mayMove)
   await all([
-    leaveServices(api, name),
+    ...(isAgain && ready.length === 0 ? [] : [leaveServices(api, name)]),
     all(
       moving.map((pod) =>
         api.request('DELETE', pathOf('/api/v1', 'pods', pod), { preconditions: { uid: pod.metadata.uid } }),
       ),
     ),
   ])
-  return moving.length
 }
 
-/** @returns whether there is such a Node */
-async function markNode(api: Requests, name: string): Promise<boolean> {
-  const path = nodePath(name)
-  const node = await readObject(api, path, nodeSchema)
-  if (node === null) return false
+async function markNode(api: Requests, found: KubernetesNode): Promise<void> {
+  const path = nodePath(found.metadata.name)
+  let node = found
   if (isReady(node.status.conditions)) {
     const status = { conditions: withReady(node.status.conditions, UNKNOWN) }
-    await patchObject(api, `${path}/status`, node, { status })
-    return await markNode(api, name)
+    node = nodeSchema.parse(await patchObject(api, `${path}/status`, node, { status }))
   }
   // The scheduler looks only at taints. Evicting by taints is left to Kubernetes, with each pod's toleration.
   const { taints } = node.spec
   const isUnknown = node.status.conditions.some(
     ({ type, status }) => type === 'Ready' && status === 'Unknown',
   )
-  if (isUnknown && !taints.some(({ key, effect }) => key === UNREACHABLE && effect === 'NoSchedule'))
-    await patchObject(api, path, node, {
-      spec: { taints: [...taints, { key: UNREACHABLE, effect: 'NoSchedule' }] },
-    })
-  return true
+  if (!isUnknown || taints.some(({ key, effect }) => key === UNREACHABLE && effect === 'NoSchedule')) return
+  await patchObject(api, path, node, {
+    spec: { taints: [...taints, { key: UNREACHABLE, effect: 'NoSchedule' }] },
+  })
 }
 
 const SLICES = '/apis/discovery.k8s.io/v1'
@@ -157,7 +157,7 @@ async function freeLeases(api: Requests, { hostName }: LostMachine): Promise<voi
   await all(
     CONTROLLERS.map(async (name) => {
       const lease = await readObject(api, `${LEASES}/${name}`, leaseSchema)
-      const holder = /^([^._]+)[^_]*_[^_]+$/.exec(lease?.spec.holderIdentity ?? '')?.[1]?.toLowerCase()
+      const holder = /^([^._]+)(?:\.[^_]*)?_[^_]+$/.exec(lease?.spec.holderIdentity ?? '')?.[1]?.toLowerCase()
       if (lease !== null && holder === hostName)
         await patchObject(api, `${LEASES}/${name}`, lease, { spec: { holderIdentity: '' } })
     }),

@@ -28,14 +28,19 @@ export async function listObjects<T>(api: Requests, path: string, item: z.ZodTyp
   return (await readObject(api, path, z.object({ items: z.array(item) })))?.items ?? []
 }
 
-/** A merge patch, which replaces lists as a whole. It fails if the object has changed since it was read. */
+/**
+ * A merge patch, which replaces lists as a whole. It fails if the object has changed since it was read.
+ * @returns the object as it is now
+ */
 export async function patchObject(
   api: Requests,
   path: string,
   { metadata: { resourceVersion } }: KubernetesObject,
   { metadata, ...patch }: { readonly metadata?: object } & Readonly<Record<string, unknown>>,
-): Promise<void> {
-  await api.request('PATCH', path, { ...patch, metadata: { ...metadata, resourceVersion } })
+): Promise<unknown> {
+  return JSON.parse(
+    await api.request('PATCH', path, { ...patch, metadata: { ...metadata, resourceVersion } }),
+  )
 }
 
 /** @param group such as `/api/v1` */

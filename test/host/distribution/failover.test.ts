@@ -1,0 +1,120 @@
+/** What test/k3s/failover-checks.ts does not play on whole clusters. */
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { freePort } from '../../../lab/machines/free-port.ts'
+import { giveUp } from '../../../src/host/distribution/failover/give-up.ts'
+import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
+import { mayMove, podSchema, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
+import { shortAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
+
+const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
+
+/** Has these objects, by the end of their paths, and notes the changes. */
+function kubernetes(objects: Record<string, object>) {
+  const changes: string[] = []
+  const request = async (method: string, path: string) => {
+    const name = path.split('/').at(-1) ?? ''
+    if (method !== 'GET') changes.push(`${method} ${name}`)
+    if (!(name in objects)) throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404)
+    return JSON.stringify(objects[name])
+  }
+  return { request, changes }
+}
+
+describe('a pod of a lost machine', () => {
+  const moves = (spec: object) =>
+    mayMove(
+      podSchema.parse({
+        metadata: {
+          ...metadata('web'),
+          uid: 'u',
+          ownerReferences: [{ kind: 'ReplicaSet', controller: true }],
+        },
+        spec,
+      }),
+    )
+
+  it.each(['projected', 'secret', 'configMap', 'emptyDir'])('moves with a volume of the type %s', (type) => {
+    expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(true)
+  })
+
+  it.each(['hostPath', 'ephemeral', 'nfs', 'csi', 'oneOfTomorrow'])(
+    'stays with a volume of the type %s',
+    (type) => {
+      expect(moves({ volumes: [{ name: 'v', [type]: {} }] })).toBe(false)
+    },
+  )
+
+  it.each([
+    [{ operator: 'Exists' }, false],
+    [{ operator: 'Exists', effect: 'NoExecute', tolerationSeconds: 300 }, false],
+    [{ key: UNREACHABLE, effect: 'NoExecute' }, false],
+    [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 30 }, false],
+    [{ key: UNREACHABLE, effect: 'NoExecute', tolerationSeconds: 300 }, true],
+    [{ operator: 'Exists', effect: 'NoSchedule' }, true],
+    [{ key: 'CriticalAddonsOnly', operator: 'Exists' }, true],
+  ])('with the toleration %j may move: %s', (toleration, may) => {
+    expect(moves({ tolerations: [toleration] })).toBe(may)
+  })
+})
+
+describe('giving a machine up', () => {
+  const machine = { name: 'rack-1', address: '10.86.0.1', hostName: 'rack-1' }
+  const heldBy = (holderIdentity: string) => ({
+    'kube-scheduler': { metadata: metadata('kube-scheduler'), spec: { holderIdentity } },
+  })
+
+  it.each([
+    ['rack-1_5c2f', 'rack-1', true],
+    ['Rack-1.shop.example_5c2f', 'rack-1', true],
+    ['rack-10_5c2f', 'rack-1', false],
+    ['rack-1_b_5c2f', 'rack-1', false],
+    ['rack-1_5c2f', null, false],
+  ])('frees a lease of %s for the host name %s: %s', async (holder, hostName, isFreed) => {
+    const api = kubernetes(heldBy(holder))
+    await giveUp(api, { ...machine, hostName }, false)
+    expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
+  })
+
+  it('is not repeated against a kubelet that has reported since', async () => {
+    const node = { metadata: metadata('rack-1'), status: { conditions: [{ type: 'Ready', status: 'True' }] } }
+    const api = kubernetes({ 'rack-1': node, ...heldBy('rack-1_5c2f') })
+    await giveUp(api, machine, true)
+    expect(api.changes).toEqual([])
+  })
+})
+
+it('a machine is not silent whose kubelet’s port accepts, or refuses', async () => {
+  const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
+  onTestFinished(() => void server.close())
+  await once(server, 'listening')
+  const ports = [(server.address() as AddressInfo).port, await freePort()]
+  expect(await Promise.all(ports.map((port) => isKubeletSilent('127.0.0.1', port)))).toEqual([false, false])
+})
+
+it('a rollout waits for the workloads that lack ready replicas', async () => {
+  const workload = (name: string, spec: object, status: object) => ({
+    metadata: metadata(name),
+    spec,
+    status: { observedGeneration: 1, ...status },
+  })
+  const api = kubernetes({
+    deployments: {
+      items: [
+        workload('whole', { replicas: 2 }, { readyReplicas: 2 }),
+        workload('short', { replicas: 2 }, { readyReplicas: 1 }),
+        workload('off', { replicas: 0 }, {}),
+      ],
+    },
+    statefulsets: { items: [workload('database', { replicas: 1 }, {})] },
+    daemonsets: {
+      items: [
+        workload('logs', {}, { desiredNumberScheduled: 3, numberReady: 2 }),
+        workload('nowhere', {}, { desiredNumberScheduled: 0, numberReady: 0 }),
+      ],
+    },
+  })
+  expect(await shortAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
+})
