@@ -1,5 +1,6 @@
 /** What a node does besides the core's orders. */
 import { manifestObjects, settingsAsFiles } from '../../config.ts'
+import { failoverAfterMs } from '../../core/kubernetes/failover-setting.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { offeredImage, withDowntime } from '../api/daemon-requests.ts'
@@ -8,6 +9,7 @@ import type { DaemonView } from '../api/view.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import { prepareRestore } from '../distribution/backups/node-backups.ts'
 import type { Distribution } from '../distribution/distribution.ts'
+import { forgetUnansweredConnections } from '../distribution/failover/unanswered-connections.ts'
 import { startSpreading } from '../distribution/k3s/spread-add-ons.ts'
 import { manifestDirectory, manifestPath, ownerOf } from '../distribution/manifests/files.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
@@ -49,6 +51,10 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   opened.defer(podNames.stop)
   const spreading = startSpreading({ ...own, settings: () => core.settings(), log: log.write })
   opened.defer(() => spreading.stop())
+  const forgetting = forgetUnansweredConnections(
+    () => distribution.facts().running && (failoverAfterMs(core.planned()?.settings.k3s ?? null) ?? 0) > 0,
+  )
+  opened.defer(() => forgetting.stop())
   if (config.os.kubernetes) {
     const rollouts = startRolloutController({ ...own, history: driver.history, order, image, log: log.write })
     opened.defer(() => rollouts.stop())

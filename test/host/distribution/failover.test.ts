@@ -1,11 +1,15 @@
 /** What test/k3s/failover-checks.ts does not play on whole clusters. */
 import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { giveUp } from '../../../src/host/distribution/failover/give-up.ts'
 import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
 import { mayMove, podSchema, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { forgetUnansweredConnections } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { shortAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
 
@@ -92,6 +96,25 @@ it('a machine is not silent whose kubelet’s port accepts, or refuses', async (
   await once(server, 'listening')
   const ports = [(server.address() as AddressInfo).port, await freePort()]
   expect(await Promise.all(ports.map((port) => isKubeletSilent('127.0.0.1', port)))).toEqual([false, false])
+})
+
+it.each([
+  ['120\n', true, '5'],
+  ['120\n', false, '120\n'],
+  ['30\n', true, '30\n'],
+])('the timeout %j of unanswered connections, with failover %s, becomes %j', async (before, isOn, after) => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-conntrack-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const knob = join(directory, 'timeout')
+  writeFileSync(knob, before)
+  const asked = Promise.withResolvers<void>()
+  const loop = forgetUnansweredConnections(() => {
+    asked.resolve()
+    return isOn
+  }, knob)
+  await asked.promise
+  await loop.stop()
+  expect(readFileSync(knob, 'utf8')).toBe(after)
 })
 
 it('a rollout waits for the workloads that lack ready replicas', async () => {
