@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
 import { isSpaceAlarm } from '../../core/plan/space-alarm.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import type { ClientCredentials } from './kubernetes/api.ts'
+import { type ClientCredentials, connectKubernetes, type KubernetesApi } from './kubernetes/api.ts'
 
 export interface LocalControlPlane {
   distribution(): { readonly kind: DistributionKind; readonly index: number } | null
@@ -30,6 +30,20 @@ function serving({ distribution: planned, status }: LocalControlPlane): StatusDo
   // A full datastore still answers what is read.
   const isServing = distribution.healthy || problems.some(isSpaceAlarm)
   return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
+}
+
+/** As the administrator, with a connection of its own. */
+export async function withOwnApi<T>(
+  { kubeconfig }: Pick<LocalControlPlane, 'kubeconfig'>,
+  use: (api: KubernetesApi) => Promise<T>,
+): Promise<T> {
+  const { server, credentials } = parseKubeconfig(await kubeconfig())
+  const api = connectKubernetes(server, credentials)
+  try {
+    return await use(api)
+  } finally {
+    api.close()
+  }
 }
 
 const base64 = z.base64().transform((text) => Buffer.from(text, 'base64').toString('utf8'))

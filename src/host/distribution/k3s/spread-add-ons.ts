@@ -14,8 +14,8 @@ import { failoverAfterMs } from '../../../core/kubernetes/failover-setting.ts'
 import { majorityOf } from '../../../core/plan/quorum.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { type LocalControlPlane, leadsControlPlane, parseKubeconfig } from '../control-plane.ts'
-import { connectKubernetes, type KubernetesNode } from '../kubernetes/api.ts'
+import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../control-plane.ts'
+import type { KubernetesNode } from '../kubernetes/api.ts'
 import { metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
 import { API_PORT } from '../kubernetes/paths.ts'
 
@@ -38,17 +38,13 @@ export function startSpreading(options: SpreadOptions): { stop(): Promise<void> 
     const isDue = index !== done.index || performance.now() >= done.at + AGAIN_MS
     if (distribution !== 'k3s' || !failoverAfterMs(k3s) || !isDue || !leadsControlPlane(options))
       return LOOK_MS
-    const { server, credentials } = parseKubeconfig(await options.kubeconfig())
-    const api = connectKubernetes(server, credentials)
-    try {
+    await withOwnApi(options, async (api) => {
       const nodes = await api.nodes()
       const changed = [...(await spreadDns(api, nodes)), ...(await spreadIngress(api, nodes))]
       for (const fields of changed) options.log('info', 'add-on.spread', fields)
       // A Node appears some time after its machine is in the plan.
       if (nodes.length >= options.status().nodes.length) done = { index, at: performance.now() }
-    } finally {
-      api.close()
-    }
+    })
     return LOOK_MS
   }
   return new ControllerLoop({

@@ -1,7 +1,6 @@
 /** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
 import * as z from 'zod'
-import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
-import { connectKubernetes } from './api.ts'
+import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
 import { listObjects, metadataSchema, type Requests } from './objects.ts'
 
 const count = z.number().optional()
@@ -19,17 +18,8 @@ const workloadSchema = z.object({
 })
 
 /** Null if Kubernetes does not say. */
-export async function shortApps({
-  kubeconfig,
-}: Pick<LocalControlPlane, 'kubeconfig'>): Promise<string[] | null> {
-  try {
-    const { server, credentials } = parseKubeconfig(await kubeconfig())
-    const api = connectKubernetes(server, credentials)
-    return await shortAppsIn(api).finally(api.close)
-  } catch {
-    return null
-  }
-}
+export const shortApps = (own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<string[] | null> =>
+  withOwnApi(own, shortAppsIn).catch(() => null)
 
 export async function shortAppsIn(api: Requests): Promise<string[]> {
   const lists = await Promise.all(

@@ -10,13 +10,9 @@ import { errorText } from '../../../core/base/error-text.ts'
 import type { MeshName } from '../../../core/mesh-order.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import {
-  type LocalControlPlane,
-  leadsControlPlane,
-  parseKubeconfig,
-  runsControlPlane,
-} from '../control-plane.ts'
-import { connectKubernetes, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
+import { type LocalControlPlane, leadsControlPlane, runsControlPlane, withOwnApi } from '../control-plane.ts'
+import type { KubernetesApi } from '../kubernetes/api.ts'
+import { readObject } from '../kubernetes/objects.ts'
 import { corefileBlock, hasOtherBlock, withBlock, withoutBlock, writerIn } from './corefile.ts'
 
 export interface PodNamesOptions extends LocalControlPlane {
@@ -42,7 +38,7 @@ export function startPodNames(options: PodNamesOptions): { stop(): Promise<void>
       const isDue = names !== written || performance.now() >= again
       if (names === null || !isDue || !(options.isOn ? leadsControlPlane : runsControlPlane)(options))
         return LOOK_MS
-      const problem = await tell(options, names).catch(errorText)
+      const problem = await withOwnApi(options, (api) => tell(api, options, names)).catch(errorText)
       if (problem !== null && problem !== last) options.log('warn', 'names.pods', { message: problem })
       last = problem ?? ''
       written = names
@@ -53,20 +49,18 @@ export function startPodNames(options: PodNamesOptions): { stop(): Promise<void>
   return { stop: () => loop.stop() }
 }
 
-async function tell(options: PodNamesOptions, names: readonly MeshName[]): Promise<string | null> {
-  const { server, credentials } = parseKubeconfig(await options.kubeconfig())
-  const api = connectKubernetes(server, credentials)
+async function tell(
+  api: KubernetesApi,
+  options: PodNamesOptions,
+  names: readonly MeshName[],
+): Promise<string | null> {
   const { self, nodes } = options.status()
-  try {
-    if (options.isOn) return await updateCoreDns(api, names, self.name)
-    const others = nodes.filter(({ id, role }) => role === 'server' && id !== self.id).map(({ name }) => name)
-    const mayTake = (writer: string): boolean =>
-      writer === self.name || (leadsControlPlane(options) && !others.includes(writer))
-    await clearCoreDns(api, mayTake)
-    return null
-  } finally {
-    api.close()
-  }
+  if (options.isOn) return await updateCoreDns(api, names, self.name)
+  const others = nodes.filter(({ id, role }) => role === 'server' && id !== self.id).map(({ name }) => name)
+  const mayTake = (writer: string): boolean =>
+    writer === self.name || (leadsControlPlane(options) && !others.includes(writer))
+  await clearCoreDns(api, mayTake)
+  return null
 }
 
 const PATH = '/api/v1/namespaces/kube-system/configmaps'
@@ -114,14 +108,8 @@ export async function clearCoreDns(api: KubernetesApi, mayTake: (writer: string)
   if (writers.length > 0 && writers.every(mayTake)) await updateCoreDns(api, [], '')
 }
 
-async function read(api: KubernetesApi, name: string): Promise<ConfigMap | null> {
-  try {
-    return configMapSchema.parse(JSON.parse(await api.request('GET', `${PATH}/${name}`)))
-  } catch (error) {
-    if (error instanceof KubernetesApiError && error.status === 404) return null
-    throw error
-  }
-}
+const read = (api: KubernetesApi, name: string): Promise<ConfigMap | null> =>
+  readObject(api, `${PATH}/${name}`, configMapSchema)
 
 /** Fails if another program was faster: the caller reads again. */
 async function write(

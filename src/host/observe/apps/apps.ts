@@ -12,10 +12,9 @@ import { pollEvery } from '../../base/shared-timer.ts'
 import {
   type LocalControlPlane,
   leadsControlPlane,
-  parseKubeconfig,
   runsControlPlane,
+  withOwnApi,
 } from '../../distribution/control-plane.ts'
-import { connectKubernetes } from '../../distribution/kubernetes/api.ts'
 import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
 import {
@@ -101,13 +100,7 @@ export function startApps(options: AppsOptions): Apps {
   const withApi = async <T>(use: (kind: KubernetesKind, api: Requester) => Promise<T>): Promise<T> => {
     const kind = options.distribution()?.kind ?? 'none'
     if (!isKubernetes(kind) || !runsControlPlane(options)) throw noApiHere()
-    const { server, credentials } = parseKubeconfig(await options.kubeconfig())
-    const api = connectKubernetes(server, credentials)
-    try {
-      return await use(kind, api)
-    } finally {
-      api.close()
-    }
+    return await withOwnApi(options, (api) => use(kind, api))
   }
 
   const readHere = async (): Promise<void> => {

@@ -8,12 +8,8 @@ import type { Volume } from '../../../core/status/apps/volumes.ts'
 import { isSilentMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppRemarks } from '../../../core/status/health.ts'
 import type { Backups } from '../../distribution/backups/backups.ts'
-import {
-  type LocalControlPlane,
-  parseKubeconfig,
-  runsControlPlane,
-} from '../../distribution/control-plane.ts'
-import { connectKubernetes, KubernetesApiError } from '../../distribution/kubernetes/api.ts'
+import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
+import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
 import type { Requester } from '../apps/cluster-objects.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
@@ -81,15 +77,9 @@ export function localHealth({ directory, backups, settings, ...own }: LocalHealt
 
 async function withApi<T>(own: LocalControlPlane, read: (api: Requester) => Promise<T>): Promise<T> {
   if (!runsControlPlane(own)) throw noKubernetes('it does not run the Kubernetes API')
-  const { server, credentials } = parseKubeconfig(await own.kubeconfig())
-  const api = connectKubernetes(server, credentials)
-  try {
-    return await read(api)
-  } catch (error) {
+  return await withOwnApi(own, read).catch((error: unknown) => {
     throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error
-  } finally {
-    api.close()
-  }
+  })
 }
 
 const noKubernetes = (message: string): InquiryError =>

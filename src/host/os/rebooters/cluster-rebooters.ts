@@ -3,12 +3,8 @@ import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import {
-  type LocalControlPlane,
-  leadsControlPlane,
-  parseKubeconfig,
-} from '../../distribution/control-plane.ts'
-import { connectKubernetes, type KubernetesApi } from '../../distribution/kubernetes/api.ts'
+import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
+import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 import type { RebootingProgram } from './rebooters.ts'
 
 const BY_GROUP: Readonly<Record<string, RebootingProgram>> = {
@@ -95,7 +91,7 @@ export function watchClusterRebooters(
         next = 0
       } else if (performance.now() >= next) {
         next = performance.now() + AGAIN_MS
-        found = await look(options)
+        found = await withOwnApi(options, findClusterRebooters)
       }
       return LOOK_MS
     },
@@ -105,14 +101,4 @@ export function watchClusterRebooters(
     },
   })
   return { found: () => found, stop: () => loop.stop() }
-}
-
-async function look(options: LocalControlPlane): Promise<readonly RebootingProgram[]> {
-  const { server, credentials } = parseKubeconfig(await options.kubeconfig())
-  const api = connectKubernetes(server, credentials)
-  try {
-    return await findClusterRebooters(api)
-  } finally {
-    api.close()
-  }
 }
