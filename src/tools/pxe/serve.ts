@@ -1,10 +1,10 @@
 /** `muster image serve`: lets the machines of a LAN install themselves. */
-import { chmod, copyFile, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { chmod, copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Token } from '../../core/base/token.ts'
-import { modulesOf } from '../disk-images/grub.ts'
 import { workBeside } from '../disk-images/output.ts'
-import { needTools, runDiskTool } from '../disk-images/tools.ts'
+import { needTools } from '../disk-images/tools.ts'
+import { PROGRAMS, writeBootFiles } from './boot-files.ts'
 import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './card.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
@@ -13,7 +13,6 @@ import { startImageServer } from './image-server.ts'
 import { makeInstaller } from './installer.ts'
 import { type Machine, Machines } from './machines.ts'
 import { piecesOf } from './pieces.ts'
-import { INSTALLER_GRUB } from './texts.ts'
 
 /** That the machines will form. */
 export interface ClusterOnDisk {
@@ -37,20 +36,6 @@ export interface ServeOptions {
   onMachine(machine: Machine): void
 }
 
-interface Program {
-  /** RFC 4578, 2.1, and its errata. */
-  readonly kinds: readonly number[]
-  readonly file: string
-  readonly format: string
-  readonly modules: string
-}
-const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
-  x64: [
-    { kinds: [0], file: 'bios.0', format: 'i386-pc-pxe', modules: 'biosdisk pxe cpuid' },
-    { kinds: [7, 9], file: 'uefi.efi', format: 'x86_64-efi', modules: 'all_video efinet cpuid' },
-  ],
-  arm64: [{ kinds: [11], file: 'uefi.efi', format: 'arm64-efi', modules: 'all_video efinet' }],
-}
 const LOOK_MS = 5_000
 
 /** Resolves when all has ended. @throws ServeError, DiskError */
@@ -172,41 +157,4 @@ async function prepare(
   } finally {
     await rm(work, { recursive: true, force: true })
   }
-}
-
-interface BootPlace {
-  readonly image: DiskImage
-  readonly card: Card
-  readonly url: string
-  readonly wipe: readonly string[]
-}
-
-async function writeBootFiles(
-  tftp: string,
-  programs: readonly Program[],
-  { image, card, url, wipe }: BootPlace,
-): Promise<void> {
-  const media = `(tftp,${card.address})`
-  await writeFile(join(tftp, 'machines.cfg'), '# Machines that boot what they have.\n')
-  await writeFile(join(tftp, 'processor.cfg'), '# Asked for by machines with another processor.\n')
-  const config = [
-    `set media="${media}"`,
-    `set image=${image.state}`,
-    `set arguments="muster.server=${url} muster.card=$net_default_mac"`,
-    `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
-    'set leave=',
-    'source "$media/machines.cfg"',
-    // dnsmasq says who has loaded it.
-    'function tell { source "$media/$1.cfg"; }',
-    INSTALLER_GRUB,
-  ]
-  await writeFile(join(tftp, 'grub.cfg'), config.join('\n'))
-  const early = join(tftp, 'early.cfg')
-  const lines = ['serial --unit=0 --speed=115200', 'terminal_output console serial']
-  await writeFile(early, [...lines, `set root=${media}`, 'configfile /grub.cfg', ''].join('\n'))
-  for (const { file, format, modules } of programs) {
-    const options = ['-O', format, '-o', join(tftp, file), '-c', early, '-p', '/grub']
-    await runDiskTool('grub-mkimage', [...options, ...modulesOf(modules, 'tftp')])
-  }
-  for (const name of await readdir(tftp)) await chmod(join(tftp, name), 0o644)
 }
