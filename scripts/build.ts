@@ -6,7 +6,7 @@
  *     lib/muster/           the bundles and the Node that they were tested with
  *     lib/muster/carried/   in the tarball: what systems with another C library, or few tools, lack (carried.ts)
  *     lib/systemd/system/   the unit, where systemd looks below either prefix
- *     share/muster/         the OpenRC service, and what makes an initrd that mounts slots
+ *     share/muster/         the OpenRC service, and the steps that make a system of Debian (config/debian)
  *     share/man/man1/       a page for each verb; beside it what shells need to complete command lines (manual.ts)
  *     share/doc/muster/     README and docs, example configurations in config, licences
  */
@@ -18,6 +18,7 @@ import {
   mkdtempSync,
   readFileSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -57,6 +58,8 @@ const PAGES = [
   'config/kairos/*',
   'config/debian/Dockerfile',
 ]
+
+const SYSTEM = join(ROOT, 'config/debian')
 
 const LICENCES_PLACE = `share/doc/muster/${basename(LICENCES)}`
 
@@ -107,11 +110,14 @@ function assemble(directory: string, prefix: string): string[] {
   copy('config/muster.service', 'lib/systemd/system/muster.service')
   copy('config/muster-rendezvous.service', 'lib/systemd/system/muster-rendezvous.service')
   copy('config/muster.initd', 'share/muster/muster.initd', 0o755)
-  // As they are: there /usr/local is a partition, and no prefix.
-  const initrd = 'initramfs-tools'
-  const slots = (file: string): Uint8Array => readFileSync(join(ROOT, 'config/debian', initrd, file))
-  write(slots('hooks/slots'), `share/muster/${initrd}/hooks/slots`, 0o755)
-  write(slots('scripts/slots'), `share/muster/${initrd}/scripts/slots`)
+  for (const file of globSync('**', { cwd: SYSTEM, exclude: ['Dockerfile'] }).sort()) {
+    const found = statSync(join(SYSTEM, file))
+    if (!found.isFile()) continue
+    const mode = found.mode & 0o100 ? 0o755 : 0o644
+    copy(`config/debian/${file}`, `share/muster/debian/${file}`, mode)
+    // People's own Dockerfiles copy it from there.
+    if (file.startsWith('initramfs-tools/')) copy(`config/debian/${file}`, `share/muster/${file}`, mode)
+  }
   for (const { path, bytes } of manualFiles(prefix)) write(bytes, path)
   for (const file of globSync(PAGES, { cwd: ROOT, exclude: ['docs/protocol.md'] }).sort())
     copyFileSync(join(ROOT, file), place(`share/doc/muster/${file}`, 0o644))

@@ -7,11 +7,9 @@ import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 
 const DOCKERFILE = join(import.meta.dirname, '../../config/debian/Dockerfile')
-const SUITE = 'bookworm'
+const SUITE = 'trixie'
 /** As in the Dockerfile's base image. */
 const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '/usr/share/locale/*']
-/** The Dockerfile's recommendation for virtual machines. */
-const KERNEL = 'linux-image-cloud-amd64'
 
 /**
  * systemd-resolved replaces /etc/resolv.conf by a symlink to this file, and later steps need DNS. Under
@@ -29,7 +27,7 @@ export async function makeDebianRoot(deb: string, to: string): Promise<void> {
     `--customize-hook=${KEEP_NAMES}`,
     ...steps.map((step) => `--customize-hook=${step}`),
   ]
-  await execa('mmdebstrap', [...options, SUITE, to], { env: { KERNEL } })
+  await execa('mmdebstrap', [...options, SUITE, to], { env: { VIRTUAL: 'yes' } })
 }
 
 /** The instructions as commands for mmdebstrap, which passes the root's path as `$1`. */

@@ -1,0 +1,5 @@
+# All machines boot this system: nothing may stay that names one of them, or the computer that builds.
+rm -f /etc/ssh/ssh_host_* /var/lib/dbus/machine-id /var/lib/systemd/random-seed /var/lib/systemd/credential.secret
+: >/etc/machine-id
+# The initrd must not look for that computer's swap partition.
+echo RESUME=none >/etc/initramfs-tools/conf.d/resume
