@@ -11,10 +11,11 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
 import { execa } from 'execa'
+import { until } from '../machines/until.ts'
+import { type Board, boardArguments, qemuFor } from './board.ts'
 import { type GuestMessage, type GuestOrder, wordSchema } from './serial.ts'
 import type { SlowTime } from './slow-time.ts'
 
-const QEMU = 'qemu-system-x86_64'
 const MEMORY_MIB = 512
 /**
  * A boot takes 8 s on an idle core, and a fallback takes three boots. On a busy computer it was forty times
@@ -23,7 +24,7 @@ const MEMORY_MIB = 512
 const BOOT_MS = 800_000
 const REMEMBERED = 'booted'
 
-export interface Hardware {
+export interface Hardware extends Board {
   readonly memoryMiB: number
   /** Further QEMU arguments. */
   readonly devices: readonly string[]
@@ -35,15 +36,26 @@ export interface Hardware {
   readonly time?: SlowTime
 }
 /**
- * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds, byte by byte: a kernel that loaded a
- * module hung for minutes. So memory is not cleared bytewise (erms), and machines that run few programs get a small cache,
- * which is flushed as a whole. A machine with muster, k3s' double and etcd fills 500 MiB. With 256 it translated all of that
- * again and again, and lost its leader every few seconds.
+ * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds: a kernel that loaded a module hung
+ * for minutes. So machines that run few programs get a small cache, which is flushed as a whole. A machine with muster, k3s'
+ * double and etcd fills 500 MiB. With 256 it translated all of that again and again, and lost its leader every few seconds.
  */
 const emulation = (hardware: Hardware): readonly string[] => [
-  ...['-accel', `tcg,tb-size=${hardware === PLAIN ? 64 : 1_536}`],
-  ...['-cpu', 'max,-erms'],
+  '-accel',
+  `tcg,tb-size=${hardware === PLAIN ? 64 : 1_536}`,
 ]
+/** QEMU's names for the keys of a US keyboard that are not letters or digits. */
+const KEYS: Readonly<Record<string, string>> = {
+  '\n': 'ret',
+  ' ': 'spc',
+  '-': 'minus',
+  '=': 'equal',
+  '.': 'dot',
+  ',': 'comma',
+  '/': 'slash',
+  ':': 'shift-semicolon',
+  _: 'shift-minus',
+}
 const PLAIN: Hardware = { memoryMiB: MEMORY_MIB, devices: [], diskGiB: null }
 
 export class QemuMachine implements AsyncDisposable {
@@ -134,6 +146,35 @@ export class QemuMachine implements AsyncDisposable {
 
   /** Saves memory and disk, then powers off. */
   async remember(): Promise<void> {
+    await this.#monitor(`savevm ${REMEMBERED}`)
+    await this.cutPower()
+  }
+
+  /** Waits until the serial console has shown this. @param from how much of `console` to pass over */
+  async shows(text: string, from = 0): Promise<void> {
+    await until(text, () => this.console.includes(text, from), {
+      timeoutMs: BOOT_MS,
+      describe: () => this.console.slice(-3_000),
+    })
+  }
+
+  /** Writes what the monitor shows as PNG. The machine needs `hasScreen`. */
+  async screenshot(path: string): Promise<void> {
+    await this.#monitor(`screendump ${path} -f png`)
+  }
+
+  /** Types at the keyboard; `\n` is Enter. */
+  async type(text: string): Promise<void> {
+    await this.press(...[...text].map((one) => KEYS[one] ?? one.replace(/[A-Z]/, 'shift-$&').toLowerCase()))
+  }
+
+  /** Presses keys one after another, by QEMU's names: `down`, `esc`, `ctrl-alt-f2`. */
+  async press(...keys: readonly string[]): Promise<void> {
+    await this.#monitor(...keys.map((key) => `sendkey ${key}`))
+  }
+
+  /** Runs commands of QEMU's monitor, which print nothing unless they fail. */
+  async #monitor(...commands: readonly string[]): Promise<void> {
     const monitor = connect(join(this.#directory, 'monitor'))
     const lines = createInterface({ input: monitor })[Symbol.asyncIterator]()
     const ask = async (command: object): Promise<void> => {
@@ -144,13 +185,18 @@ export class QemuMachine implements AsyncDisposable {
         const answer: unknown = JSON.parse(value)
         if (typeof answer !== 'object' || answer === null) continue
         if ('error' in answer) throw new Error(value)
-        if ('return' in answer) return
+        if (!('return' in answer)) continue
+        if (typeof answer.return === 'string' && answer.return !== '') throw new Error(answer.return)
+        return
       }
     }
-    await ask({ execute: 'qmp_capabilities' })
-    await ask({ execute: 'human-monitor-command', arguments: { 'command-line': `savevm ${REMEMBERED}` } })
-    monitor.destroy()
-    await this.cutPower()
+    try {
+      await ask({ execute: 'qmp_capabilities' })
+      for (const command of commands)
+        await ask({ execute: 'human-monitor-command', arguments: { 'command-line': command } })
+    } finally {
+      monitor.destroy()
+    }
   }
 
   /** Cuts the power. Unflushed writes of the guest are lost. */
@@ -180,7 +226,8 @@ export class QemuMachine implements AsyncDisposable {
     const messages = openSync(at('console.log'), 'a')
     const { networkOf, time } = this.#hardware
     const inside = networkOf === undefined ? [] : ['nsenter', '--target', String(networkOf), '--net', '--']
-    const qemu = time?.inside([QEMU, '-rtc', `base=${time.now.toISOString().slice(0, 19)}`]) ?? [QEMU]
+    const emulator = qemuFor(this.#hardware)
+    const qemu = time?.inside([emulator, '-rtc', `base=${time.now.toISOString().slice(0, 19)}`]) ?? [emulator]
     const [program = '', ...first] = [...inside, ...qemu]
     const process = spawn(
       program,
@@ -188,7 +235,7 @@ export class QemuMachine implements AsyncDisposable {
         ...first,
         ...emulation(this.#hardware),
         ...['-m', String(this.#hardware.memoryMiB), '-display', 'none', '-nodefaults'],
-        ...['-drive', `file=${this.#disk},format=qcow2,if=virtio`],
+        ...boardArguments(this.#hardware, this.#directory, this.#disk),
         ...['-chardev', `file,id=console,path=${at('console.log')},append=on`, '-serial', 'chardev:console'],
         ...['-chardev', `socket,id=line,path=${at('line')},server=on,wait=off`, '-serial', 'chardev:line'],
         ...['-qmp', `unix:${at('monitor')},server=on,wait=off`],
@@ -212,7 +259,7 @@ export class QemuMachine implements AsyncDisposable {
         tried.once('error', () => resolve(null))
       })
       if (socket !== null) return socket
-      if (process.exitCode !== null) throw new Error('QEMU does not start')
+      if (process.exitCode !== null) throw new Error(`QEMU does not start: ${this.console.slice(-500)}`)
       await setTimeout(20)
     }
   }

@@ -1,0 +1,63 @@
+/** QEMU's arguments for a machine's processor, firmware, disk and screen. */
+import { copyFileSync, existsSync } from 'node:fs'
+import { join } from 'node:path'
+
+export interface Board {
+  /** x64 by default. */
+  readonly arch?: 'x64' | 'arm64'
+  /** BIOS by default, and UEFI on arm64. Secure Boot is UEFI with Microsoft's keys, as PCs are sold. */
+  readonly firmware?: 'BIOS' | 'UEFI' | 'Secure Boot'
+  /** Makes the disk an NVMe drive with this serial number. By default it is a virtio disk. */
+  readonly nvmeSerial?: string
+  /** A monitor and a keyboard. */
+  readonly hasScreen?: boolean
+}
+
+const ARCHITECTURES = {
+  x64: {
+    program: 'qemu-system-x86_64',
+    // QEMU 7.2 takes seconds to clear a page of translated code byte by byte (erms).
+    machine: ['-cpu', 'max,-erms'],
+    screen: ['-device', 'VGA'],
+    flash: (part: string, keys: string) => `/usr/share/OVMF/OVMF_${part}_4M${keys}.fd`,
+  },
+  arm64: {
+    program: 'qemu-system-aarch64',
+    // `max` has pointer authentication, which is slow to emulate.
+    machine: ['-machine', 'virt', '-cpu', 'cortex-a72'],
+    screen: ['-device', 'ramfb', '-device', 'qemu-xhci', '-device', 'usb-kbd'],
+    flash: (part: string, keys: string) => `/usr/share/AAVMF/AAVMF_${part}${keys}.fd`,
+  },
+} as const
+
+/** OVMF guards its keys in System Management Mode, which only this chipset has. */
+const GUARDED = ['-machine', 'q35,smm=on', '-global', 'driver=cfi.pflash01,property=secure,value=on']
+
+export const qemuFor = ({ arch = 'x64' }: Board): string => ARCHITECTURES[arch].program
+
+/** @param directory the machine's own: the firmware's variables stay there from one boot to the next */
+export function boardArguments(board: Board, directory: string, disk: string): readonly string[] {
+  const { machine, screen } = ARCHITECTURES[board.arch ?? 'x64']
+  const drive = `file=${disk},format=qcow2`
+  return [
+    ...machine,
+    ...firmwareArguments(board, directory),
+    ...(board.nvmeSerial === undefined
+      ? ['-drive', `${drive},if=virtio`]
+      : ['-drive', `${drive},if=none,id=disk`, '-device', `nvme,drive=disk,serial=${board.nvmeSerial}`]),
+    ...(board.hasScreen === true ? screen : []),
+  ]
+}
+
+function firmwareArguments({ arch = 'x64', firmware }: Board, directory: string): readonly string[] {
+  if (arch === 'x64' && (firmware ?? 'BIOS') === 'BIOS') return []
+  const { flash } = ARCHITECTURES[arch]
+  const keys = firmware === 'Secure Boot' ? '.ms' : ''
+  const variables = join(directory, 'variables.fd')
+  if (!existsSync(variables)) copyFileSync(flash('VARS', keys), variables)
+  return [
+    ...(arch === 'x64' && firmware === 'Secure Boot' ? GUARDED : []),
+    ...['-drive', `if=pflash,format=raw,readonly=on,file=${flash('CODE', keys)}`],
+    ...['-drive', `if=pflash,format=raw,file=${variables}`],
+  ]
+}
