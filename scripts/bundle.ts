@@ -12,9 +12,9 @@
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
+import { NODE_OPTIONS } from '../src/tools/system/node-options.ts'
 import { commitOf } from './commit.ts'
 import { licencesOf } from './licences.ts'
-import { NODE_OPTIONS } from './node-options.ts'
 
 export const ROOT = join(import.meta.dirname, '..')
 const inDist = (name: string): string => join(ROOT, 'dist', name)
@@ -22,9 +22,9 @@ export const BUNDLE = inDist('muster.mjs')
 const DAEMON_BUNDLE = inDist('muster-daemon.mjs')
 const COMMAND_BUNDLE = inDist('muster-command.mjs')
 const S3_BUNDLE = inDist('muster-s3.mjs')
-export const BUNDLES: readonly string[] = [BUNDLE, DAEMON_BUNDLE, COMMAND_BUNDLE, S3_BUNDLE]
+const BUNDLES: readonly string[] = [BUNDLE, DAEMON_BUNDLE, COMMAND_BUNDLE, S3_BUNDLE]
 /** Licences of all packages in the bundles. */
-export const LICENCES = inDist('THIRD-PARTY-LICENCES.txt')
+const LICENCES = inDist('THIRD-PARTY-LICENCES.txt')
 
 /** Which bundle has these files of src. The others load it from beside themselves. */
 const PLACES: Readonly<Record<string, string>> = {

@@ -27,10 +27,17 @@ const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', arm64: '
 
 /** What Node needs, then the programs that make the mesh, and the group of those who may use the daemon. */
 const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd, wireguard-tools'
-/** Announces the shared address by gratuitous ARP. */
-const RECOMMENDS = 'iputils-arping'
-/** For kernels without WireGuard, relayed paths, and the kind etcd. Only suggested: etcd's service starts at once. */
-const SUGGESTS = 'wireguard-go, etcd-server, etcd-client'
+/** arping announces the shared address. The others are for `muster image`: to build one, and to install it. */
+const RECOMMENDS = [
+  'iputils-arping',
+  'mmdebstrap, debian-archive-keyring, e2fsprogs, fdisk, mtools, grub-common',
+  'dnsmasq-base, cpio',
+].join(', ')
+/**
+ * For kernels without WireGuard, relayed paths, the kind etcd, and images for another architecture. Only suggested:
+ * etcd's service starts at once, and the last two are large.
+ */
+const SUGGESTS = 'wireguard-go, etcd-server, etcd-client, qemu-user-static, npm'
 
 /** Whoever publishes the package answers for it, and says so as Debian's own tools want it. */
 const MAINTAINER = `${process.env.DEBFULLNAME || 'muster'} <${process.env.DEBEMAIL || 'root@localhost'}>`

@@ -7,7 +7,8 @@
 #   steps/NN-*.sh      run by their numbers, with `sh -eu`, without network
 #
 # The initrd is made last. Its arguments are more packages. VIRTUAL=yes takes the kernel for virtual machines and leaves
-# out packages/firmware.txt; KERNEL names any other kernel.
+# out packages/firmware.txt; KERNEL names any other kernel. FILES names a folder that is copied over the root after the
+# steps, with the modes that its files have.
 set -eu
 umask 022
 here=$(dirname "$(readlink -f "$0")")
@@ -38,6 +39,7 @@ dpkg-divert --quiet --rename --add /usr/sbin/update-initramfs
 ln -s /bin/true /usr/sbin/update-initramfs
 # Later kernels lead the links in /boot to themselves.
 echo 'link_in_boot = yes' >/etc/kernel-img.conf
+echo 'step: packages'
 apt-get satisfy --yes --no-install-recommends "$(wanted "$@" | paste -s -d , -)"
 rm /usr/sbin/update-initramfs
 dpkg-divert --quiet --rename --remove /usr/sbin/update-initramfs
@@ -48,6 +50,9 @@ for step in "$here"/steps/*.sh; do
 	echo "step: ${step##*/}"
 	sh -eu "$step"
 done
+
+[ -z "${FILES:-}" ] ||
+	tar -C "$FILES" --owner=0 --group=0 --mode=go-w -c . | tar -C / --keep-directory-symlink --no-overwrite-dir -x
 
 echo 'step: initrd'
 version=$(readlink /boot/vmlinuz)

@@ -2,7 +2,7 @@
 import { chmodSync, copyFileSync, existsSync, globSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { execa } from 'execa'
-import { NODE_OPTIONS } from '../../scripts/node-options.ts'
+import { NODE_OPTIONS } from '../../src/tools/system/node-options.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 

@@ -87,7 +87,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
   main: { is: /^src\/main\.ts$/, from: /^src\/|^package\.json$/, packages: ANY },
   sim: { is: /^sim\//, from: /^src\//, packages: ANY },
   // It shares the simulator's random numbers and flags.
-  lab: { is: /^lab\//, from: /^(src|sim)\/|^scripts\/node-options\.ts$/, packages: ANY },
+  lab: { is: /^lab\//, from: /^(src|sim)\//, packages: ANY },
   test: {
     is: /^test\//,
     from: /^(src|sim|lab|scripts)\/|^package\.json$|^vitest\.config\.ts$/,

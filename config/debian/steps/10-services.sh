@@ -1,3 +1,5 @@
+getent group muster >/dev/null || groupadd --system muster
+mkdir -p /etc/muster
 systemctl enable muster systemd-networkd systemd-resolved systemd-timesyncd
 # What keeps packages up to date has nothing to do on a system that nobody can change.
 systemctl mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service

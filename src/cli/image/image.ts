@@ -1,5 +1,6 @@
 import type { Command } from 'commander'
 import type { Context } from '../framework/context.ts'
+import { addImageBuild } from './build.ts'
 import { addImageMake } from './make.ts'
 import { addImageServe } from './serve.ts'
 import { addImageStick } from './stick.ts'
@@ -12,8 +13,9 @@ export function addImage(program: Command, context: Context): Command {
     .helpCommand(false)
     .summary('make a disk image for new machines, and install it')
     .description(
-      'Makes a disk image from a container image with muster in it, and installs it on new machines.',
+      'Makes a disk image with an operating system and muster in it, and installs it on new machines.',
     )
+  addImageBuild(image, context)
   addImageMake(image, context)
   addImageServe(image, context)
   addImageStick(image, context)

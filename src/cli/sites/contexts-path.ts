@@ -8,4 +8,4 @@ export const contextsPath = ({ env }: Pick<Io, 'env'>): string =>
   join(env.XDG_CONFIG_HOME || join(env.HOME || '/', '.config'), 'muster', 'contexts.yaml')
 
 /** For files and `--key=~/…`, where shells do not. */
-export const expandHome = (path: string): string => path.replace(/^~(?=\/)/, homedir())
+export const expandHome = (path: string, home = homedir()): string => path.replace(/^~(?=\/)/, home)

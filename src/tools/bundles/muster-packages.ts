@@ -15,7 +15,7 @@ import type { BundlePart } from './parts.ts'
 const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
 
 /** What a package installs (scripts/build.ts). */
-const INSTALLED = [
+export const INSTALLED = [
   'bin/{muster,agent-provider-muster}',
   'lib/muster/**',
   'lib/systemd/system/muster{,-rendezvous}.service',
@@ -73,7 +73,7 @@ export function musterParts({ version, architectures, folders, program }: Packag
   return { parts, remarks }
 }
 
-function prefixOf(program: string): string | null {
+export function prefixOf(program: string): string | null {
   const prefix = dirname(dirname(dirname(program)))
   const isPackaged =
     program === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))

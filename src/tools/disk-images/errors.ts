@@ -1,4 +1,4 @@
-/** Errors of `muster image make`. */
+/** Errors of `muster image`. */
 import { HintedError } from '../../core/base/hinted-error.ts'
 
 export type DiskErrorCode =
@@ -6,6 +6,7 @@ export type DiskErrorCode =
   | 'MUSTER_E_DISK_TOOLS'
   | 'MUSTER_E_DISK_FILE'
   | 'MUSTER_E_DISK_SPACE'
+  | 'MUSTER_E_DISK_BUILD'
 
 export class DiskError extends HintedError<DiskErrorCode> {
   override readonly name = 'DiskError'

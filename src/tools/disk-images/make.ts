@@ -15,7 +15,7 @@ import type { RegistrySettings } from '../../host/os/images/registry/reference.t
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { DiskError } from './errors.ts'
 import { PLATFORMS } from './grub.ts'
-import { ANOTHER_PLACE, refuseExisting, unwritten, workBeside } from './output.ts'
+import { ANOTHER_PLACE, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
 import {
   diskBytes,
   makePartitionTrees,
@@ -23,8 +23,9 @@ import {
   type PartitionTrees,
   writeDiskImage,
 } from './partitions.ts'
+import { architectureOf } from './system-architecture.ts'
 import { refuseUnfitSystem, type SystemRequirements } from './system-requirements.ts'
-import { needTools } from './tools.ts'
+import { type Lack, needTools } from './tools.ts'
 
 const MIB = 1024 * 1024
 /** Later systems tend to be larger. */
@@ -37,6 +38,10 @@ const PERSISTENT_MIB = 256
 
 export interface MakeDiskOptions {
   readonly output: string
+  /** An earlier disk image at `output` gives way once the new one is whole. */
+  readonly replaces: boolean
+  /** In Node's names. Null: the system's own, and this computer's where a container image may have several. */
+  readonly arch: string | null
   readonly cloudConfig: string
   /** Further files beside the cloud-config, by their paths below /oem. */
   readonly oemFiles: ReadonlyMap<string, string>
@@ -62,23 +67,17 @@ export interface MadeDisk {
 /** @param system docker://REGISTRY/NAME:TAG, or a path: archive, OCI layout, root or file system image */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
   const { output, signal, onStep } = options
-  const { arch } = process
-  const platforms = PLATFORMS[arch] ?? []
-  if (platforms.length === 0)
-    throw new DiskError(
-      'MUSTER_E_DISK_SYSTEM',
-      `muster makes no disks for ${arch}`,
-      'use a computer with x86-64 or arm64',
-    )
-  refuseExisting(output)
+  const refuseTaken = options.replaces ? refuseAllButDisk : refuseExisting
+  await refuseTaken(output)
   refuseWithoutRoot()
-  needTools(platforms.map(({ name }) => name))
   const source = await sourceOf(system)
+  const arch = options.arch ?? (await architectureOf(source)) ?? process.arch
+  needDiskTools(arch)
   const work = await workBeside(output)
   try {
-    onStep('unpacking the operating system')
-    const image = await prepared(source, join(work, 'system'), options)
-    for (const remark of await refuseUnfitSystem(image.path, options.wanted)) options.onRemark(remark)
+    onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
+    const image = await prepared(source, join(work, 'system'), { ...options, arch })
+    for (const remark of await refuseUnfitSystem(image.path, options.wanted, arch)) options.onRemark(remark)
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
@@ -92,7 +91,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const disk = join(work, 'disk.img')
     await writeDiskImage(disk, { trees, sizes, arch, work, signal })
     // Another run may have finished first.
-    refuseExisting(output)
+    await refuseTaken(output)
     await moveDurably(disk, output)
     return { version: image.version, digest: image.digest, bytes: diskBytes(sizes) }
   } catch (error) {
@@ -102,6 +101,25 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
   } finally {
     await rm(work, { recursive: true, force: true })
   }
+}
+
+export function needDiskTools(
+  arch: string,
+  more: Readonly<Record<string, string>> = {},
+  lacks: readonly Lack[] = [],
+): void {
+  const platforms = PLATFORMS[arch]
+  if (platforms === undefined)
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      `muster makes no disks for ${arch}`,
+      'take a system for x86-64 or arm64',
+    )
+  needTools(
+    platforms.map(({ name }) => name),
+    more,
+    lacks,
+  )
 }
 
 function refuseWithoutRoot(): void {
@@ -127,13 +145,17 @@ async function sourceOf(system: string): Promise<string> {
   return (await readSuperblock(path)) === null ? `ocifile:${path}` : `file:${path}`
 }
 
-async function prepared(source: string, directory: string, options: MakeDiskOptions): Promise<PreparedImage> {
-  const { registries, env, signal } = options
+async function prepared(
+  source: string,
+  directory: string,
+  options: MakeDiskOptions & { readonly arch: string },
+): Promise<PreparedImage> {
+  const { registries, env, signal, arch } = options
   const wanted = { source, digest: null, signature: null, version: null }
   const ensure = (): never => {
     throw new Error('a disk is made of containers and of files that are here')
   }
-  return prepareImage(wanted, { directory, keys: [], registries, env, signal, ensure })
+  return prepareImage(wanted, { directory, keys: [], registries, env, signal, ensure, arch })
 }
 
 function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
@@ -180,6 +202,10 @@ async function fill(
 function withoutSlots({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, ANOTHER_PLACE, { cause })
+  if (code === 'MUSTER_E_SLOT_ARCHITECTURE')
+    return new DiskError('MUSTER_E_DISK_SYSTEM', message, 'name the machines’ architecture with --arch', {
+      cause,
+    })
   const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
   return new DiskError(kind, message, hint.replace(/; the slots are unchanged$/, ''), { cause })
 }

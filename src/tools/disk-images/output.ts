@@ -1,12 +1,19 @@
-/** The output file, which must not exist yet. */
-import { existsSync } from 'node:fs'
+/** The output file, which takes no other file's place by accident. */
+import { existsSync, lstatSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
+import { readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
 
 /** USB sticks often have FAT: no owners, links or large files. */
 export const ANOTHER_PLACE =
   'name another place with --output: an existing directory with enough free space, on a Linux file system such as ext4'
+
+/** Lets an earlier disk image pass, but no other file, and no device. */
+export async function refuseAllButDisk(output: string): Promise<void> {
+  const isFile = lstatSync(output, { throwIfNoEntry: false })?.isFile() === true
+  if (!isFile || (await readDiskImage(output).catch(() => null)) === null) refuseExisting(output)
+}
 
 export function refuseExisting(output: string): void {
   if (!existsSync(output)) return

@@ -27,12 +27,15 @@ const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 const OWN = {
   '/var/lib/muster/identity': 'muster’s keys',
   '/etc/ssh/ssh_host_rsa_key': 'SSH keys',
+  '/etc/ssh/ssh_host_ecdsa_key': 'SSH keys',
   '/etc/ssh/ssh_host_ed25519_key': 'SSH keys',
 } as const
 
+/** @param arch the machines', in Node's names @returns remarks */
 export async function refuseUnfitSystem(
   image: string,
   { program, blocks, others, files }: SystemRequirements,
+  arch: string = process.arch,
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
@@ -65,7 +68,7 @@ export async function refuseUnfitSystem(
       'add `RUN systemctl enable muster` to the Dockerfile that builds it',
     )
   if (isKairos) await refuseOther(image, blocks)
-  const remarks = program === null ? [] : await refuseWithout(image, program)
+  const remarks = program === null ? [] : await refuseWithout(image, program, arch)
   for (const path of files) {
     if ((await has(path)) && !path.startsWith(COVERED)) continue
     const why = `the configuration names ${path}, and machines would not find that file`
@@ -74,11 +77,24 @@ export async function refuseUnfitSystem(
       `put it into the image, but not into ${COVERED}, where the machine’s own partition hides it`,
     )
   }
+  // No refusal: only those who use iSCSI are hurt by it.
+  if (!isKairos && (await namesInitiator(image)))
+    remarks.push(
+      `all machines would have the iSCSI name in ${INITIATOR}: remove that file when you build the image`,
+    )
   if (others.length === 0 || isKairos) return remarks
   const how = (await has('/usr/bin/cloud-init'))
     ? 'its cloud-init does not read /oem; put them into /var/lib/cloud/seed/nocloud of the image'
     : 'build accounts and settings into the image'
   return [...remarks, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
+}
+
+const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
+
+/** Debian's package may leave only `GenerateName=yes` there. */
+async function namesInitiator(image: string): Promise<boolean> {
+  const found = await findInode(image, INITIATOR)
+  return found !== null && /^InitiatorName=/m.test(Buffer.from(await headOf(image, found.path)).toString())
 }
 
 /** muster does not start beside a Kairos provider that acts on the same cloud-config. */
@@ -97,6 +113,7 @@ async function refuseOther(image: string, blocks: CloudConfig): Promise<void> {
 async function refuseWithout(
   image: string,
   { name, path }: NonNullable<SystemRequirements['program']>,
+  wanted: string,
 ): Promise<string[]> {
   const places = path === null ? PROGRAM_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
   const found = (await Promise.all(places.map((place) => findInode(image, place)))).find(
@@ -104,10 +121,10 @@ async function refuseWithout(
   )
   if (found != null && path?.startsWith(COVERED) !== true) {
     const arch = programArchitecture(await headOf(image, found.path))
-    if (arch === null || arch === process.arch) return []
+    if (arch === null || arch === wanted) return []
     throw unfit(
-      `${found.path} is built for ${arch}, but its machines are ${process.arch}`,
-      `put the ${name} for ${process.arch} into the image`,
+      `${found.path} is built for ${arch}, but its machines are ${wanted}`,
+      `put the ${name} for ${wanted} into the image`,
     )
   }
   const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`

@@ -24,8 +24,20 @@ const GRUB_PACKAGES: Readonly<Record<string, string>> = {
 /** Missing in some users' PATH. */
 const SYSTEM_DIRECTORIES = ['/usr/sbin', '/sbin']
 
-/** @param platforms in GRUB's names */
-export function needTools(platforms: readonly string[], more: Readonly<Record<string, string>> = {}): void {
+export interface Lack {
+  readonly what: string
+  readonly package: string
+}
+
+/**
+ * Names all that is missing at once.
+ * @param platforms in GRUB's names @param more programs, with their packages @param lacks what the caller has missed
+ */
+export function needTools(
+  platforms: readonly string[],
+  more: Readonly<Record<string, string>> = {},
+  lacks: readonly Lack[] = [],
+): void {
   const directories = [...(process.env.PATH ?? '').split(':'), ...SYSTEM_DIRECTORIES]
   process.env.PATH = [...new Set(directories)].join(':')
   const tools = Object.entries({ ...TOOLS, ...more }).filter(
@@ -33,8 +45,10 @@ export function needTools(platforms: readonly string[], more: Readonly<Record<st
   )
   const grub = platforms.filter((platform) => !existsSync(join(GRUB_MODULES, platform, 'normal.mod')))
   const missing = [...tools.map(([tool]) => tool), ...grub.map((platform) => `GRUB for ${platform}`)]
+  missing.push(...lacks.map(({ what }) => what))
   if (missing.length === 0) return
   const packages = [...tools.map(([, name]) => name), ...grub.map((platform) => GRUB_PACKAGES[platform])]
+  packages.push(...lacks.map((lack) => lack.package))
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
     `this computer lacks ${missing.join(', ')}`,

@@ -1,0 +1,90 @@
+/** Sees to it that somebody can get into the cluster of a disk image: nobody logs in to its machines to set that up. */
+import { existsSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { withOperators } from '../../config/disk-operator.ts'
+import { DEFAULTS } from '../../config/schema.ts'
+import type { NodeConfig } from '../../config.ts'
+import { errorText } from '../../core/base/error-text.ts'
+import { authorizedKeysIn } from '../../core/base/settings.ts'
+import { memberAddressText } from '../../host/api/remote/https-client.ts'
+import { UsageError, VerbError } from '../framework/errors.ts'
+import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
+import { readContexts } from '../sites/contexts-file.ts'
+import { expandHome } from '../sites/contexts-path.ts'
+import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/person.ts'
+
+export const namesOperators = ({ settings }: NodeConfig): boolean =>
+  authorizedKeysIn(settings.cluster).operators.length > 0
+
+/** @returns a warning if neither an operator nor an account could get in */
+export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null {
+  if (hasLogin || (namesOperators(config) && config.remote.port !== 0)) return null
+  const cure = namesOperators(config)
+    ? 'add `remote: {}` below `muster:`'
+    : 'run `muster operator new me.pem`, and add `remote: {}` and `operators: [WHAT IT PRINTS]` below `muster:`'
+  return `warning: unless the system has an account, nobody can get into this cluster, not even for a kubeconfig: ${cure}`
+}
+
+export interface Admitted {
+  /** The cloud-config for the disk image. */
+  readonly text: string
+  readonly keyFile: string
+  readonly remarks: readonly string[]
+}
+
+/** Makes the person an operator, with the key that they already have for this cluster, or else with a new one. */
+export async function admit(person: Person, config: NodeConfig, text: string): Promise<Admitted> {
+  const { network, cluster } = config.settings
+  const { all, faulty } = readContexts(person.contexts)
+  const fault = faulty.get(network)
+  if (fault !== undefined) throw fault
+  const known = all.get(network)?.key
+  const keyFile =
+    known === undefined
+      ? join(dirname(resolve(person.contexts)), `${network}.pem`)
+      : expandHome(known, person.behindSudo?.home)
+  // A key that a context names is never made anew: the cluster that runs would not know it.
+  const isNew = known === undefined && !existsSync(keyFile)
+  const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
+  const admitted = withOperators(text, [operator, ...cluster.operators])
+  if (admitted === null)
+    throw new UsageError(
+      'your key cannot be added to the `muster:` block as it is written',
+      `add \`remote: {}\` and \`operators: [${operator}]\` to it yourself`,
+    )
+  const whose = person.behindSudo === null ? 'you' : person.behindSudo.name
+  const remarks = [
+    isNew
+      ? `The file names no operators, so ${whose === 'you' ? 'you get' : `${whose} gets`} a key: ${keyFile}. Keep a copy: it commands the cluster.`
+      : `The file names no operators, so the machines get the key that is here: ${keyFile}.`,
+  ]
+  const address = cluster.address ?? null
+  if (known === undefined && address !== null) {
+    const shared = memberAddressText({ host: address, port: config.remote.port || DEFAULTS.remote.port })
+    const site = { addresses: [shared], key: keyFile, network }
+    await changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
+    remarks.push(
+      `${network} is now in ${person.contexts}. \`muster image serve\` adds the machines that it sees join.`,
+    )
+  } else if (known === undefined) {
+    remarks.push(
+      `\`muster image serve\` adds ${network} to ${person.contexts} when it has seen the machines' addresses.`,
+    )
+  }
+  return { text: admitted, keyFile, remarks }
+}
+
+function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey> {
+  try {
+    makeFolderFor(person, dirname(file))
+  } catch (error) {
+    throw new VerbError(
+      'MUSTER_E_OPERATOR_KEY',
+      `there is no place for your key: ${errorText(error)}`,
+      'name a contexts.yaml elsewhere with MUSTER_CONTEXTS: the key goes beside it',
+    )
+  }
+  const key = makeOperatorKey(file)
+  giveTo(person, file)
+  return key
+}

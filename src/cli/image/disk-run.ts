@@ -1,0 +1,185 @@
+/** What `muster image build` and `make` share: their options, making the disk, and what they say about it. */
+import { basename, dirname, resolve } from 'node:path'
+import type { Command } from 'commander'
+import type { readDiskConfig } from '../../config/disk-config.ts'
+import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
+import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/system-recipe.ts'
+import type { NodeConfig } from '../../config.ts'
+import { shellWord } from '../../core/base/shell-quoted.ts'
+import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
+import { PROCESSORS } from '../../tools/system/architectures.ts'
+import { type Context, type JsonOption, withJson } from '../framework/context.ts'
+import { EXIT, UsageError } from '../framework/errors.ts'
+import { giveTo, personOf } from '../sites/person.ts'
+import { sizeText } from '../snapshot/backup-text.ts'
+import { plain } from '../terminal/plain.ts'
+
+export interface DiskOptions extends JsonOption {
+  readonly output?: string
+  readonly arch?: string
+  readonly slot?: string
+  readonly oneMachine?: true
+}
+
+export const withDiskOptions = (command: Command, defaultArch: string): Command =>
+  withJson(command)
+    .option('-o, --output <file>', 'the file to write (default: named after the network, in this folder)')
+    .option('--arch <arch>', `the machines’ architecture, amd64 or arm64 (default: ${defaultArch})`)
+    .option(
+      '--slot <size>',
+      'space for each version of the operating system, such as 4GB (default: 1.5 times the size of this one)',
+    )
+    .option('--one-machine', 'only one machine will boot it: allows a token with `--expect 1`')
+
+type DiskConfig = ReturnType<typeof readDiskConfig>
+
+interface Wanted {
+  /** The cloud-config, as the machines get it. */
+  readonly text: string
+  readonly arch: SystemArchitecture | null
+  readonly replaces: boolean
+}
+
+export class DiskRun {
+  readonly output: string
+  /** That of --arch. */
+  readonly arch: SystemArchitecture | null
+  readonly #disk: DiskConfig
+  readonly #context: Context
+  readonly #isJson: boolean
+  readonly #slotBytes: number | null
+  /** For `--json`. */
+  readonly #remarks: string[] = []
+  #signal: AbortSignal | null = null
+  #hasProgress = false
+
+  constructor(disk: DiskConfig, options: DiskOptions, context: Context) {
+    this.#disk = disk
+    this.#context = context
+    this.#isJson = options.json === true
+    this.#slotBytes = options.slot === undefined ? null : bytesOf(options.slot)
+    this.arch = options.arch === undefined ? null : architectureOf(options.arch)
+    this.output = resolve(options.output ?? `${disk.config.settings.network}.img`)
+    for (const { message, hint } of disk.config.warnings) this.warn(`${message}; ${hint}`)
+  }
+
+  /** Ctrl-C. */
+  get signal(): AbortSignal {
+    this.#signal ??= this.#context.io.leaving()
+    return this.#signal
+  }
+
+  step(text: string): void {
+    this.progress('')
+    this.#context.remark(text)
+  }
+
+  /** One line below the step, on a terminal only. */
+  progress(text: string): void {
+    const { stderr } = this.#context.io
+    if (stderr.isTTY !== true || (text === '' && !this.#hasProgress)) return
+    this.#hasProgress = text !== ''
+    stderr.write(`\r\x1b[K${text === '' ? '' : plain(`  ${text}`).slice(0, (stderr.columns || 80) - 1)}`)
+  }
+
+  warn(text: string | null): void {
+    if (text === null) return
+    this.#remarks.push(text)
+    this.step(text)
+  }
+
+  async makeDisk(system: string, { text, arch, replaces }: Wanted): Promise<MadeDisk> {
+    const { config, blocks, others, files, oemFiles, manifests, checkManifests } = this.#disk
+    const made = await makeDisk(system, {
+      output: this.output,
+      replaces,
+      arch: arch === null ? null : PROCESSORS[arch].node,
+      cloudConfig: text,
+      oemFiles,
+      checkSystem: async (read) => {
+        const found = new Map<string, Uint8Array>()
+        for (const path of manifests) found.set(path, await read(path, MANIFEST_BYTES_MAX + 1))
+        for (const { message, hint } of checkManifests(found)) this.warn(`${message}; ${hint}`)
+      },
+      wanted: { program: programOf(config), blocks, others, files },
+      slotBytes: this.#slotBytes,
+      registries: config.os.registries,
+      env: config.origin.proxies.reveal(),
+      signal: this.signal,
+      onStep: (step) => this.step(step),
+      onRemark: (said) => this.warn(said),
+    })
+    // `muster upgrade` reads it without sudo.
+    giveTo(await personOf(this.#context.io), this.output)
+    return made
+  }
+
+  /** Does the work, and says what came of it and what to do next. */
+  async toItsEnd(work: () => Promise<MadeDisk>): Promise<void> {
+    const { print, printJson, remark, end } = this.#context
+    const { signal, output } = this
+    const made = await work()
+      .catch((error: unknown) => {
+        if (signal.aborted) return null
+        throw error
+      })
+      .finally(() => this.progress(''))
+    if (made === null) {
+      remark('interrupted: no disk image was written')
+      return end(EXIT.failed)
+    }
+    const { version, digest, bytes } = made
+    if (this.#isJson)
+      return printJson({ file: output, system: { version, digest }, bytes, remarks: this.#remarks })
+    const { network } = this.#disk.config.settings
+    print(
+      plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
+    )
+    remark('It contains the token: whoever has the file can join.')
+    const file = plain(shellWord(nearby(output)))
+    const next = [
+      [`sudo muster image serve ${file}`, 'installs machines over the network'],
+      [`sudo muster image stick ${file} /dev/sdX`, 'makes a stick that installs them'],
+      [`muster --cluster ${network} upgrade ${file}`, 'upgrades machines that run already'],
+    ] as const
+    const width = Math.max(...next.map(([command]) => command.length))
+    for (const [command, what] of next) print(`  ${command.padEnd(width)}  # ${what}`)
+  }
+}
+
+const nearby = (path: string): string => (dirname(path) === process.cwd() ? `./${basename(path)}` : path)
+
+function architectureOf(word: string): SystemArchitecture {
+  const known = SYSTEM_ARCHITECTURES.find((each) => each === word)
+  if (known !== undefined) return known
+  throw new UsageError(
+    `unknown architecture --arch ${JSON.stringify(word)}`,
+    `write ${SYSTEM_ARCHITECTURES.join(' or ')}: x86_64 is amd64, and aarch64 is arm64`,
+  )
+}
+
+/** What to look for in the image; null if the configuration names a download. */
+function programOf({ settings, k3s }: NodeConfig): { name: string; path: string | null } | null {
+  const { distribution, k3s: kubernetes } = settings.cluster
+  if (distribution !== 'k3s' && distribution !== 'k0s') return null
+  return (kubernetes?.artefacts.length ?? 0) > 0 ? null : { name: distribution, path: k3s.bin }
+}
+
+const UNITS: Readonly<Record<string, number>> = {
+  M: 1e6,
+  G: 1e9,
+  T: 1e12,
+  MI: 1024 ** 2,
+  GI: 1024 ** 3,
+  TI: 1024 ** 4,
+}
+
+function bytesOf(text: string): number {
+  const [, count = '', unit = ''] = /^(\d+(?:\.\d+)?) ?([MGT]i?)B?$/i.exec(text) ?? []
+  const factor = UNITS[unit.toUpperCase()]
+  if (factor !== undefined) return Number(count) * factor
+  throw new UsageError(
+    `--slot ${JSON.stringify(text)} is not a size`,
+    'write a number and its unit, such as 4GB or 4GiB',
+  )
+}

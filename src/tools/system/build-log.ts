@@ -1,0 +1,92 @@
+/** Reads what mmdebstrap, apt and install.sh print: how far they are, and why they failed. */
+
+export interface BuildProgress {
+  onStep(text: string): void
+  /** Within the step; replaces the one before. */
+  onProgress(text: string): void
+}
+
+const STEPS: readonly (readonly [RegExp, string])[] = [
+  [/^I: running apt-get update/, 'reading Debian’s lists of packages'],
+  [/^I: downloading packages/, 'installing a minimal Debian 13'],
+  [/^step: packages$/, 'installing the kernel and the other packages'],
+  [/^step: \d/, 'setting up the system'],
+  [/^step: initrd$/, 'making the initrd'],
+]
+
+/** Enough for apt's account of a conflict. */
+const LINES_KEPT = 400
+const LINES_TOLD = 12
+
+export class BuildLog {
+  readonly #progress: BuildProgress
+  readonly #lines: string[] = []
+  #step = ''
+  #packages = 0
+  #done = { Get: 0, Unpacking: 0, 'Setting up': 0 }
+
+  constructor(progress: BuildProgress) {
+    this.#progress = progress
+  }
+
+  read(line: string): void {
+    if (this.#lines.push(line.trimEnd()) > LINES_KEPT) this.#lines.shift()
+    const step = STEPS.find(([sign]) => sign.test(line))?.[1]
+    if (step !== undefined && step !== this.#step) {
+      this.#step = step
+      this.#progress.onStep(step)
+    }
+    const count = /^\d+ upgraded, (\d+) newly installed/.exec(line)?.[1]
+    if (count !== undefined) {
+      this.#packages = Number(count)
+      this.#done = { Get: 0, Unpacking: 0, 'Setting up': 0 }
+    }
+    const name = /^Get:\d+ \S+ \S+ \S+ (\S+)/.exec(line)?.[1]
+    if (name !== undefined) this.#count('Get', 'downloading', name)
+    const [, verb, other = ''] = /^(Unpacking|Setting up) ([^\s:]+)/.exec(line) ?? []
+    if (verb === 'Unpacking' || verb === 'Setting up') this.#count(verb, verb.toLowerCase(), other)
+  }
+
+  #count(kind: 'Get' | 'Unpacking' | 'Setting up', doing: string, name: string): void {
+    const done = ++this.#done[kind]
+    if (done <= this.#packages) this.#progress.onProgress(`${doing} ${done} of ${this.#packages}: ${name}`)
+  }
+
+  failure(): [message: string, hint: string] {
+    const text = this.#lines.join('\n')
+    const first = (sign: RegExp): string | undefined => sign.exec(text)?.[0]
+    const unknown = [...text.matchAll(/Depends: (\S+) but it is not installable/g)].map(([, name]) => name)
+    if (unknown.length > 0)
+      return [
+        `Debian 13 has no package ${[...new Set(unknown)].join(', ')} for this architecture`,
+        'correct `packages:` in the cloud-config; packages.debian.org finds their names',
+      ]
+    if (/No space left on device|enough free space/.test(text))
+      return ['the disk is full', 'make room in /var/tmp, or name another folder in TMPDIR']
+    const denied = first(/^unshare: .*|^.*mounted with noexec or nodev.*/m)
+    if (denied !== undefined)
+      return [
+        `a system cannot be built here: ${denied}`,
+        'a container must be privileged for this, and TMPDIR (else /var/tmp) must allow programs and devices',
+      ]
+    const unsigned = first(/^.*(NO_PUBKEY|Missing key|is not signed).*/m)
+    if (unsigned !== undefined)
+      return [
+        `Debian’s signature cannot be checked: ${unsigned}`,
+        'update debian-archive-keyring: it must know the keys of Debian 12 or 13',
+      ]
+    const unreached = first(/^[EW]: (Failed to fetch|The repository|Release file) .*/m)
+    if (unreached !== undefined)
+      return [
+        `Debian’s packages cannot be downloaded: ${unreached.slice(3).replace(/\/\/[^/\s]*@/g, '//')}`,
+        'check this computer’s clock and internet; name a proxy in http_proxy after the word sudo, or a mirror in image.mirror',
+      ]
+    // After the first of its own errors mmdebstrap only cleans up.
+    const end = this.#lines.findIndex((line) => /^E: (setup|command|mmdebstrap) failed/.test(line))
+    const said = this.#lines.slice(0, end === -1 ? undefined : end).filter((line) => line !== '')
+    return [
+      `the build failed while ${this.#step || 'starting mmdebstrap'}:\n${said.slice(-LINES_TOLD).join('\n')}`,
+      'if these lines name one of your packages or files, leave it out; else run the command again',
+    ]
+  }
+}

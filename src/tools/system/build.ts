@@ -1,0 +1,86 @@
+/** `muster image build`: the root of a system with Debian, muster and k3s, of which disk-images/make.ts makes a disk. */
+import { existsSync, readFileSync } from 'node:fs'
+import { chmod, mkdtemp, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
+import { DiskError } from '../disk-images/errors.ts'
+import type { Lack } from '../disk-images/tools.ts'
+import { type DebianArchitecture, ownDebianArchitecture, PROCESSORS } from './architectures.ts'
+import { type KubernetesSource, kubernetesFor } from './kubernetes.ts'
+import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
+import { hasNodeFor, nodeFor } from './node.ts'
+import { placeMuster, placeProgram } from './own-muster.ts'
+
+/** The system, its downloaded packages, and muster and k3s once more. */
+const WORK_BYTES = 2.5 * 1024 ** 3
+
+export interface SystemOptions extends Omit<DebianOptions, 'added'> {
+  /** The file that Node was started with. */
+  readonly program: string
+  /** Null if the cloud-config says where the system has its own. */
+  readonly kubernetes: KubernetesSource | null
+  /** Where the work is done. */
+  readonly temporary: string
+  onBytes(bytes: number, size: number | null): void
+}
+
+/** The programs of a build, with their Debian packages. */
+export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, string>> => ({
+  mmdebstrap: 'mmdebstrap',
+  unshare: 'util-linux',
+  ...(!hasNodeFor(arch) && { npm: 'npm' }),
+})
+
+/** What a build lacks here beside programs. */
+export function buildLacks(arch: DebianArchitecture): Lack[] {
+  const { qemu } = PROCESSORS[arch]
+  const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
+  // With the flag F the kernel holds the emulator open, so that it need not be in the new system.
+  const isEmulated = existsSync(handler) && /^enabled$.*^flags: \w*F/ms.test(readFileSync(handler, 'utf8'))
+  return [
+    ...(existsSync(KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]),
+    ...(arch === ownDebianArchitecture() || isEmulated
+      ? []
+      : [{ what: `an emulator for ${arch} in binfmt_misc`, package: 'qemu-user-static' }]),
+  ]
+}
+
+/** @param use gets the system's root, which is deleted afterwards */
+export async function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
+  const { arch, kubernetes, signal, onStep } = options
+  const work = await workIn(options.temporary)
+  try {
+    const added = join(work, 'added')
+    // The downloads come first: they fail more often than the rest, and take less time.
+    const program = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work }))
+    if (program) await placeProgram(program, join(added, 'usr/bin', kubernetes.cluster.distribution))
+    onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
+    await placeProgram(await nodeFor(arch, work, signal), join(added, 'usr/lib/muster/node'))
+    await placeMuster(options.program, join(added, 'usr'), signal)
+    const root = join(work, 'root')
+    await makeDebian(root, { ...options, added })
+    await rm(added, { recursive: true })
+    return await use(root)
+  } finally {
+    // After Ctrl-C the last of the build's processes may still be writing.
+    await rm(work, { recursive: true, force: true, maxRetries: 5 })
+  }
+}
+
+async function workIn(folder: string): Promise<string> {
+  const hint = 'name another folder in TMPDIR, after the word sudo'
+  const free = await freeBytes(folder).catch((error: unknown) => {
+    throw new DiskError('MUSTER_E_DISK_FILE', `cannot work in ${folder}: ${errorText(error)}`, hint)
+  })
+  if (free < WORK_BYTES)
+    throw new DiskError(
+      'MUSTER_E_DISK_SPACE',
+      `${folder} has ${inMebibytes(free)} free, and the build needs ${inMebibytes(WORK_BYTES)}`,
+      `make room there, or ${hint}`,
+    )
+  const work = await mkdtemp(join(folder, 'muster-system-'))
+  // apt downloads as a user of its own.
+  await chmod(work, 0o711)
+  return work
+}

@@ -1,0 +1,79 @@
+/** Gets the k3s or k0s that the machines would download, so that they need not. */
+import { stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import { K3S_FILES, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
+import { sha256Of } from '../../host/base/files/checksum.ts'
+import { startContent } from '../../host/downloads/content.ts'
+import { ContentError } from '../../host/downloads/errors.ts'
+import type { OriginOptions } from '../../host/downloads/origin.ts'
+import { withRelease } from '../bundles/release.ts'
+import type { DebianArchitecture } from './architectures.ts'
+
+export interface KubernetesSource {
+  readonly cluster: ClusterSettings
+  readonly releases: ReleaseSource
+  readonly origin: OriginOptions
+  /** A person may have put the file here. */
+  readonly folder: string
+}
+
+interface Surroundings {
+  readonly work: string
+  readonly signal: AbortSignal
+  onStep(text: string): void
+  onBytes(bytes: number, size: number | null): void
+}
+
+/** @returns the program's path; null if the cluster has none, or the settings name no k0s. @throws ContentError */
+export async function kubernetesFor(
+  arch: DebianArchitecture,
+  { cluster, releases, origin, folder }: KubernetesSource,
+  { work, signal, onStep, onBytes }: Surroundings,
+): Promise<string | null> {
+  const { distribution: kind } = cluster
+  const { k3s } = kind === 'k3s' ? await withRelease(cluster, [arch], releases, origin, signal) : cluster
+  if (k3s === null || k3s.artefacts.length === 0) return null
+  const name = `${kind} ${k3s.version ?? ''}`.trim()
+  const artefact = k3s.artefacts.find((each) => each.arch === arch)
+  if (artefact === undefined)
+    throw new ContentError(
+      'MUSTER_E_CONTENT_NOBODY',
+      `distribution.download names no ${kind} for ${arch}`,
+      'add it there, or build for another architecture with --arch',
+    )
+  const { sha256, url } = artefact
+  const file = kind === 'k3s' ? K3S_FILES[arch] : kind
+  const beside = join(folder, file)
+  if ((await stat(beside).catch(() => null))?.isFile() && (await sha256Of(beside)) === sha256) {
+    onStep(`taking ${name} from ${beside}`)
+    return beside
+  }
+  const hint = `put the file with SHA-256 ${sha256} at ${beside}`
+  if (url === null) throw new ContentError('MUSTER_E_CONTENT_NOBODY', `there is no address for ${name}`, hint)
+  onStep(`downloading ${name}`)
+  const content = await startContent({
+    directory: join(work, 'downloads'),
+    bytesPerSecond: null,
+    origin,
+    log: () => undefined,
+    count: () => undefined,
+  })
+  const failure = new AbortController()
+  const others = `or name a mirror in MUSTER_K3S_MIRROR or a proxy in HTTPS_PROXY, after the word sudo`
+  try {
+    return await content.ensure(
+      { sha256, size: null, url, name },
+      {
+        signal: AbortSignal.any([signal, failure.signal]),
+        // A daemon would retry for ever, but here a person is waiting.
+        progress: ({ bytes, size, problem }) => {
+          if (problem === null) onBytes(bytes, size)
+          else failure.abort(new ContentError(problem.code, problem.message, `${hint}, ${others}`))
+        },
+      },
+    )
+  } finally {
+    await content.stop()
+  }
+}

@@ -1,0 +1,107 @@
+/** Makes a minimal Debian with mmdebstrap, and runs config/debian/install.sh in it. */
+import { execa } from 'execa'
+import { DiskError } from '../disk-images/errors.ts'
+import type { DebianArchitecture } from './architectures.ts'
+import { BuildLog, type BuildProgress } from './build-log.ts'
+
+export const SUITE = 'trixie'
+export const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg'
+
+/** Nobody reads these on a machine. The licences stay. */
+const DPKG_OPTIONS = [
+  ...['doc', 'info', 'man', 'locale'].map((folder) => `path-exclude=/usr/share/${folder}/*`),
+  'path-include=/usr/share/doc/*/copyright',
+  'force-unsafe-io',
+]
+
+/** mmdebstrap runs each with the root's path as `$1`. Paths and names come in variables, so nothing needs quoting. */
+const HOOKS = [
+  'tar -C "$ADDED" --owner=0 --group=0 --mode=go=u-w -c . | tar -C "$1" --no-overwrite-dir -x',
+  'if [ -n "$OWN" ]; then cp -RH --preserve=mode "$OWN" "$1/tmp/files"; fi',
+  'env -u APT_CONFIG -u TMPDIR chroot "$1" sh /usr/share/muster/debian/install.sh $PACKAGES',
+  'chroot "$1" muster --version',
+  // What mmdebstrap took from this computer, and the mirror's address, which may hold a password.
+  'cd "$1" && rm -rf etc/hostname etc/resolv.conf etc/apt/sources.list tmp/files run/*',
+]
+
+export interface DebianOptions extends BuildProgress {
+  readonly arch: DebianArchitecture
+  readonly mirror: string
+  readonly packages: readonly string[]
+  readonly isVirtual: boolean
+  /** Copied over the root before the steps: muster and k3s. */
+  readonly added: string
+  /** People's own, copied after the steps. */
+  readonly files: string | null
+  readonly proxies: Readonly<Record<string, string | undefined>>
+  readonly signal: AbortSignal
+}
+
+export async function makeDebian(root: string, options: DebianOptions): Promise<void> {
+  const { arch, mirror, signal } = options
+  const source = (address: string, suite: string): string => `deb ${address} ${suite} main non-free-firmware`
+  const mmdebstrap = [
+    'mmdebstrap',
+    '--verbose',
+    '--mode=root',
+    '--format=directory',
+    '--variant=apt',
+    `--architectures=${arch}`,
+    `--keyring=${KEYRING}`,
+    // build.ts has looked for the emulator, without the program that mmdebstrap wants for that.
+    '--skip=check/qemu',
+    // apt inside the system checks signatures and certificates, too.
+    `--include=debian-archive-keyring${mirror.startsWith('https:') ? ',ca-certificates' : ''}`,
+    '--aptopt=Acquire::Retries "3"',
+    // Else a build that did not reach the security updates would go on without them.
+    '--aptopt=APT::Update::Error-Mode "any"',
+    ...DPKG_OPTIONS.map((option) => `--dpkgopt=${option}`),
+    ...HOOKS.map((hook) => `--customize-hook=${hook}`),
+    SUITE,
+    root,
+    source(mirror, SUITE),
+    source(mirror, `${SUITE}-updates`),
+    source(`${mirror}-security`, `${SUITE}-security`),
+  ]
+  // However the build ends, its mounts and processes end with it. Packages that note the host's name get none.
+  const apart = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
+  const named = ['sh', '-c', 'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"', 'sh']
+  const running = execa('unshare', [...apart, ...named, ...mmdebstrap], {
+    env: environmentOf(options),
+    extendEnv: false,
+    stdin: 'ignore',
+    all: true,
+    buffer: false,
+    reject: false,
+    cancelSignal: signal,
+    killSignal: 'SIGKILL',
+  })
+  const log = new BuildLog(options)
+  for await (const line of running.iterable({ from: 'all' })) log.read(line)
+  const { failed } = await running
+  signal.throwIfAborted()
+  if (failed) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.failure())
+}
+
+function environmentOf({
+  proxies,
+  packages,
+  isVirtual,
+  added,
+  files,
+}: DebianOptions): Record<string, string> {
+  // apt reads only the variables with small letters.
+  const ofApt = Object.entries(proxies).map(([name, value = '']) => [name.toLowerCase(), value])
+  return {
+    ...Object.fromEntries(ofApt),
+    PATH: `/usr/sbin:/usr/bin:/sbin:/bin:${process.env.PATH ?? ''}`,
+    LC_ALL: 'C.UTF-8',
+    // The emulator's default processor authenticates pointers, which makes Debian 13's programs several times slower.
+    ...(process.arch !== 'arm64' && { QEMU_CPU: 'cortex-a72' }),
+    ADDED: added,
+    OWN: files ?? '',
+    FILES: files === null ? '' : '/tmp/files',
+    PACKAGES: packages.join(' '),
+    VIRTUAL: isVirtual ? 'yes' : 'no',
+  }
+}

@@ -1,0 +1,44 @@
+/** The Node of a new system: the one that runs here, or the same release for another architecture, from npm. */
+import { createHash } from 'node:crypto'
+import { mkdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { runProgram } from '../../host/base/run-program.ts'
+import { DiskError } from '../disk-images/errors.ts'
+import { runDiskTool } from '../disk-images/tools.ts'
+import { type DebianArchitecture, PROCESSORS } from './architectures.ts'
+
+/** As in package-lock.json, which a test compares. */
+export const PINNED_NODE = {
+  version: '24.21.0',
+  integrity: {
+    amd64: 'sha512-3nULszZ5X0fciYpG0t6TrdApJzAn8+FlINP6OiMX7V8HrvpATPN936U1LlReOJriLRa4e8yEqQBYCnLyPNAs7Q==',
+    arm64: 'sha512-FpJRPEz2OvvTLfjIOlNGFY9JLPMKgl5m+d4oGYBLg24kJ1mmvN1Zl/HPJgF4HDaJ51ISev1l1cRZ/DM+keXW5g==',
+  },
+} as const
+
+/** Another release is this computer's own, which may need libraries that the system lacks. */
+export const hasNodeFor = (arch: DebianArchitecture): boolean =>
+  PROCESSORS[arch].node === process.arch && process.versions.node === PINNED_NODE.version
+
+/** @returns the program's path */
+export async function nodeFor(arch: DebianArchitecture, work: string, signal: AbortSignal): Promise<string> {
+  if (hasNodeFor(arch)) return process.execPath
+  const name = `node-linux-${PROCESSORS[arch].node}`
+  const { version, integrity } = PINNED_NODE
+  const folder = join(work, 'node')
+  await mkdir(folder)
+  const places = ['--pack-destination', folder, '--cache', join(folder, 'cache')]
+  const options = ['--ignore-scripts', '--no-update-notifier', '--loglevel=error', ...places]
+  const { ok, why } = await runProgram('npm', ['pack', ...options, `${name}@${version}`], { signal })
+  const hint = 'check that npm reaches its registry, also under sudo; npm_config_registry names a mirror'
+  if (!ok)
+    throw new DiskError('MUSTER_E_DISK_BUILD', `npm cannot get Node for ${arch}: ${why.slice(0, 500)}`, hint)
+  const archive = join(folder, `${name}-${version}.tgz`)
+  const found = createHash('sha512')
+    .update(await readFile(archive))
+    .digest('base64')
+  if (`sha512-${found}` !== integrity[arch])
+    throw new DiskError('MUSTER_E_DISK_BUILD', `npm’s ${name} ${version} has the wrong checksum`, hint)
+  await runDiskTool('tar', ['-C', folder, '-xzf', archive, 'package/bin/node'], { signal })
+  return join(folder, 'package/bin/node')
+}

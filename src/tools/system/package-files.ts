@@ -1,0 +1,70 @@
+/** The files of muster's packages that come from a checkout or from npm's package as they are (scripts/build.ts). */
+import { globSync, readFileSync, statSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { NODE_OPTIONS } from './node-options.ts'
+
+export interface PackageFile {
+  /** Below the prefix. */
+  readonly path: string
+  readonly bytes: Uint8Array | string
+  readonly mode: number
+}
+
+const LAUNCHER = `#!/bin/sh
+# Starts muster with the Node beside it, wherever this was unpacked and whatever links here.
+self=$(command -p readlink -f -- "$0")
+home=\${self%/bin/muster}/lib/muster
+node=$home/node
+# For a system with another C library, or without the tools that muster calls, the tarball brings them (carried.ts).
+[ ! -e "$home/carried/choose" ] || . "$home/carried/choose"
+exec "$node" ${NODE_OPTIONS} "$home/muster.mjs" "$@"
+`
+
+const KAIROS_PROVIDER = `#!/bin/sh
+# What kairos-agent calls with an event, where it finds this in $PATH.
+self=$(command -p readlink -f -- "$0")
+export MUSTER_LAUNCHER="\${self%/agent-provider-muster}/muster"
+exec "$MUSTER_LAUNCHER" kairos-provider "$@"
+`
+
+/** Beside the program; docs/protocol.md is about the sources, and stays with them. */
+const PAGES = [
+  'README.md',
+  'LICENSE',
+  'docs/*.md',
+  'config/{,examples/,kubernetes/,prometheus/}*.{yaml,cfg,json}',
+  'config/kairos/*',
+  'config/debian/Dockerfile',
+]
+
+export const LICENCES_PLACE = 'share/doc/muster/THIRD-PARTY-LICENCES.txt'
+
+/** All but Node and the manual pages. @param root has config, docs, and the bundles in dist */
+export function packageFiles(root: string): PackageFile[] {
+  const copy = (from: string, path: string, mode = 0o644): PackageFile => ({
+    path,
+    bytes: readFileSync(join(root, from)),
+    mode,
+  })
+  const found = (patterns: string | string[], exclude: string[] = []): string[] =>
+    globSync(patterns, { cwd: root, exclude })
+      .filter((file) => statSync(join(root, file)).isFile())
+      .sort()
+  const system = found('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
+    const name = file.slice('config/debian/'.length)
+    const mode = statSync(join(root, file)).mode & 0o100 ? 0o755 : 0o644
+    // People's own Dockerfiles copy the initrd's files from share/muster.
+    const places = name.startsWith('initramfs-tools/') ? [`debian/${name}`, name] : [`debian/${name}`]
+    return places.map((place) => copy(file, `share/muster/${place}`, mode))
+  })
+  return [
+    { path: 'bin/muster', bytes: LAUNCHER, mode: 0o755 },
+    { path: 'bin/agent-provider-muster', bytes: KAIROS_PROVIDER, mode: 0o755 },
+    ...found('dist/muster*.mjs').map((file) => copy(file, `lib/muster/${basename(file)}`)),
+    ...found('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
+    copy('config/muster.initd', 'share/muster/muster.initd', 0o755),
+    ...system,
+    ...found(PAGES, ['docs/protocol.md']).map((file) => copy(file, `share/doc/muster/${file}`)),
+    copy(`dist/${basename(LICENCES_PLACE)}`, LICENCES_PLACE),
+  ]
+}

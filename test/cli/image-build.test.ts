@@ -1,0 +1,146 @@
+/** What `muster image build` does before its work. test/boot/built.test.ts builds. */
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { admit } from '../../src/cli/image/access.ts'
+import { makeOperatorKey, readOperatorKey } from '../../src/cli/operator/operator-key.ts'
+import { readContexts } from '../../src/cli/sites/contexts-file.ts'
+import { type Person, personOf } from '../../src/cli/sites/person.ts'
+import { readDiskConfig } from '../../src/config/disk-config.ts'
+import { readSystemRecipe } from '../../src/config/system-recipe.ts'
+import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { run } from './run.ts'
+
+const TOKEN = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
+const MUSTER = `muster:\n  token: ${TOKEN}\n`
+const IS_ROOT = process.getuid?.() === 0
+
+let directory: string
+let person: Person
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-image-build-'))
+  person = { behindSudo: null, contexts: join(directory, 'home/.config/muster/contexts.yaml') }
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+function saved(text: string, name = 'shop.yaml'): string {
+  const path = join(directory, name)
+  writeFileSync(path, text.startsWith('#cloud-config') ? text : `#cloud-config\n${text}`, { mode: 0o600 })
+  return path
+}
+
+/** @returns what the machines read out of the image's copy */
+async function admitted(text: string, who = person) {
+  const disk = readDiskConfig(saved(text), false, {})
+  const result = await admit(who, disk.config, disk.text)
+  const { config } = readDiskConfig(saved(result.text, 'copy.yaml'), false, {})
+  const { operator } = readOperatorKey(result.keyFile)
+  return { ...result, operator, operators: config.settings.cluster.operators, port: config.remote.port }
+}
+
+describe('whoever builds', () => {
+  it.each([
+    ['as a block', MUSTER],
+    ['with comments and four spaces', `muster: # ours\n    # secret\n    token: ${TOKEN}\n`],
+    ['in braces', `muster: {token: ${TOKEN}}\n`],
+    ['with CRLF', `#cloud-config\r\nmuster:\r\n  token: ${TOKEN}\r\n`],
+    ['with an empty list of operators', `muster:\n  operators: []\n  token: ${TOKEN}\n`],
+  ])('gets into the cluster of a file that is written %s', async (_, text) => {
+    const { operator, operators, port } = await admitted(text)
+    expect({ operators, port }).toEqual({ operators: [operator], port: 7948 })
+  })
+
+  it('leaves readers, the port and all else of the file as they are', async () => {
+    const reader = `reader:${makeOperatorKey(join(directory, 'reader.pem')).operator}`
+    const rest = 'write_files:\n  - {path: /etc/x, permissions: 0600} # octal for cloud-init\n'
+    const found = await admitted(`${MUSTER}  operators:\n    - ${reader}\n  remote: {port: 443}\n${rest}`)
+    expect(found).toMatchObject({ operators: [found.operator, reader], port: 443 })
+    expect(found.text.endsWith(rest)).toBe(true)
+  })
+
+  it('gets a context with the shared address, and is told of both', async () => {
+    const { keyFile, remarks } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
+    expect(readContexts(person.contexts).all.get('shop-12')).toMatchObject({
+      addresses: ['192.0.2.10:7948'],
+      key: keyFile,
+      members: {},
+    })
+    expect(remarks).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
+  })
+
+  it('has the same key next month, with or without a context', async () => {
+    const first = await admitted(MUSTER)
+    expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
+    expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
+  })
+
+  it('keeps the context of a cluster that runs, with its key, and gets no other if that is gone', async () => {
+    const key = join(directory, 'me.pem')
+    const { operator } = makeOperatorKey(key)
+    const contexts = `contexts:\n  shop-12: {addresses: [192.0.2.11], key: ${key}}\n`
+    person = { ...person, contexts: saved(contexts, 'contexts.yaml') }
+    expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operators).toEqual([operator])
+    expect(readFileSync(person.contexts, 'utf8')).toContain(contexts)
+    rmSync(key)
+    await expect(admitted(MUSTER)).rejects.toThrow(`${key} cannot be read`)
+  })
+
+  it('owns key, context and the new folders behind sudo', async () => {
+    const env = { SUDO_USER: 'nobody', HOME: '/root' }
+    const found = await personOf({ env })
+    // Without root, SUDO_USER is only who switched to this account.
+    expect(found.behindSudo?.name).toBe(IS_ROOT ? 'nobody' : undefined)
+    expect(found.contexts.startsWith('/root/')).toBe(!IS_ROOT)
+    const who = { ...found, contexts: person.contexts }
+    const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`, who)
+    const owners = [keyFile, who.contexts, join(directory, 'home/.config')].map((path) => statSync(path).uid)
+    expect(new Set(owners)).toEqual(new Set([found.behindSudo?.uid ?? process.getuid?.()]))
+  })
+})
+
+describe('the cloud-config', () => {
+  it('names packages, and files beside itself', () => {
+    mkdirSync(join(directory, 'ours'))
+    const text = `packages: [htop, g++]\nimage: {files: ours, arch: arm64, mirror: "http://mirror/debian/"}\n`
+    expect(readSystemRecipe(saved(`${text}${MUSTER}`))).toEqual({
+      packages: ['htop', 'g++'],
+      files: join(directory, 'ours'),
+      arch: 'arm64',
+      isVirtual: false,
+      mirror: 'http://mirror/debian',
+    })
+  })
+
+  it.each([
+    ['packages: htop', /shop\.yaml:2: packages: must be a list/],
+    ['packages: ["htop; reboot"]', /shop\.yaml:2: packages\.0: must be a list of the names/],
+    ['image: {file: ours}', /image\.file: unknown key\n.*files, arch/],
+    ['image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
+    ['image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
+    ['image: {files: .}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
+  ])('is refused before any work with %s', async (line, said) => {
+    mkdirSync(join(directory, 'usr/local'), { recursive: true })
+    const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {
+      env: { MUSTER_CONTEXTS: person.contexts },
+    })
+    expect(ran).toMatchObject({ code: 2, stderr: expect.stringMatching(said) })
+    expect(existsSync(join(directory, 'home'))).toBe(false)
+  })
+})
+
+describe('`image make` warns before it looks at the system', () => {
+  const warning = async (more: string): Promise<string | undefined> => {
+    const { stderr } = await run(['image', 'make', join(directory, 'os.tar'), saved(`${MUSTER}${more}`)])
+    expect(stderr).toContain('os.tar does not exist')
+    return /^warning: .*nobody can get into.*/m.exec(stderr)?.[0]
+  }
+
+  it('unless an operator or an account can get in', async () => {
+    const operators = `  operators: [${makeOperatorKey(join(directory, 'me.pem')).operator}]\n`
+    expect(await warning('')).toContain('muster operator new')
+    expect(await warning(operators)).toContain('add `remote: {}`')
+    expect(await warning(`${operators}  remote: {}\n`)).toBeUndefined()
+    expect(await warning('users: [{name: anna, passwd: "$6$x$y", lock_passwd: false}]\n')).toBeUndefined()
+  })
+})
