@@ -96,7 +96,7 @@ it('leaves a disk alone on which there is something, says what, and takes it whe
     await using machine = await machineWith(photos, await stickFor('usual'))
     await machine.powerOn()
     await onScreen(machine, `--wipe ${CARD}`)
-    expect(machine.console).toMatch(/something on vd. \(2 GB\): ext4 photos\. /)
+    expect(machine.console).toMatch(/vd. has ext4 photos\./)
     await machine.cutPower()
     expect(await machine.isUntouched(photos)).toBe(true)
   }

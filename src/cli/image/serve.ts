@@ -5,7 +5,8 @@ import type { Machine } from '../../tools/pxe/machines.ts'
 import { type ClusterOnDisk, serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
 import { jsonText, plain, plainly } from '../terminal/plain.ts'
-import { addWipeTarget } from './wipe-option.ts'
+import { QuestionLine } from '../terminal/question-line.ts'
+import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface Options {
   readonly interface?: string
@@ -18,9 +19,11 @@ const HELP = `
 Switch the machines on, and let them boot from the network. Each copies the system onto its disk, and boots that. Press
 Ctrl-C to stop serving. Machines that already have muster's system boot it, and are not installed again.
 
-Only machines with blank disks are installed without asking. Otherwise the machine's screen and this terminal show what is
-on its disks, and the --wipe option that allows overwriting them: run the command again with it. After five minutes the
-machine boots what it has.
+Only machines with blank disks are installed without asking. For each other one this terminal shows what is on its disk, and
+asks whether to delete that. After a no, or five minutes without an answer, the machine boots what it has. With --json or
+without a terminal nobody is asked: name such machines with --wipe, which also installs those anew that have muster's system.
+
+Once the machines that it installed are a cluster, \`muster --cluster NAME status\` works for you.
 
 A firewall here, or another PXE server, keeps machines from loading anything, which is reported. Then use --dhcp, a stick
 (\`muster image stick\`), or set next-server and the file name in your DHCP server: this computer, and bios.0 or uefi.efi.
@@ -34,31 +37,30 @@ machine: {"card", "address", "state", "text", "percent"}.
 Examples:
   sudo muster image serve shop-12.img
   sudo muster image serve shop-12.img --interface enp3s0 --dhcp      on a switch of its own
-  sudo muster image serve shop-12.img --wipe 52:54:00:12:34:56       for a machine that is not blank`
+  sudo muster image serve shop-12.img --wipe 52:54:00:12:34:56       deletes its disk without asking`
 
 export function addImageServe(image: Command, context: Context): void {
   image
     .command('serve')
-    .argument('<image>', 'made by `muster image make`')
+    .argument('<image>', 'made by `muster image build` or `make`')
     .summary('install machines over the network')
     .description(
       'Serves a disk image to machines that boot from the network, and shows each until it is in the cluster.',
     )
     .option('--interface <name>', 'the network interface to the machines (default: the only one)')
     .option('--dhcp', 'also act as DHCP server, on a switch without one')
-    .option(
-      '--wipe <machine>',
-      'install this machine although its disks are not blank: the address of a network card, or the serial number of the disk; can be repeated',
-      addWipeTarget,
-      [],
-    )
+    .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--json', 'print one JSON document for each change')
     .addHelpText('after', HELP)
     .action((path: string, options: Options) => serve(path, options, context))
 }
 
 async function serve(path: string, options: Options, context: Context): Promise<void> {
-  const { io, remark, print } = context
+  const { io } = context
+  const questions = options.json ? null : QuestionLine.of(io)
+  const above = (write: (text: string) => void) => (text: string) =>
+    questions === null ? write(text) : questions.above(() => write(text))
+  const [print, remark] = [above(context.print), above(context.remark)]
   const signal = io.leaving()
   const begun = new Set<string>()
   const show = options.json
@@ -79,9 +81,17 @@ async function serve(path: string, options: Options, context: Context): Promise<
       else begun.delete(machine.card)
       show(machine)
     },
-  }).catch((error: unknown) => {
-    if (!signal.aborted) throw error
+    ask:
+      questions &&
+      (({ card, address, text }, withdrawn, answer) =>
+        questions.ask(lineOf(card, address, text), withdrawn, answer)),
+    onMember: () => undefined,
+    onWhole: () => undefined,
   })
+    .catch((error: unknown) => {
+      if (!signal.aborted) throw error
+    })
+    .finally(() => questions?.close())
   remark('ended')
   if (begun.size > 0)
     remark(`not installed yet: ${[...begun].join(', ')}. Run the command again, and they start over`)
@@ -116,7 +126,9 @@ function teller(print: (text: string) => void): (machine: Machine) => void {
     const isTold = percent !== null && tenths.get(card) === tenth
     tenths.set(card, tenth)
     if (isTold) return
-    const what = percent === null ? text : `${percent} %`
-    print(`${plain(card)}  ${plain(address ?? '').padEnd(15)}  ${plain(what)}`)
+    print(lineOf(card, address, percent === null ? text : `${percent} %`))
   }
 }
+
+const lineOf = (card: string, address: string | null, text: string): string =>
+  `${plain(card)}  ${plain(address ?? '').padEnd(15)}  ${plain(text)}`

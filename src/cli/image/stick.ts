@@ -6,7 +6,7 @@ import { type Context, type JsonOption, withJson } from '../framework/context.ts
 import { EXIT } from '../framework/errors.ts'
 import { sizeText } from '../snapshot/backup-text.ts'
 import { plain } from '../terminal/plain.ts'
-import { addWipeTarget } from './wipe-option.ts'
+import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface Options extends JsonOption {
   readonly overwrite?: true
@@ -17,9 +17,9 @@ const HELP = `
 Boot a machine from the stick: with UEFI, without Secure Boot, or with a BIOS. It copies the system onto the machine's disk,
 and boots that. The stick may stay in, and installs any number of machines.
 
-Only machines with blank disks are installed without asking. Otherwise the machine's screen shows what is on its disks, and
-the --wipe option that allows overwriting them. The system goes to the fastest disk that is large enough, or to the smaller
-of two equally fast ones.
+Only machines with blank disks are installed without asking. Each other one shows on its own screen what is on its disk, and
+asks whether to delete that. --wipe answers for a machine without a keyboard, and also installs one anew that has muster's
+system. The system goes to the fastest disk that is large enough, or to the smaller of two equally fast ones.
 
 The stick contains the token.
 
@@ -28,20 +28,15 @@ Exit codes: 0 fine, 1 it failed, 2 wrong usage. With --json {"file", "bytes"}.
 Examples:
   sudo muster image stick shop-12.img /dev/sdb                         a stick that is blank; else with --overwrite
   muster image stick shop-12.img stick.img                             a file, for \`dd\` or any writer of sticks
-  muster image stick shop-12.img stick.img --wipe 52:54:00:12:34:56    for a machine that is not blank`
+  muster image stick shop-12.img stick.img --wipe 52:54:00:12:34:56    deletes its disk without asking`
 
 export function addImageStick(image: Command, context: Context): void {
   withJson(image.command('stick'))
-    .argument('<image>', 'made by `muster image make`')
+    .argument('<image>', 'made by `muster image build` or `make`')
     .argument('<stick>', 'the file to write, or the stick itself, such as /dev/sdb')
     .summary('make a USB stick that installs machines')
     .description('Makes a USB stick that installs a disk image on each machine that boots from it.')
-    .option(
-      '--wipe <machine>',
-      'install this machine although its disks are not blank: the address of a network card, or the serial number of the disk; can be repeated',
-      addWipeTarget,
-      [],
-    )
+    .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--overwrite', 'delete what is on the stick')
     .addHelpText('after', HELP)
     .action((path: string, stick: string, options: Options) => make(path, stick, options, context))

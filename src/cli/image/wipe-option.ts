@@ -1,6 +1,9 @@
 /** `--wipe`: the machine that may be overwritten, as its screen names it. */
 import { UsageError } from '../framework/errors.ts'
 
+export const WIPE_HELP =
+  'install this machine without asking, whatever its disk holds: the address of a network card, or the serial number of the disk; can be repeated'
+
 /** macOS leaves out leading zeros. */
 const CARD = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
 /**

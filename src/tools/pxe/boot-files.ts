@@ -27,12 +27,13 @@ interface BootPlace {
   readonly card: Card
   readonly url: string
   readonly wipe: readonly string[]
+  readonly mark: string
 }
 
 export async function writeBootFiles(
   tftp: string,
   programs: readonly Program[],
-  { image, card, url, wipe }: BootPlace,
+  { image, card, url, wipe, mark }: BootPlace,
 ): Promise<void> {
   const media = `(tftp,${card.address})`
   await writeFile(join(tftp, 'machines.cfg'), '# Machines that boot what they have.\n')
@@ -40,6 +41,7 @@ export async function writeBootFiles(
   const config = [
     `set media="${media}"`,
     `set image=${image.state}`,
+    `set mark=${mark}`,
     `set arguments="muster.server=${url} muster.card=$net_default_mac"`,
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'set leave=',
@@ -54,7 +56,7 @@ export async function writeBootFiles(
   await writeFile(early, [...lines, `set root=${media}`, 'configfile /grub.cfg', ''].join('\n'))
   for (const { file, format, modules } of programs) {
     const options = ['-O', format, '-o', join(tftp, file), '-c', early, '-p', '/grub']
-    await runDiskTool('grub-mkimage', [...options, ...modulesOf(modules, 'tftp')])
+    await runDiskTool('grub-mkimage', [...options, ...modulesOf(modules, 'tftp fat')])
   }
   for (const name of await readdir(tftp)) await chmod(join(tftp, name), 0o644)
 }

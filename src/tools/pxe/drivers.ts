@@ -1,5 +1,5 @@
 /**
- * The kernel modules, with firmware, by which a machine reaches its disks and network, from the system that
+ * The kernel modules, with firmware, by which a machine reaches its disks, network and keyboard, from the system that
  * it will get.
  */
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
@@ -12,9 +12,10 @@ import { copyOut } from './copy-out.ts'
 /** Many arm64 boards reach their disks through the last row. */
 const WANTED = new RegExp(
   `^kernel/fs/efivarfs/|^kernel/drivers/(${[
-    'ata|nvme|scsi|virtio|message|mmc|hv|xen|block/(virtio_blk|xen-blkfront)',
+    'ata|nvme|scsi|ufs|virtio|message|mmc|hv|xen|block/(virtio_blk|xen-blkfront)',
     'net/(ethernet|phy|mdio|pcs|hyperv|vmxnet3|usb|[^/]+$)',
     'usb/(common|core|host|storage|dwc2|dwc3)',
+    'hid/(hid\\.ko|hid-(generic|apple|cherry|lenovo|logitech|microsoft|hyperv)|usbhid/usbhid)|input/(serio|keyboard/atkbd)',
     'phy|clk|reset|regulator|pinctrl|soc|mailbox|pci',
   ].join('|')})`,
 )

@@ -1,5 +1,5 @@
 /**
- * Serves the installer pieces of the image, and hears its progress. Whoever reaches the port gets the image,
+ * Serves the installer pieces of the image, and hears its progress and its questions. Whoever reaches the port gets the image,
  * with the network's token.
  */
 import { once } from 'node:events'
@@ -9,10 +9,13 @@ import { pipeline } from 'node:stream/promises'
 import { errorCode } from '../../core/base/error-text.ts'
 import { type DiskImage, MIB } from './disk-image.ts'
 import { ServeError } from './errors.ts'
+import type { Answer, Question } from './questions.ts'
 
 /** Fixed: waiting machines ask again after a restart. */
 const PORT = 7949
 const REPORT_BYTES_MAX = 4 * 1024
+const CARD = /^[\da-f]{2}(:[\da-f]{2}){5}$/
+const BOOT_ID = /^[\da-f-]{36}$/
 /** Of one piece, in MiB. */
 const SIZE_MAX = 64
 
@@ -28,6 +31,7 @@ interface Options {
   readonly image: DiskImage
   readonly wipe: readonly string[]
   onReport(report: Report): void
+  answerTo(question: Question): Answer
 }
 
 export interface ImageServer {
@@ -59,15 +63,17 @@ export async function startImageServer(options: Options): Promise<ImageServer> {
 }
 
 async function answer(request: IncomingMessage, response: ServerResponse, options: Options): Promise<void> {
-  const { image, wipe, onReport } = options
+  const { image, wipe, onReport, answerTo } = options
+  const address = request.socket.remoteAddress ?? ''
   const [, what, first = '', second = '', third = ''] = (request.url ?? '').split('/')
   const [at, size] = [Number(second), Number(third)]
   if (request.method === 'GET' && what === 'wipe') {
     response.end(wipe.join(','))
-  } else if (request.method === 'POST' && what === 'machines' && /^[\da-f:]{17}$/.test(first)) {
-    const text = await textOf(request)
-    onReport({ card: first, address: request.socket.remoteAddress ?? '', state: second, text })
+  } else if (request.method === 'POST' && what === 'machines' && CARD.test(first)) {
+    onReport({ card: first, address, state: second, text: await textOf(request) })
     response.end()
+  } else if (request.method === 'POST' && what === 'questions' && CARD.test(first) && BOOT_ID.test(second)) {
+    response.end(answerTo({ card: first, address, boot: second, text: await textOf(request) }))
   } else if (request.method === 'GET' && what === 'image' && first === image.id && isPiece(at, size, image)) {
     response.writeHead(200, { 'content-length': size * MIB })
     const [start, end] = [at * MIB, (at + size) * MIB - 1]

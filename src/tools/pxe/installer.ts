@@ -2,6 +2,7 @@
  * The small Linux that copies a disk image onto its machine: the image's own kernel, and an initrd with
  * drivers, busybox, and config/installer/init.sh.
  */
+import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { execa } from 'execa'
@@ -19,6 +20,8 @@ import { INSTALLER } from './texts.ts'
 export interface Installer {
   readonly kernel: string
   readonly initrd: string
+  /** The volume ID that it gives to the EFI partition of each disk that it writes, as GRUB reads it: 1a2b-3c4d. */
+  readonly mark: string
 }
 
 /** @param work with room for the operating system */
@@ -56,7 +59,9 @@ export async function makeInstaller(
   await execa('ln', ['-s', 'bin', join(root, 'sbin')])
   await writeFile(join(root, 'init'), INSTALLER, { mode: 0o755 })
   await writeFile(join(root, 'boot-entry'), image.bootEntry)
-  await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size}\n`)
+  const mark = randomBytes(4)
+  const marking = `efi_at=${image.begins.get('efi')} mark=${mark.toString('hex')}`
+  await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size} ${marking}\n`)
   const rows = rowsOf(pieces)
   const isAtEnd = (i: number): boolean => i === 0 || i === rows.length - 1
   await writeFile(join(root, 'pieces'), rows.filter((_, i) => !isAtEnd(i)).join(''))
@@ -66,7 +71,7 @@ export async function makeInstaller(
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
   await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
   await rm(root, { recursive: true })
-  return { kernel, initrd }
+  return { kernel, initrd, mark: mark.reverse().toString('hex').replace(/^.{4}/, '$&-') }
 }
 
 /** Where, how much, SHA-256 or 0 for zeros, and where on a stick, which has all but the zeros in a row. */

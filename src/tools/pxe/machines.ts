@@ -1,5 +1,5 @@
 /** The machines heard of while a laptop serves. */
-import { readFile } from 'node:fs/promises'
+import { readFileSync } from 'node:fs'
 import type { Seen } from './dnsmasq.ts'
 import type { Report } from './image-server.ts'
 import type { ClusterPlace } from './members.ts'
@@ -14,20 +14,51 @@ export interface Machine {
   percent: number | null
   /** When its state last changed or its firmware last asked, in milliseconds. */
   heardAt: number
+  /** This run has written its disk. */
+  isInstalledHere: boolean
+  /** Whether it boots what it has when it next boots from the network, without the installer. */
+  leaves: 'always' | 'once' | 'no'
 }
 
-const REPORTED = ['writing', 'installed', 'asks', 'unfit', 'failed'] as const
+/** A machine with used disks `waits` for the person at the terminal. Where there is none, it `asks` for --wipe. */
+const REPORTED = [
+  'writing',
+  'installed',
+  'asks',
+  'waits',
+  'declined',
+  'unanswered',
+  'unfit',
+  'failed',
+] as const
 type Reported = (typeof REPORTED)[number]
 export type MachineState =
   | 'asked'
   /** Asked, and took nothing. */
   | 'ignores'
   | 'loading'
+  /** Loaded a boot program, and nothing after it. */
+  | 'stuck'
   /** Was given the installer, and says nothing. */
   | 'silent'
   | 'runs'
   | 'member'
   | Reported
+
+/** Other states change nothing about it. */
+const LEAVES: Partial<Record<MachineState, Machine['leaves']>> = {
+  installed: 'always',
+  asks: 'always',
+  unfit: 'always',
+  declined: 'always',
+  unanswered: 'once',
+  waits: 'no',
+  writing: 'no',
+}
+/** The list of those that leave, as GRUB loads it. */
+export const LEAVING_FILE = 'machines.cfg'
+/** Anybody on the network can make up cards. */
+const MACHINES_MAX = 4_096
 
 /** Some firmware tries all its cards, and waits for each. */
 const IGNORED_MS = 45_000
@@ -37,11 +68,25 @@ const IGNORES =
 const SILENT_MS = 300_000
 const SILENT =
   'got the installer, and has been silent since. Look at its screen, or use `muster image stick`, which needs no network'
+const BOOT_PROGRAM = 'is loading the boot program'
 const STEPS: Readonly<Record<string, string>> = {
+  'bios.0': `${BOOT_PROGRAM} (BIOS)`,
+  'uefi.efi': `${BOOT_PROGRAM} (UEFI)`,
   'grub.cfg': 'is looking for a system on its disks',
   vmlinuz: 'is loading the installer',
   initrd: 'is starting the installer',
 }
+/** What it means if a machine gets no further than this step. */
+const STUCK: ReadonlyMap<string | undefined, string> = new Map([
+  [
+    STEPS['bios.0'],
+    'loaded the boot program, which then asked for nothing. Let the machine boot with UEFI, or use `muster image stick`',
+  ],
+  [
+    STEPS['uefi.efi'],
+    'loaded the boot program, and did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: see docs/installer.md',
+  ],
+])
 /** Asked for by x86 processors other than x86-64 (config/installer/grub.cfg). */
 const OTHER_PROCESSOR = 'processor.cfg'
 const UNFIT = 'is not the kind of machine that the system is for'
@@ -58,14 +103,19 @@ export class Machines {
     this.#onChange = onChange
   }
 
-  async seen({ kind, card, address, what }: Seen, now: number): Promise<void> {
+  seen({ kind, card, address, what }: Seen, now: number): void {
     const known = card ?? [...this.all.values()].find((one) => one.address === address)?.card
-    const whose = known ?? (await cardOf(address))
+    const whose = known ?? cardOf(address)
     // Other computers ask for addresses, too.
     if (whose === null || (what === null && !this.all.has(whose))) return
     const machine = this.#get(whose, now)
+    if (machine === null) return
     if (address !== null) machine.address = address
     if (kind === 'loaded') {
+      if (what === LEAVING_FILE && machine.leaves === 'once') {
+        machine.leaves = 'no'
+        this.#change(machine, 'loading', 'boots what it has', now)
+      }
       const text = STEPS[what ?? '']
       if (text !== undefined) this.#change(machine, 'loading', text, now)
       if (what === OTHER_PROCESSOR) this.#change(machine, 'unfit', UNFIT, now)
@@ -83,21 +133,29 @@ export class Machines {
     const named = REPORTED.find((one) => one === state)
     if (named === undefined) return
     const machine = this.#get(card, now)
+    if (machine === null) return
     machine.address = address
-    if (/^\d+$/.test(text)) {
+    if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
+    if (named === 'writing' && /^\d+$/.test(text)) {
+      // The report that it began may have been lost.
+      Object.assign(machine, { state: named, leaves: LEAVES[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
     } else this.#change(machine, named, text, now)
   }
 
-  /** A machine at this address runs muster. @param place in the cluster; null: it has none yet */
-  async runsMuster(address: string, place: ClusterPlace | null, now: number): Promise<void> {
-    const machine = this.all.get((await cardOf(address)) ?? '')
-    if (machine === undefined) return
+  /**
+   * A machine at this address runs muster.
+   * @param place in the cluster; null: it has none yet @returns null if it did not boot from here
+   */
+  runsMuster(address: string, place: ClusterPlace | null, now: number): Machine | null {
+    const machine = this.all.get(cardOf(address) ?? '')
+    if (machine === undefined) return null
     machine.address = address
     if (place === null) this.#change(machine, 'runs', 'runs muster, and is looking for the others', now)
     else
       this.#change(machine, 'member', `is in the cluster: ${place.name}, ${place.role} ${place.address}`, now)
+    return machine
   }
 
   /** Looks for machines that take no offer, or are silent. */
@@ -105,29 +163,35 @@ export class Machines {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
       if (state === 'asked' && now - heardAt > IGNORED_MS) this.#change(machine, 'ignores', IGNORES, now)
+      const stuck = state === 'loading' ? STUCK.get(text) : undefined
+      if (stuck !== undefined && now - heardAt > IGNORED_MS) this.#change(machine, 'stuck', stuck, now)
       if (state === 'loading' && text === STEPS.initrd && now - heardAt > SILENT_MS)
         this.#change(machine, 'silent', SILENT, now)
     }
   }
 
-  #get(card: string, now: number): Machine {
+  #get(card: string, now: number): Machine | null {
     const known = this.all.get(card)
-    if (known !== undefined) return known
-    const machine = { card, address: null, state: 'asked', text: '', percent: null, heardAt: now } as const
-    const made: Machine = { ...machine }
+    if (known !== undefined || this.all.size >= MACHINES_MAX) return known ?? null
+    const made: Machine = {
+      ...{ card, address: null, state: 'asked', text: '', percent: null, heardAt: now },
+      ...{ isInstalledHere: false, leaves: 'no' },
+    }
     this.all.set(card, made)
     return made
   }
 
   #change(machine: Machine, state: MachineState, text: string, heardAt: number): void {
     if (machine.state === state && machine.text === text) return
-    Object.assign(machine, { state, text, heardAt, percent: null })
+    Object.assign(machine, { state, text, heardAt, percent: null, leaves: LEAVES[state] ?? machine.leaves })
     this.#onChange(machine)
   }
 }
 
 /** The card behind an address of the LAN, which this computer has just talked to. */
-async function cardOf(address: string | null): Promise<string | null> {
-  const rows = (await readFile('/proc/net/arp', 'utf8')).split('\n').map((line) => line.split(/\s+/))
+function cardOf(address: string | null): string | null {
+  const rows = readFileSync('/proc/net/arp', 'utf8')
+    .split('\n')
+    .map((line) => line.split(/\s+/))
   return rows.find(([ip]) => ip === address)?.[3] ?? null
 }

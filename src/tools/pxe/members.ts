@@ -1,6 +1,9 @@
 /**
  * Learns what becomes of the machines once their disks boot: with their token this computer hears who is in
  * the cluster. It sends no record of itself, so nobody counts it.
+ *
+ * The connection proves a peer's ID and address. Who is a member is only what peers say, and whoever has the token can
+ * say anything: that is enough to show progress, and no reason to trust a machine.
  */
 import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -9,7 +12,7 @@ import type { Member } from '../../core/plan/genesis.ts'
 import { decodeMessage, encodeMessage, type Message } from '../../core/protocol.ts'
 import { startNetwork } from '../../host/net/p2p/network.ts'
 
-export type ClusterPlace = Pick<Member, 'name' | 'role' | 'address'>
+export type ClusterPlace = Pick<Member, 'id' | 'name' | 'role' | 'address'>
 
 interface Options {
   /** @param place in the cluster; null: none yet */
@@ -30,8 +33,8 @@ export async function followMembers(token: Token, options: Options): Promise<() 
   }
   const take = (next: readonly Member[]): void => {
     members = next
-    options.onCluster(members.length)
     for (const peer of ips.keys()) tell(peer)
+    options.onCluster(members.length)
   }
   const hear = (message: Message): Message | null => {
     switch (message.kind) {

@@ -1,5 +1,6 @@
 /** `muster image serve`: lets the machines of a LAN install themselves. */
-import { chmod, copyFile, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { chmodSync, renameSync, writeFileSync } from 'node:fs'
+import { chmod, copyFile, mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Token } from '../../core/base/token.ts'
 import { workBeside } from '../disk-images/output.ts'
@@ -11,14 +12,24 @@ import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
 import { startImageServer } from './image-server.ts'
 import { makeInstaller } from './installer.ts'
-import { type Machine, Machines } from './machines.ts'
+import { LEAVING_FILE, type Machine, Machines } from './machines.ts'
+import type { ClusterPlace } from './members.ts'
 import { piecesOf } from './pieces.ts'
+import { type AskPerson, Questions } from './questions.ts'
 
 /** That the machines will form. */
 export interface ClusterOnDisk {
   readonly token: Token
   /** That the servers will share. */
   readonly address: string | null
+}
+
+/** A member of the cluster that this computer is connected to. */
+export interface HeardMember extends ClusterPlace {
+  /** In the LAN. */
+  readonly ip: string
+  /** It speaks from the network card of a machine whose disk this run has written. */
+  readonly isInstalledHere: boolean
 }
 
 export interface ServeOptions {
@@ -34,6 +45,12 @@ export interface ServeOptions {
   /** Machines can be switched on. */
   onReady(card: Card): void
   onMachine(machine: Machine): void
+  /** Null: there is nobody to ask. */
+  readonly ask: AskPerson | null
+  /** Also again for the same one. */
+  onMember(member: HeardMember): void
+  /** Once, when the cluster has as many machines as its token expects. */
+  onWhole(): void
 }
 
 const LOOK_MS = 5_000
@@ -53,60 +70,82 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   await checkDhcp(card, directory, options)
 
   options.onStep('reading the disk')
-  const { token = null, address = null } = (await prepare(image, directory, options)) ?? {}
+  const { cluster, mark } = await prepare(image, directory, options)
+  const { token = null, address = null } = cluster ?? {}
   const remark = address === null ? null : sharedAddressRemark(address, card)
   if (remark !== null) options.onStep(remark)
   const programs = PROGRAMS[process.arch] ?? []
+  const tftp = join(directory, 'tftp')
+  const questions = new Questions(options.ask)
   const machines = new Machines(
     programs.flatMap(({ kinds }) => kinds),
     (machine) => {
-      // Next time it boots what it has, without waiting.
-      if (['asks', 'unfit', 'installed'].includes(machine.state)) void leave(machine.card)
+      if (machine.state !== 'waits') questions.withdraw(machine.card)
+      writeLeaving(tftp, machines)
       options.onMachine(machine)
     },
   )
-  const tftp = join(directory, 'tftp')
-  const left = new Set<string>()
-  const leave = async (address: string): Promise<void> => {
-    left.add(address)
-    const lines = [...left].map((one) => `if [ "$net_default_mac" = "${one}" ]; then set leave=yes; fi\n`)
-    await writeFile(join(tftp, 'machines.cfg'), `# Machines that boot what they have.\n${lines.join('')}`)
-  }
   const server = await startImageServer({
     address: card.address,
     image,
     wipe,
     onReport: (report) => machines.reported(report, performance.now()),
+    answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   ending.defer(() => server.stop())
-  await writeBootFiles(tftp, programs, { image, card, url: server.url, wipe })
+  await writeBootFiles(tftp, programs, { image, card, url: server.url, wipe, mark })
   const dnsmasq = startDnsmasq({
     card,
     isDhcp,
     directory,
     reserved: address,
     files: new Map(programs.flatMap(({ kinds, file }) => kinds.map((kind) => [kind, file] as const))),
-    onSeen: (seen) => void machines.seen(seen, performance.now()),
+    onSeen: (seen) => machines.seen(seen, performance.now()),
   })
   ending.defer(() => dnsmasq.stop())
-  const timer = setInterval(() => machines.look(performance.now()), LOOK_MS)
+  const timer = setInterval(() => {
+    machines.look(performance.now())
+    questions.look(performance.now())
+  }, LOOK_MS)
   ending.defer(() => clearInterval(timer))
-  if (token !== null) {
-    // With it comes libp2p, which other verbs do without.
-    const { followMembers } = await import('./members.ts')
-    let isWhole = false
-    const end = await followMembers(token, {
-      onMuster: (ip, place) => void machines.runsMuster(ip, place, performance.now()),
-      onCluster: (count) => {
-        if (isWhole || count < (token.expect ?? Number.POSITIVE_INFINITY)) return
-        isWhole = true
-        options.onStep(`${token.network} is a cluster of ${count} machines`)
-      },
-    })
-    ending.defer(end)
-  }
+  if (token !== null) ending.defer(await followCluster(token, machines, options))
   options.onReady(card)
   await Promise.race([dnsmasq.ended, aborted(signal)])
+}
+
+/** GRUB reads this file at any time, so it is replaced as a whole. */
+function writeLeaving(tftp: string, machines: Machines): void {
+  const lines = [...machines.all.values()]
+    .filter(({ leaves }) => leaves !== 'no')
+    .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)
+  const path = join(tftp, LEAVING_FILE)
+  writeFileSync(`${path}.new`, `# Machines that boot what they have.\n${lines.join('')}`)
+  // dnsmasq's user must read it, whatever the umask is.
+  chmodSync(`${path}.new`, 0o644)
+  renameSync(`${path}.new`, path)
+}
+
+/** @returns a function that ends it */
+async function followCluster(
+  token: Token,
+  machines: Machines,
+  { onStep, onMember, onWhole }: ServeOptions,
+): Promise<() => Promise<void>> {
+  // With it comes libp2p, which other verbs do without.
+  const { followMembers } = await import('./members.ts')
+  let isWhole = false
+  return followMembers(token, {
+    onMuster: (ip, place) => {
+      const machine = machines.runsMuster(ip, place, performance.now())
+      if (place !== null) onMember({ ...place, ip, isInstalledHere: machine?.isInstalledHere === true })
+    },
+    onCluster: (count) => {
+      if (isWhole || count < (token.expect ?? Number.POSITIVE_INFINITY)) return
+      isWhole = true
+      onStep(`${token.network} is a cluster of ${count} machine${count === 1 ? '' : 's'}`)
+      onWhole()
+    },
+  })
 }
 
 const aborted = (signal: AbortSignal): Promise<void> =>
@@ -144,16 +183,16 @@ async function prepare(
   image: DiskImage,
   directory: string,
   { signal, readCluster }: ServeOptions,
-): Promise<ClusterOnDisk | null> {
+): Promise<{ readonly cluster: ClusterOnDisk | null; readonly mark: string }> {
   const work = await workBeside(image.path)
   try {
     const pieces = await piecesOf(image.path, image.size, signal)
-    const { kernel, initrd } = await makeInstaller(image, pieces, work, signal)
+    const { kernel, initrd, mark } = await makeInstaller(image, pieces, work, signal)
     const tftp = join(directory, 'tftp')
     await mkdir(tftp, { mode: 0o755 })
     await copyFile(kernel, join(tftp, 'vmlinuz'))
     await copyFile(initrd, join(tftp, 'initrd'))
-    return readCluster(await copyCloudConfig(image, work))
+    return { cluster: readCluster(await copyCloudConfig(image, work)), mark }
   } finally {
     await rm(work, { recursive: true, force: true })
   }

@@ -94,17 +94,18 @@ async function writeStick(path: string, { image, pieces, installer, work, wipe }
   const grub = { label: LABEL, early: EARLY, modules: 'fat cpuid' }
   await installGrub(path, work, places, PLATFORMS[process.arch] ?? [], grub)
   const config = join(work, 'grub.cfg')
-  await writeFile(config, grubConfigOf(image, wipe))
+  await writeFile(config, grubConfigOf(image, installer, wipe))
   const volume = ['-i', `${path}@@${places.efi.at}`]
   await runDiskTool('mmd', [...volume, '::/muster'])
   await runDiskTool('mcopy', [...volume, kernel, initrd, config, '::/muster'])
   await copyPieces(image.path, path, (2 + boot) * MIB, sent)
 }
 
-const grubConfigOf = ({ state }: DiskImage, wipe: readonly string[]): string =>
+const grubConfigOf = ({ state }: DiskImage, { mark }: Installer, wipe: readonly string[]): string =>
   [
     'set media="($root)/muster"',
     `set image=${state}`,
+    `set mark=${mark}`,
     `set arguments="muster.wipe=${wipe.join(',')}"`,
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'function tell { set told=$1; }',

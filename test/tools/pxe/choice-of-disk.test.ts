@@ -1,17 +1,28 @@
 /** The installer's own shell functions, on disks that are files. */
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 
 const CARD = '52:54:00:00:00:07'
 const SECTORS = 8_192
-const SETTINGS = `set -f; MIB=1048576 STICK=muster-image image_mib=2 image_id=none card=${CARD} named=''`
+const IMAGE_ID = 'ab'.repeat(16)
+const SETTINGS = `set -f; MIB=1048576 PATIENCE=300 STICK=muster-image image_mib=2 image_id=${IMAGE_ID} efi_at=1048576 mark=1a2b3c4d card=${CARD} named=''`
 const installer = readFileSync('config/installer/init.sh', 'utf8')
 const functions = installer
   .slice(installer.indexOf('find_stick() {'), installer.indexOf('# fetch WHERE'))
-  .replaceAll('/sys/', 'sys/')
+  .replace('[ -b ', '[ -f ')
+  .replaceAll(/(?<!proc)\/sys\//g, 'sys/')
   .replaceAll('/dev/$', 'dev/$')
 
 let root: string
@@ -34,6 +45,38 @@ function addDisk(name: string, content: string, { at = `sys/block/${name}`, offs
   writeFileSync(join(root, 'dev', name), bytes)
 }
 
+function write(path: string, offset: number, bytes: Buffer): void {
+  const file = openSync(join(root, path), 'r+')
+  writeSync(file, bytes, 0, bytes.length, offset)
+  closeSync(file)
+}
+
+function addPartition(disk: string, number: number, name: string, content: string, offset = 3): void {
+  addDisk(`${disk}${number}`, content, { at: `sys/block/${disk}/${disk}${number}`, offset })
+  writeFileSync(join(root, `sys/block/${disk}/${disk}${number}/partition`), `${number}\n`)
+  writeFileSync(join(root, `sys/block/${disk}/${disk}${number}/uevent`), `PARTNAME=${name}\n`)
+}
+
+function addExt4(disk: string, number: number, label: string): void {
+  addPartition(disk, number, '', '')
+  execFileSync('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', label, join(root, 'dev', `${disk}${number}`)])
+}
+
+/** @param system what the third partition begins with */
+function addWindows(disk: string, system = 'NTFS    '): void {
+  addDisk(disk, 'EFI PART', { offset: 512 })
+  write(`dev/${disk}`, 1_024, Buffer.from('28732ac11ff8d211ba4b00a0c93ec93b', 'hex'))
+  addPartition(disk, 1, 'EFI system partition', 'FAT32   ', 82)
+  addPartition(disk, 2, 'Microsoft reserved partition', '')
+  addPartition(disk, 3, 'Basic data partition', system)
+}
+
+function addCopyOfImage(disk: string): void {
+  addDisk(disk, '')
+  write(`dev/${disk}`, 568, Buffer.from(IMAGE_ID, 'hex'))
+  addExt4(disk, 1, 'COS_STATE')
+}
+
 const run = (script: string): string =>
   execFileSync(join(root, 'bin/sh'), ['-c', `${SETTINGS}\n${functions}\n${script}`], {
     cwd: root,
@@ -47,7 +90,7 @@ it('nothing is written unasked where a disk with something on it comes seconds a
   addDisk('sdb', 'NTFS    ', { at: 'late' })
   const comesLate = 'sleep() { [ "$try" != 3 ] || mv late sys/block/sdb; }'
   expect(run(`${comesLate}; wait_for_disks; choose || echo "$why"`)).toMatch(
-    /^Nothing was written, because there is something on sdb \(0 GB\): NTFS\. To install on sda /,
+    /^Nothing was written\. NTFS on sdb \(4 MB\)\. To keep that and install on sda /,
   )
 })
 
@@ -74,24 +117,110 @@ it('who names the machine loses the disk that was named to them, and none that c
   addDisk('nvme0n1', 'letters', { at: 'late' })
   const named = `named=${CARD}; choose && echo "takes $disk"`
   expect(run(`choose || echo "$why"; mv late sys/block/nvme0n1; ${named}`)).toMatch(
-    new RegExp(`To install on sda .*--wipe ${CARD}\ntakes sda\n$`),
+    new RegExp(`To delete what is on sda .*--wipe ${CARD}\ntakes sda\n$`),
   )
 })
 
-it.each([
-  ['COS_STATE', 'boots what it has'],
-  ['photos', 'waits'],
-])('beside a server, a machine that nobody named and that has the file system %s %s', (label, what) => {
+/** @param answers of the server, one after the other @returns the questions, the reports, and how it ended */
+function askServer(...answers: readonly string[]): readonly string[] {
+  writeFileSync(join(root, 'answers'), answers.map((answer) => `${answer}\n`).join(''))
+  const machine = `
+    request() { [ "$1" = wipe ] || { echo "$3" >>said; head -n 1 answers; sed -i 1d answers; }; }
+    tell() { echo "$1" >>said; }; say() { :; }
+    clock=0; sleep() { clock=$((clock + 200)); }; seconds() { echo $clock; }
+    start_again() { cat said; echo boots what it has; exit; }`
+  return run(`${machine}; choose || ask_server; cat said; echo "takes $disk"`).trim().split('\n')
+}
+
+describe('beside a server', () => {
+  const WINDOWS = 'Windows on sda (4 MB). Delete it?'
+
+  it('a machine installs after a yes', () => {
+    addWindows('sda')
+    expect(askServer('wait', 'yes')).toEqual([WINDOWS, 'waits', WINDOWS, 'takes sda'])
+  })
+
+  it.each([
+    [['no'], 'declined'],
+    [['wait', 'wait'], 'unanswered'],
+    [['nobody', 'nobody'], 'asks'],
+    [['wait', ''], 'waits'],
+    [['wait', 'yes, all of them'], 'waits'],
+  ])('a machine boots what it has after the answers %j', (answers, report) => {
+    addWindows('sda')
+    const said = askServer(...answers).filter((line) => line !== WINDOWS)
+    expect(said.slice(-2)).toEqual([report, 'boots what it has'])
+  })
+
+  it('a no for one disk leads to the next, so that Windows can stay', () => {
+    addWindows('nvme0n1')
+    addDisk('sda', '')
+    expect(askServer('no', 'yes')).toEqual([
+      'Windows on nvme0n1 (4 MB). Delete it?',
+      'Windows on nvme0n1 (4 MB) stays. Install on sda (4 MB), which is blank?',
+      'takes sda',
+    ])
+  })
+
+  it('a machine that has muster’s system, and that nobody named, boots it at once', () => {
+    addDisk('sda', 'EFI PART', { offset: 512 })
+    addExt4('sda', 1, 'COS_STATE')
+    expect(askServer('yes')).toEqual(['asks', 'boots what it has'])
+  })
+})
+
+it('a yes does not hold for another disk under the same name', () => {
+  addWindows('sda')
+  const swap = (serial: string): string => `echo ${serial} >sys/block/sda/serial`
+  expect(run(`${swap('ONE')}; choose; ${swap('TWO')}; take yes || echo "$question"`)).toBe(
+    'Windows on sda (4 MB, TWO). Delete it?\n',
+  )
+})
+
+it('--wipe installs the same image again, once, and on the disk that has it', () => {
+  addCopyOfImage('sda')
+  addDisk('nvme0n1', '')
+  writeFileSync(join(root, 'sys/block/nvme0n1/serial'), 'FAST\n')
+  const chosen = 'choose && echo "takes $disk" || echo "$state"'
+  expect(run(`${chosen}; named=fast; ${chosen}; named=${CARD}; ${chosen}; put_mark sda; ${chosen}`)).toBe(
+    'installed\ninstalled\ntakes sda\ninstalled\n',
+  )
+})
+
+it('a disk whose node is gone cannot be written, and no file takes its place', () => {
+  expect(run('put sda 0 if=/dev/zero count=1 || echo failed; ls dev')).toBe('failed\n')
+})
+
+it('a SATA disk is named by its serial number, without the head of its page', () => {
+  addWindows('nvme0n1')
+  addDisk('sda', 'photos')
+  writeFileSync(join(root, 'sys/block/sda/device/vpd_pg80'), `\0\x80\x000${'WD-WX12'.padStart(48)}`, 'latin1')
+  expect(run('named=wd-wx12; choose && about "$disk"')).toBe('sda (4 MB, WD-WX12)\n')
+})
+
+it('Windows is called so, and hides neither BitLocker nor a system beside it', () => {
+  addWindows('sda', '-FVE-FS-')
+  addExt4('sda', 4, 'home')
+  expect(run('summary_of sda; echo; describe sda').split('\n')).toEqual([
+    'Windows with BitLocker, ext4 home',
+    '4 MB EFI system partition FAT32, 4 MB Microsoft reserved partition, 4 MB Basic data partition BitLocker, 4 MB ext4 home',
+    '',
+  ])
+})
+
+it('NTFS is Windows only on a disk that boots', () => {
   addDisk('sda', '')
-  execFileSync('mke2fs', ['-q', '-F', '-t', 'ext4', '-L', label, join(root, 'dev/sda')])
-  const machine =
-    'tell() { :; }; start_again() { echo boots what it has; exit; }; sleep() { echo waits; exit; }'
-  expect(run(`${machine}; server=laptop; choose || wait_for_person`)).toBe(`${what}\n`)
+  addPartition('sda', 1, '', 'NTFS    ')
+  expect(run('summary_of sda')).toBe('NTFS')
+  write('dev/sda', 446, Buffer.from('8020210007', 'hex'))
+  expect(run('summary_of sda')).toBe('Windows')
 })
 
 it.each([
   ['NTFS', 'NTFS    ', 3],
-  ['EXFAT', 'EXFAT   ', 3],
+  ['BitLocker', '-FVE-FS-', 3],
+  ['Ceph', 'bluestore block device', 0],
+  ['exFAT', 'EXFAT   ', 3],
   ['FAT32', 'FAT32   ', 82],
   ['FAT', 'FAT16   ', 54],
   ['xfs', 'XFSB', 0],
@@ -99,7 +228,7 @@ it.each([
   ['LVM', 'LVM2 001', 536],
   ['btrfs', '_BHRfS_M', 65_600],
   ['swap', 'SWAPSPACE2', 4_086],
-  ['something unknown', 'letters', 3],
+  ['no partitions, but not zeros', 'letters', 3],
 ])('a person reads that there is %s on a disk', (name, content, offset) => {
   addDisk('sda', content, { offset })
   expect(run('describe sda')).toBe(`${name}\n`)

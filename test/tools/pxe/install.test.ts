@@ -1,5 +1,5 @@
 /** The machines themselves are in test/boot. */
-import { createHash } from 'node:crypto'
+import { createHash, randomUUID } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -102,10 +102,10 @@ describe('a machine is followed', () => {
       said.push({ state, address, percent }),
     )
     const read = reader()
-    const hear = async (now: number, ...lines: readonly string[]): Promise<void> => {
+    const hear = (now: number, ...lines: readonly string[]): void => {
       for (const line of lines) {
         const seen = read(line)
-        if (seen !== null) await machines.seen(seen, now)
+        if (seen !== null) machines.seen(seen, now)
       }
     }
     return { said, machines, hear }
@@ -115,10 +115,10 @@ describe('a machine is followed', () => {
     `dnsmasq-dhcp[7]: 1365568864 PXE(br0) ${CARD} proxy`,
   ]
 
-  it('from its first request until it is installed', async () => {
+  it('from its first request until it is installed', () => {
     const { said, machines, hear } = follow()
-    await hear(0, ...asks('00000'))
-    await hear(
+    hear(0, ...asks('00000'))
+    hear(
       1,
       'dnsmasq-dhcp[7]: 0 vendor class: PXEClient',
       `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`,
@@ -134,39 +134,64 @@ describe('a machine is followed', () => {
     expect(said).toEqual([
       { state: 'asked', address: null, percent: null },
       { state: 'loading', address: '192.0.2.87', percent: null },
+      { state: 'loading', address: '192.0.2.87', percent: null },
       { state: 'writing', address: '192.0.2.87', percent: null },
       { state: 'writing', address: '192.0.2.87', percent: 42 },
       { state: 'installed', address: '192.0.2.87', percent: null },
     ])
   })
 
-  it('and named where it takes no offer, or is of another kind', async () => {
+  it('and named where it takes no offer, or is of another kind', () => {
     const { said, machines, hear } = follow()
-    await hear(0, ...asks('00007'))
+    hear(0, ...asks('00007'))
     machines.look(10_000)
     expect(said.map(({ state }) => state)).toEqual(['asked'])
     machines.look(60_000)
     expect(said.at(-1)?.state).toBe('ignores')
-    await hear(70_000, ...asks('00011'))
+    hear(70_000, ...asks('00011'))
     expect(said.at(-1)?.state).toBe('unfit')
   })
 
-  it('and named where GRUB finds another processor, or the installer never speaks', async () => {
+  it('and named where GRUB finds another processor, or the installer never speaks', () => {
     const { said, machines, hear } = follow()
-    const loads = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
-    await hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`)
-    await hear(1_000, loads('processor.cfg'))
+    hear(0, ...asks('00000'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} bios.0`)
+    hear(1_000, loads('processor.cfg'))
     expect(said.at(-1)?.state).toBe('unfit')
-    await hear(2_000, loads('initrd'))
+    hear(2_000, loads('initrd'))
     machines.look(100_000)
     expect(said.at(-1)?.state).toBe('loading')
     machines.look(400_000)
     expect(said.at(-1)?.state).toBe('silent')
   })
 
-  it('and other computers that ask for an address are not', async () => {
+  const loads = (file: string) => `dnsmasq-tftp[7]: sent /tmp/muster-serve-1/tftp/${file} to 192.0.2.87`
+
+  it('and Secure Boot is named, not the DHCP server, where it loads the boot program and nothing more', () => {
+    const { machines, hear } = follow()
+    hear(0, ...asks('00007'), `dnsmasq-dhcp[7]: 0 PXE(br0) 192.0.2.87 ${CARD} uefi.efi`, loads('uefi.efi'))
+    machines.look(60_000)
+    expect(machines.all.get(CARD)).toMatchObject({
+      state: 'stuck',
+      text: expect.stringContaining('Secure Boot'),
+    })
+  })
+
+  it('and boots what it has from then on after a no, but only once after no answer', () => {
+    const { machines, hear } = follow()
+    const leavesAfter = (state: string) => {
+      machines.reported({ card: CARD, address: '192.0.2.87', state, text: state }, 0)
+      const first = machines.all.get(CARD)?.leaves
+      hear(1, loads('machines.cfg'))
+      return [first, machines.all.get(CARD)?.leaves]
+    }
+    expect(leavesAfter('unanswered')).toEqual(['once', 'no'])
+    expect(leavesAfter('declined')).toEqual(['always', 'always'])
+    expect(leavesAfter('writing')).toEqual(['no', 'no'])
+  })
+
+  it('and other computers that ask for an address are not', () => {
     const { said, hear } = follow()
-    await hear(
+    hear(
       0,
       `dnsmasq-dhcp[7]: 99 DHCPDISCOVER(br0) ${CARD}`,
       `dnsmasq-dhcp[7]: 99 DHCPACK(br0) 192.0.2.5 ${CARD}`,
@@ -189,6 +214,7 @@ it('machines get pieces of this image, and nothing else', async () => {
   const server = await startImageServer({
     ...{ address: '127.0.0.1', image, wipe: [CARD] },
     onReport: (report) => void reports.push(report),
+    answerTo: ({ text }) => (text === 'Delete it?' ? 'wait' : 'no'),
   })
   try {
     const get = (at: string): Promise<Response> => fetch(`${server.url}/${at}`)
@@ -207,6 +233,10 @@ it('machines get pieces of this image, and nothing else', async () => {
       fetch(`${server.url}/machines/${CARD}/writing`, { method: 'POST', body: text })
     expect((await report('42')).ok).toBe(true)
     await expect(report('x'.repeat(100_000))).rejects.toThrow()
+    const ask = (card: string) =>
+      fetch(`${server.url}/questions/${card}/${randomUUID()}`, { method: 'POST', body: 'Delete it?' })
+    expect(await (await ask(CARD)).text()).toBe('wait')
+    expect((await ask(':'.repeat(17))).status).toBe(404)
     expect(reports).toEqual([{ card: CARD, address: '127.0.0.1', state: 'writing', text: '42' }])
   } finally {
     await server.stop()
