@@ -13,6 +13,8 @@ export const NOT_DRAWN: Readonly<Record<string, string>> = {
   reset: 'it makes a member a new machine, on purpose',
   'node remove': 'it takes a machine out of the cluster for good',
   'node revoke': 'it shuts a machine out for good',
+  'cloud-config': 'only the boot of muster’s own Debian calls it',
+  screen: 'only muster’s own Debian calls it, and it talks to that machine’s agetty',
   'kairos-provider': 'only kairos-agent calls it, and it installs a service',
 }
 

@@ -38,6 +38,8 @@ const VERBS: Verbs = {
   recover: async () => (await import('./recover.ts')).addRecover,
   version: async () => (await import('./version.ts')).addVersion,
   'kairos-provider': async () => (await import('./kairos-provider.ts')).addKairosProvider,
+  'cloud-config': async () => (await import('./cloud-config.ts')).addCloudConfig,
+  screen: async () => (await import('./screen/screen.ts')).addScreen,
   completion: async () => (await import('./completion/completion.ts')).addCompletion,
 }
 

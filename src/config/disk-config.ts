@@ -9,12 +9,18 @@ import { manifestEntry } from './distribution.ts'
 import { ConfigDocument } from './document.ts'
 import { proxiesIn } from './host-settings.ts'
 import { KAIROS_BLOCKS } from './kairos.ts'
+import { hasLogin, readMachineConfig } from './machine/machine-config.ts'
+import { checkAddresses } from './machine/network.ts'
 
 interface ForDisk {
   readonly config: NodeConfig
   readonly text: string
   readonly blocks: CloudConfig
   readonly others: readonly string[]
+  /** For muster's own Debian: keys that nothing reads there, and faults in those about the machine. */
+  readonly machineFaults: readonly ConfigFault[]
+  /** There somebody can log in, with a key or a password. */
+  readonly hasLogin: boolean
   /** To be read on each machine. */
   readonly files: readonly string[]
   /** Those of `files` that are manifests. */
@@ -68,7 +74,15 @@ export function readDiskConfig(
   }
   if (faults.length > 0) throw new ConfigError(faults)
   const ours = ['muster', ...KAIROS_BLOCKS]
+  const machineFaults: ConfigFault[] = []
+  const machine = readMachineConfig(document, machineFaults).config
+  if (machine.network !== undefined && !isAlone)
+    checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
+      machineFaults.push({ ...document.place(['network', ...at]), message, hint })
+    })
   return {
+    machineFaults: machineFaults.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
+    hasLogin: hasLogin(machine),
     config,
     text,
     oemFiles,

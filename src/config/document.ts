@@ -3,6 +3,7 @@ import {
   type Document,
   isAlias,
   isMap,
+  isNode,
   isScalar,
   isSeq,
   LineCounter,
@@ -130,6 +131,19 @@ export class ConfigDocument {
       faults.push({ ...this.place([key]), message, hint: 'write the values out in full' })
       return undefined
     }
+  }
+
+  /** As `block`, with numbers and booleans as the text that was written. */
+  texts(key: string, faults: ConfigFault[]): unknown {
+    if (this.block(key, faults) === undefined) return undefined
+    const copy = this.#document.clone()
+    visit(copy, {
+      Scalar(_, scalar) {
+        if (['number', 'boolean'].includes(typeof scalar.value)) scalar.value = scalar.source
+      },
+    })
+    const node: unknown = copy.get(key, true)
+    return isNode(node) ? node.toJS(copy, { maxAliasCount: ALIASES_MAX }) : undefined
   }
 
   place(path: readonly PropertyKey[]): ConfigLocation {

@@ -9,18 +9,20 @@ const ELSEWHERE: ReadonlyMap<string, string> = new Map([
   ...['k3s', 'k0s', 'etcd', 'kubernetes'].map((key) => [key, 'did you mean muster.distribution?'] as const),
 ])
 
+/** @param block what the known keys are below; may be empty */
 export function suggestion(path: readonly string[], known: readonly string[], block: string): string {
   const name = path.at(-1) ?? ''
   const hint = block === 'muster' && path.length === 1 ? ELSEWHERE.get(name) : undefined
   if (hint !== undefined) return hint
+  const meant = (key: string): string => `did you mean ${block === '' ? key : `${block}.${key}`}?`
   const prefix = path.length > 1 ? `${path.slice(0, -1).join('.')}.` : ''
   const elsewhere = known.find((key) => key.split('.').at(-1) === name)
-  if (elsewhere !== undefined) return `did you mean ${block}.${elsewhere}?`
+  if (elsewhere !== undefined) return meant(elsewhere)
   // Whole sections may be a level too high or low, as `p2p.ha` in Kairos' own example.
   const within = known.find((key) => key.split('.').slice(0, -1).includes(name))
   if (within !== undefined) {
     const steps = within.split('.')
-    return `did you mean ${[block, ...steps.slice(0, steps.indexOf(name) + 1)].join('.')}?`
+    return meant(steps.slice(0, steps.indexOf(name) + 1).join('.'))
   }
   const here = known
     .filter((key) => key.startsWith(prefix))
@@ -33,10 +35,8 @@ export function suggestion(path: readonly string[], known: readonly string[], bl
     return edits <= Math.min(word.length / 2, Math.max(2, Math.floor(word.length / 3))) ? word : null
   }
   const sibling = nearest(siblings)
-  if (sibling !== null) return `did you mean ${block}.${prefix}${sibling}?`
+  if (sibling !== null) return meant(`${prefix}${sibling}`)
   const distant = nearest(known.map((key) => key.split('.').at(-1) ?? ''))
   const whole = known.find((key) => key.split('.').at(-1) === distant)
-  return distant === null || whole === undefined
-    ? `known keys here: ${siblings.join(', ')}`
-    : `did you mean ${block}.${whole}?`
+  return distant === null || whole === undefined ? `known keys here: ${siblings.join(', ')}` : meant(whole)
 }

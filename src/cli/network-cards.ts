@@ -1,0 +1,44 @@
+/** This machine's network interfaces, also those without an address, which Node does not list. */
+import * as z from 'zod'
+import type { NetworkCard } from '../config/machine/one-machine.ts'
+import { jsonOrNull } from '../host/base/files/json.ts'
+import { runProgram } from '../host/base/run-program.ts'
+
+const linksSchema = z.array(
+  z.object({
+    ifname: z.string(),
+    link_type: z.string(),
+    address: z.string().default(''),
+    permaddr: z.string().optional(),
+    flags: z.array(z.string()),
+    linkinfo: z.object({ info_kind: z.string().optional() }).optional(),
+    addr_info: z.array(z.object({ local: z.string(), prefixlen: z.number() })),
+  }),
+)
+
+export interface Link extends NetworkCard {
+  /** Null for a real card, else such as `bond`. */
+  readonly kind: string | null
+  readonly isConnected: boolean
+  /** With the length of the network. Those of fe80::/10 are left out: every link has one. */
+  readonly ips: readonly string[]
+}
+
+const TIMEOUT_MS = 60_000
+
+export async function readLinks(): Promise<readonly Link[]> {
+  const { stdout, why } = await runProgram('ip', ['-json', '-details', 'address'], { timeoutMs: TIMEOUT_MS })
+  const { data } = linksSchema.safeParse(jsonOrNull(stdout))
+  if (data === undefined) throw new Error(`\`ip address\` does not list the network cards: ${why}`)
+  return data
+    .filter(({ link_type }) => link_type === 'ether')
+    .map(({ ifname, address, permaddr, flags, linkinfo, addr_info }) => ({
+      name: ifname,
+      address: permaddr ?? address,
+      kind: linkinfo?.info_kind ?? null,
+      isConnected: flags.includes('LOWER_UP'),
+      ips: addr_info
+        .filter(({ local }) => !local.startsWith('fe80:'))
+        .map(({ local, prefixlen }) => `${local}/${prefixlen}`),
+    }))
+}

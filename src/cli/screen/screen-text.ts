@@ -1,0 +1,94 @@
+/** What a machine shows on its own screen, above the login prompt. Everybody in the room can read it. */
+import { mapTexts, redactOwnSentence } from '../../core/base/redact.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import { bySeverity, waitingText } from '../../host/api/status-text.ts'
+import type { Explanation } from '../framework/failure.ts'
+import type { Link } from '../network-cards.ts'
+import { clusterWords, problemLines, selfWords } from '../status/status-text.ts'
+import { timeText } from '../status/watch.ts'
+import { plain } from '../terminal/plain.ts'
+import { type Terminal, terminalOf, truncated, wrapped } from '../terminal/terminal.ts'
+
+export interface ScreenFacts {
+  readonly name: string
+  readonly links: readonly Link[]
+  readonly muster:
+    | { readonly kind: 'running'; readonly status: StatusDocument }
+    | { readonly kind: 'starting' }
+    | { readonly kind: 'away'; readonly why: Explanation }
+  /** The first thing that went wrong when the cloud-config was applied. */
+  readonly cloudConfig: Explanation | null
+}
+
+/** The smallest screen has 80 columns and 25 rows. A line that fills its row would be followed by an empty one. */
+const WIDTH = 79
+const LINKS_MAX = 4
+/** For a message, and again for its hint. */
+const LINES_MAX = 4
+/** The interfaces that a cloud-config can make. Those of Kubernetes are left out by their names. */
+const KINDS = [null, 'bond', 'vlan', 'bridge']
+const OF_KUBERNETES = /^(cni|kube|docker)/
+
+/** In the format of /etc/issue, where a backslash begins a command to agetty. */
+export function screenText(given: ScreenFacts, now: Date): string {
+  const facts = mapTexts(given, (text) => forConsole(redactOwnSentence(plain(text))))
+  const terminal = terminalOf({ isTTY: true, columns: WIDTH, write: () => undefined }, {})
+  const { name, links, muster, cloudConfig } = facts
+  const blocks = [
+    [`${terminal.strong(name)}   ${timeText(now).replace(/:\d\dZ$/, ' UTC')}`, ...linkLines(links, terminal)],
+    musterLines(muster, now, terminal),
+    cloudConfig === null ? [] : explained(terminal.warn('cloud-config:'), cloudConfig),
+  ]
+  const text = blocks
+    .filter((lines) => lines.length > 0)
+    .map((lines) => lines.map((line) => truncated(line, WIDTH)).join('\n'))
+    .join('\n\n')
+  return `${text.replaceAll('…', '~').replaceAll('\\', '\\\\')}\n\n`
+}
+
+/** The kernel's own font has little more than ASCII. */
+const forConsole = (text: string): string =>
+  text.replace(/[‘’]/g, "'").replace(/[“”]/g, '"').replaceAll('…', '...')
+
+function linkLines(links: readonly Link[], { warn }: Terminal): string[] {
+  const shown = links
+    .filter(({ kind, name }) => KINDS.includes(kind) && !OF_KUBERNETES.test(name))
+    .toSorted((a, b) => Number(b.ips.length > 0) - Number(a.ips.length > 0))
+    .slice(0, LINKS_MAX)
+  if (shown.length === 0) return [warn('This machine has no network card that the system has a driver for.')]
+  const width = Math.max(...shown.map(({ name }) => name.length))
+  return shown.map(({ name, address, isConnected, ips }) => {
+    const isOwnChoice = ips.length > 0 && ips.every((ip) => ip.startsWith('169.254.'))
+    const remark = !isConnected ? warn('not connected') : isOwnChoice ? warn('(no answer from DHCP)') : []
+    return `${name.padEnd(width)}  ${address}  ${[ips, remark].flat().join(' ')}`.trimEnd()
+  })
+}
+
+function musterLines(muster: ScreenFacts['muster'], now: Date, terminal: Terminal): string[] {
+  if (muster.kind === 'starting') return ['muster is starting']
+  if (muster.kind === 'away') return explained(terminal.bad('muster is not running:'), muster.why)
+  const { status } = muster
+  const [worst, ...others] = status.problems.toSorted(bySeverity)
+  const [waiting] = status.waitingFor
+  const more = `and ${others.length} more: \`muster status\` shows all`
+  return [
+    ...cut(wrapped('', clusterWords(status, terminal), WIDTH)),
+    ...cut(wrapped('', selfWords(status, terminal, false), WIDTH)),
+    `its ID is ${status.self.id}`,
+    ...(waiting === undefined ? [] : cut(wrapped('waiting for ', waitingText(waiting, now), WIDTH))),
+    ...(worst === undefined
+      ? []
+      : ['', ...cut(problemLines({ ...worst, hint: '' }, now, terminal)), ...hintLines(worst.hint)]),
+    ...(others.length === 0 ? [] : [more]),
+  ]
+}
+
+const explained = (label: string, { message, hint }: Explanation): string[] => [
+  ...cut(wrapped('', `${label} ${message}`, WIDTH)),
+  ...hintLines(hint),
+]
+
+const hintLines = (hint: string): string[] => (hint === '' ? [] : cut(wrapped('  hint: ', hint, WIDTH)))
+
+const cut = (lines: readonly string[]): string[] =>
+  lines.length <= LINES_MAX ? [...lines] : [...lines.slice(0, LINES_MAX - 1), `${lines[LINES_MAX - 1]} ...`]

@@ -1,0 +1,100 @@
+/** Keeps the text on the machine's own screen up to date. agetty shows it, so that people can still log in there. */
+import { existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Command } from 'commander'
+import * as z from 'zod'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { NoDaemonError } from '../../host/api/errors.ts'
+import { asError } from '../../host/base/as-error.ts'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import { runProgram } from '../../host/base/run-program.ts'
+import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
+import { type Explanation, failureOf } from '../framework/failure.ts'
+import { readLinks } from '../network-cards.ts'
+import { type ScreenFacts, screenText } from './screen-text.ts'
+
+/** Somebody who plugs in a cable waits this long to see it. Each look asks the daemon, and starts `ip`. */
+const EVERY_MS = 10_000
+const PROGRAM = { timeoutMs: 60_000 }
+const CLOUD_CONFIG_FAULTS = '/run/muster-cloud-config/faults'
+const CLOUD_INIT_RESULT = '/run/cloud-init/result.json'
+
+export function addScreen(program: Command, context: Context): void {
+  withSocket(program.command('screen', { hidden: true }))
+    .argument('<file>', 'the issue file of agetty')
+    .summary('keep the text on the machine’s own screen up to date')
+    .description(
+      'Writes this machine’s name, addresses, cluster and worst problem into the file, and tells agetty of each change. The system of `muster image build` runs this.',
+    )
+    .action((file: string, options: SocketOption) => keepUp(file, context.connect(options), context))
+}
+
+async function keepUp(file: string, client: DaemonClient, { io }: Context): Promise<void> {
+  const leaving = io.leaving()
+  let shown = ''
+  for (;;) {
+    const [links, muster] = await Promise.all([readLinks().catch(() => []), musterOf(client, leaving)])
+    if (leaving.aborted) return
+    const text = screenText({ name: hostname(), links, muster, cloudConfig: cloudConfigFault() }, io.now())
+    if (text !== shown) {
+      writeFileSync(`${file}.new`, text, { mode: 0o600 })
+      renameSync(`${file}.new`, file)
+      await runProgram('agetty', ['--reload'], PROGRAM)
+      shown = text
+    }
+    await sleep(EVERY_MS, undefined, { signal: leaving }).catch(() => undefined)
+  }
+}
+
+async function musterOf(client: DaemonClient, leaving: AbortSignal): Promise<ScreenFacts['muster']> {
+  try {
+    return { kind: 'running', status: await client.status(leaving) }
+  } catch (error) {
+    if (error instanceof NoDaemonError) return whyAway()
+    const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
+    return { kind: 'away', why: { message, hint } }
+  }
+}
+
+async function whyAway(): Promise<ScreenFacts['muster']> {
+  const properties = '--property=ActiveState,Result,NRestarts,Job'
+  const { stdout } = await runProgram('systemctl', ['show', properties, 'muster'], PROGRAM)
+  const has = (line: RegExp): boolean => line.test(stdout)
+  const isOnItsWay = has(/^(ActiveState=activating|Job=\d+)$/m)
+  const hasFailed = !has(/^Result=success$/m) || (isOnItsWay && !has(/^NRestarts=0$/m))
+  if (!hasFailed) {
+    if (isOnItsWay) return { kind: 'starting' }
+    return {
+      kind: 'away',
+      why: { message: 'it was stopped', hint: 'run `systemctl start muster`, or reboot' },
+    }
+  }
+  const log = ['--boot', '--identifier=muster', '--output=cat', '--lines=50']
+  const why = complaintIn((await runProgram('journalctl', log, PROGRAM)).stdout)
+  return { kind: 'away', why: why ?? { message: 'it failed', hint: '`journalctl -u muster` says why' } }
+}
+
+/** The first of the errors with which a verb of muster ended last. */
+export function complaintIn(output: string): Explanation | null {
+  const lines = output.trimEnd().split('\n')
+  const last = lines.slice(lines.findLastIndex((line) => !/^(muster: | {2})/.test(line)) + 1)
+  const [, message, hint = ''] =
+    /^muster: (.*)(?:\n {2}(?!hint: ).*)*(?:\n {2}hint: (.*))?/.exec(last.join('\n')) ?? []
+  return message === undefined ? null : { message, hint }
+}
+
+const resultSchema = z.object({ v1: z.object({ errors: z.array(z.unknown()) }) })
+
+function cloudConfigFault(): Explanation | null {
+  const textOf = (file: string): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
+  const fault = complaintIn(textOf(CLOUD_CONFIG_FAULTS))
+  if (fault !== null) return fault
+  // Its own words may quote a command, with a password in it.
+  const errors = resultSchema.safeParse(jsonOrNull(textOf(CLOUD_INIT_RESULT))).data?.v1.errors ?? []
+  if (errors.length === 0) return null
+  return {
+    message: 'cloud-init could not do all of it',
+    hint: '`sudo cloud-init status --long` says what failed',
+  }
+}

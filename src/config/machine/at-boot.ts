@@ -1,0 +1,96 @@
+/**
+ * Turns /oem/90_custom.yaml into the files that netplan and cloud-init read. They never see the file itself, so the token
+ * cannot get into their caches and logs. config/debian/files/usr/lib/muster/cloud-config runs this at each boot.
+ */
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { stringify } from 'yaml'
+import { writeDurablySync } from '../../host/base/files/durable-file.ts'
+import type { ConfigFault } from '../config-error.ts'
+import { readConfigFile } from '../config-files.ts'
+import { ConfigDocument } from '../document.ts'
+import { type MachineConfig, type MachinePart, readMachineConfig } from './machine-config.ts'
+import { cloudInitOf, type NetworkCard, nameOf, netplanOf, type UserIds } from './one-machine.ts'
+
+const CLOUD_CONFIG = 'oem/90_custom.yaml'
+/** What lets people in. The script brings it from the recovery partition, and takes it back there. */
+const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
+const LOGIN_KEYS = ['users', 'ssh_authorized_keys', 'ssh_pwauth', 'network', 'timezone', 'ntp']
+const NETPLAN = 'run/netplan/50-cloud-config.yaml'
+const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
+const KEPT_NAME = 'usr/local/etc/hostname'
+
+export interface Machine {
+  readonly root: string
+  readonly cards: readonly NetworkCard[]
+  /** muster has run here, so a cluster may know the machine by its name. */
+  isKnown(): boolean
+}
+
+/** @returns the faults of the file; all that has none is applied */
+export function applyCloudConfig(machine: Machine): readonly ConfigFault[] {
+  const { root } = machine
+  const faults: ConfigFault[] = []
+  const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
+  const { config, written } = readBoth(root, faults)
+  write(join(root, LOGIN_COPY), loginPart(written))
+  writeNetwork(machine, config)
+  // In recovery no files are written and no commands run: they may be what broke the machine.
+  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, userIds(root)))
+  if (!isRecovery) rename(machine, config)
+  return faults
+}
+
+/** For a card that appears after the boot. */
+export const applyNetwork = (machine: Machine): void =>
+  writeNetwork(machine, readBoth(machine.root, []).config)
+
+/** A slip in the file must not lock people out: what it then lacks stays as in the last boot. */
+function readBoth(root: string, faults: ConfigFault[]): MachinePart {
+  const now = read(join(root, CLOUD_CONFIG), faults)
+  if (faults.length === 0) return now
+  const last = read(join(root, LOGIN_COPY), [])
+  return { config: { ...last.config, ...now.config }, written: { ...last.written, ...now.written } }
+}
+
+function read(file: string, faults: ConfigFault[]): MachinePart {
+  const source = readConfigFile(file, false, faults)
+  const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
+  return document === null ? { config: {}, written: {} } : readMachineConfig(document, faults)
+}
+
+const loginPart = (all: object): MachineConfig =>
+  Object.fromEntries(Object.entries(all).filter(([key]) => LOGIN_KEYS.includes(key)))
+
+function writeNetwork({ root, cards }: Machine, { network = {} }: MachineConfig): void {
+  const netplan = netplanOf(network, cards)
+  if (netplan === null) rmSync(join(root, NETPLAN), { force: true })
+  else write(join(root, NETPLAN), netplan)
+}
+
+/** Only root reads it: there are passwords in it. cloud-init reads YAML 1.1, where more words need quotes. */
+function write(path: string, content: object): void {
+  mkdirSync(dirname(path), { recursive: true })
+  const style = { version: '1.1', defaultStringType: 'QUOTE_DOUBLE', lineWidth: 0 } as const
+  writeDurablySync(path, stringify(content, { ...style, aliasDuplicateObjects: false }))
+}
+
+/** Replaces only the name that the initrd made up, and not one that a person chose. */
+function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void {
+  const id = readFileSync(join(root, 'etc/machine-id'), 'utf8')
+  const name = nameOf(config, id, cards)
+  const isMadeUp = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
+  if (name === null || !isMadeUp || isKnown()) return
+  for (const file of [KEPT_NAME, 'etc/hostname']) writeDurablySync(join(root, file), `${name}\n`, 0o644)
+}
+
+function userIds(root: string): UserIds {
+  const accounts = readFileSync(join(root, 'etc/passwd'), 'utf8').trim().split('\n')
+  const homes = readdirSync(join(root, 'home'), { withFileTypes: true }).filter((entry) =>
+    entry.isDirectory(),
+  )
+  return {
+    system: new Map(accounts.map((line) => line.split(':')).map(([name = '', , id]) => [name, Number(id)])),
+    homes: new Map(homes.map(({ name }) => [name, statSync(join(root, 'home', name)).uid])),
+  }
+}

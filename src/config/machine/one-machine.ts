@@ -1,0 +1,106 @@
+/** What a cloud-config for all machines means for one of them: its name, and what netplan and cloud-init get. */
+import { type Account, type MachineConfig, passwordOf } from './machine-config.ts'
+import { entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
+
+export interface NetworkCard {
+  readonly name: string
+  /** The one that it was made with, also inside a bond. */
+  readonly address: string
+}
+
+/** Null if the file gives this machine no name. Kubernetes takes two nodes of the same name for one. */
+export function nameOf(
+  { hostname }: MachineConfig,
+  machineId: string,
+  cards: readonly NetworkCard[],
+): string | null {
+  if (typeof hostname === 'string') return `${hostname}-${machineId.slice(0, 4)}`
+  const found = Object.entries(hostname ?? {}).find(([card]) => cards.some(({ address }) => address === card))
+  return found?.[1] ?? null
+}
+
+/**
+ * As in 80-dhcp.network: k3s does not start without a default route. Any other one wins over this. The metric is the
+ * highest that netplan takes.
+ */
+const LAST_ROUTE = { to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 }
+
+/**
+ * Only the entries for this machine's cards, or null if there are none. netplan would also make the bonds and bridges of
+ * other machines, and give them those machines' addresses.
+ */
+export function netplanOf(network: Network, cards: readonly NetworkCard[]): object | null {
+  const entries = entriesOf(network)
+  const here = namesOn(
+    entries,
+    cards.map(({ address }) => address),
+  )
+  // netplan finds a Wi-Fi card only by its name.
+  const cardName = ({ section, card }: NetworkEntry): string | undefined =>
+    section === 'wifis' ? cards.find(({ address }) => address === card)?.name : undefined
+  const names = new Map(
+    entries.filter(({ name }) => here.has(name)).map((entry) => [entry.name, cardName(entry) ?? entry.name]),
+  )
+  const sections: Record<string, Record<string, object>> = {}
+  for (const { section, name, settings, lower } of entries) {
+    const called = names.get(name)
+    if (called === undefined) continue
+    const { addresses = [], dhcp4 = false, routes = [] } = settings
+    const below = lower.flatMap((each) => names.get(each) ?? [])
+    const parameters = network.bonds?.[name]?.parameters
+    sections[section] = {
+      ...sections[section],
+      [called]: {
+        // Without an answer from DHCP the machine chooses an address itself.
+        ...(dhcp4 && addresses.length === 0 && { 'link-local': ['ipv4', 'ipv6'] }),
+        ...settings,
+        ...((dhcp4 || addresses.some((each) => !each.includes(':'))) && { routes: [...routes, LAST_ROUTE] }),
+        ...(section === 'wifis' && { match: undefined }),
+        ...(section === 'vlans' ? { link: below[0] } : below.length > 0 && { interfaces: below }),
+        ...(parameters?.primary !== undefined && {
+          parameters: { ...parameters, primary: names.get(parameters.primary) },
+        }),
+      },
+    }
+  }
+  return names.size === 0 ? null : { network: { version: 2, ...sections } }
+}
+
+export interface UserIds {
+  /** The accounts that the system has by itself. */
+  readonly system: ReadonlyMap<string, number>
+  /** The owners of the directories in /home. */
+  readonly homes: ReadonlyMap<string, number>
+}
+
+const FIRST_USER_ID = 1_000
+
+export function cloudInitOf(config: MachineConfig, ids: UserIds): object {
+  const { hostname, network, users = [], ...rest } = config
+  // /etc/passwd is new at each boot and /home is not. So an account gets the ID of its files, and never that of another's.
+  const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
+  const idOf = ({ name, uid, system }: Account): number | undefined => {
+    if (uid !== undefined || system === true || ids.system.has(name)) return uid
+    const owner = ids.homes.get(name) ?? 0
+    if (owner >= FIRST_USER_ID && ![...ids.system.values()].includes(owner)) return owner
+    let free = FIRST_USER_ID
+    while (taken.has(free)) free += 1
+    taken.add(free)
+    return free
+  }
+  return { ...rest, users: users.map((user) => ({ ...accountOf(user), uid: idOf(user) })) }
+}
+
+/** A password works as in Kairos. By itself cloud-init would lock it, and take `passwd` only as a hash. */
+function accountOf(account: Account): object {
+  const { passwd, sudo, groups, ...rest } = account
+  const kind = /^\$\S+\$\S+$/.test(passwd ?? '') ? 'hashed_passwd' : 'plain_text_passwd'
+  return {
+    shell: '/bin/bash',
+    lock_passwd: !passwordOf(account),
+    [kind]: passwd,
+    ...rest,
+    groups: groups?.join(','),
+    sudo: sudo?.filter((rule) => rule !== 'false'),
+  }
+}
