@@ -55,7 +55,7 @@ async function build(file: string, options: DiskOptions, context: Context): Prom
   const disk = { ...read, others: read.others.filter((key) => !RECIPE_KEYS.includes(key)) }
   const { config } = disk
   const recipe = readSystemRecipe(file)
-  const faults: ConfigFault[] = []
+  const faults: ConfigFault[] = [...disk.machineFaults]
   const releases = readReleaseSource(env, faults)
   if (faults.length > 0) throw new ConfigError(faults)
   const run = new DiskRun(disk, options, context)
@@ -67,7 +67,7 @@ async function build(file: string, options: DiskOptions, context: Context): Prom
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })
   const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
-  if (admitted === null) run.warn(lockedOut(config, disk.others.includes('users')))
+  if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
   for (const remark of admitted?.remarks ?? []) run.warn(remark)
 
   const proxies = config.origin.proxies.reveal()

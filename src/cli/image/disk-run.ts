@@ -1,6 +1,7 @@
 /** What `muster image build` and `make` share: their options, making the disk, and what they say about it. */
 import { basename, dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
+import { locationText } from '../../config/config-error.ts'
 import type { readDiskConfig } from '../../config/disk-config.ts'
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/system-recipe.ts'
@@ -101,7 +102,15 @@ export class DiskRun {
         for (const path of manifests) found.set(path, await read(path, MANIFEST_BYTES_MAX + 1))
         for (const { message, hint } of checkManifests(found)) this.warn(`${message}; ${hint}`)
       },
-      wanted: { program: programOf(config), blocks, others, files },
+      wanted: {
+        program: programOf(config),
+        blocks,
+        others,
+        machineFaults: this.#disk.machineFaults.map(
+          (fault) => `${locationText(fault)}: ${fault.message}; ${fault.hint}`,
+        ),
+        files,
+      },
       slotBytes: this.#slotBytes,
       registries: config.os.registries,
       env: config.origin.proxies.reveal(),

@@ -38,6 +38,8 @@ export function addImageMake(image: Command, context: Context): void {
 async function make(system: string, file: string, options: DiskOptions, context: Context): Promise<void> {
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
   const run = new DiskRun(disk, options, context)
-  run.warn(lockedOut(disk.config, disk.others.includes('users')))
+  // Kairos takes accounts in forms that muster's own Debian does not, such as keys from GitHub.
+  const mayHaveLogin = disk.machineFaults.some(({ key }) => key?.startsWith('users'))
+  run.warn(lockedOut(disk.config, disk.hasLogin || mayHaveLogin))
   await run.toItsEnd(() => run.makeDisk(system, { text: disk.text, arch: run.arch, replaces: false }))
 }

@@ -22,6 +22,8 @@ export interface ScreenFacts {
 
 /** The smallest screen has 80 columns and 25 rows. A line that fills its row would be followed by an empty one. */
 const WIDTH = 79
+/** The rest is for the prompt. */
+const ROWS = 22
 const LINKS_MAX = 4
 /** For a message, and again for its hint. */
 const LINES_MAX = 4
@@ -39,10 +41,12 @@ export function screenText(given: ScreenFacts, now: Date): string {
     musterLines(muster, now, terminal),
     cloudConfig === null ? [] : explained(terminal.warn('cloud-config:'), cloudConfig),
   ]
-  const text = blocks
+  const all = blocks
     .filter((lines) => lines.length > 0)
-    .map((lines) => lines.map((line) => truncated(line, WIDTH)).join('\n'))
-    .join('\n\n')
+    .flatMap((lines) => ['', ...lines])
+    .slice(1)
+  const lines = all.length <= ROWS ? all : all.filter((line) => line !== '').slice(0, ROWS)
+  const text = lines.map((line) => truncated(line, WIDTH)).join('\n')
   return `${text.replaceAll('…', '~').replaceAll('\\', '\\\\')}\n\n`
 }
 

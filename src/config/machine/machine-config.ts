@@ -6,6 +6,7 @@ import type { ConfigDocument } from '../document.ts'
 import { KAIROS_BLOCKS } from '../kairos.ts'
 import { musterKeys } from '../schema.ts'
 import { holdsToken } from '../secrecy.ts'
+import { RECIPE_KEYS } from '../system-recipe.ts'
 import { networkSchema } from './network.ts'
 import {
   between,
@@ -150,8 +151,6 @@ const KEYS = {
   runcmd: commands,
   network: networkSchema,
 }
-/** `muster image build` reads these. */
-const OF_THE_BUILD = ['packages', 'image']
 const machineSchema = z.object(KEYS).partial()
 
 export type MachineConfig = z.output<typeof machineSchema>
@@ -165,13 +164,13 @@ export interface MachinePart {
 /** A key with a fault anywhere below it is left out as a whole: half a list of commands may do harm. */
 export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): MachinePart {
   const top = [...new Set(document.topKeys())]
-  const known = [...Object.keys(KEYS), ...OF_THE_BUILD, 'muster', ...KAIROS_BLOCKS]
+  const known = [...Object.keys(KEYS), ...RECIPE_KEYS, 'muster', ...KAIROS_BLOCKS]
   const unknown = top.filter((key) => !known.includes(key))
   const meant = [
     ...Object.keys(KEYS),
-    ...OF_THE_BUILD,
+    ...RECIPE_KEYS,
     'muster',
-    ...musterKeys().map((key) => `muster.${key}`),
+    ...musterKeys().flatMap((key) => (unknown.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [])),
   ]
   faults.push(...unknownKeys(unknown, meant, [], document))
   const written = Object.fromEntries(

@@ -223,7 +223,7 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
 function checkGateways({ section, name, settings }: NetworkEntry, refuse: Refuse): void {
   const { addresses = [], routes = [], gateway4, dhcp4 } = settings
   if (dhcp4 === true) return
-  const ranges = addresses.filter(ipaddr.IPv4.isValidCIDR).map((each) => ipaddr.IPv4.parseCIDR(each))
+  const ranges = addresses.filter((each) => !each.includes(':')).map((each) => ipaddr.IPv4.parseCIDR(each))
   const check = (gateway: string | undefined, ...path: readonly PropertyKey[]): void => {
     if (gateway === undefined || isIP(gateway) !== 4) return
     if (ranges.some((range) => ipaddr.IPv4.parse(gateway).match(range))) return

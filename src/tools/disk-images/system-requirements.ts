@@ -16,6 +16,8 @@ export interface SystemRequirements {
   readonly blocks: CloudConfig
   /** Blocks for other programs, such as `users`. */
   readonly others: readonly string[]
+  /** What muster's own Debian would leave out of these blocks, and why. */
+  readonly machineFaults: readonly string[]
   readonly files: readonly string[]
 }
 
@@ -34,7 +36,7 @@ const OWN = {
 /** @param arch the machines', in Node's names @returns remarks */
 export async function refuseUnfitSystem(
   image: string,
-  { program, blocks, others, files }: SystemRequirements,
+  { program, blocks, others, machineFaults, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
@@ -83,6 +85,14 @@ export async function refuseUnfitSystem(
       `all machines would have the iSCSI name in ${INITIATOR}: remove that file when you build the image`,
     )
   if (others.length === 0 || isKairos) return remarks
+  if (await has('/usr/lib/muster/cloud-config')) {
+    const unread = others.filter((key) => key === 'packages' || key === 'image')
+    return [
+      ...remarks,
+      ...machineFaults,
+      ...unread.map((key) => `only \`muster image build\` reads \`${key}:\``),
+    ]
+  }
   const how = (await has('/usr/bin/cloud-init'))
     ? 'its cloud-init does not read /oem; put them into /var/lib/cloud/seed/nocloud of the image'
     : 'build accounts and settings into the image'

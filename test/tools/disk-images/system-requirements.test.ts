@@ -9,7 +9,7 @@ import {
   type SystemRequirements,
 } from '../../../src/tools/disk-images/system-requirements.ts'
 
-const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], files: [] }
+const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], machineFaults: [], files: [] }
 const K3S: SystemRequirements = { ...NOTHING, program: { name: 'k3s', path: null } }
 const HOOK = 'etc/initramfs-tools/scripts/slots'
 const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'

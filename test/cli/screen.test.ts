@@ -1,0 +1,94 @@
+import { stripVTControlCharacters } from 'node:util'
+import { describe, expect, it } from 'vitest'
+import type { Link } from '../../src/cli/network-cards.ts'
+import { complaintIn } from '../../src/cli/screen/screen.ts'
+import { type ScreenFacts, screenText } from '../../src/cli/screen/screen-text.ts'
+import type { StatusProblem } from '../../src/core/status/status.ts'
+import { TOKEN } from '../config/config-files.ts'
+import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
+import { NOW, run } from './run.ts'
+
+const card = (name: string, ips: readonly string[], more: Partial<Link> = {}): Link => ({
+  ...{ name, address: '52:54:00:00:00:01', kind: null, isConnected: true, ips },
+  ...more,
+})
+const FACTS: ScreenFacts = {
+  name: 'rack-1',
+  links: [card('enp3s0', ['192.0.2.11/24'])],
+  muster: { kind: 'running', status: formingStatus() },
+  cloudConfig: null,
+}
+const shown = (more: Partial<ScreenFacts>): string =>
+  stripVTControlCharacters(screenText({ ...FACTS, ...more }, NOW))
+
+function withProblems(...given: readonly Partial<StatusProblem>[]): Partial<ScreenFacts> {
+  const usual = { code: 'network.no-interface', severity: 'error', message: '', hint: '' } as const
+  const problems = given.map((each) => ({ ...usual, since: NOW.toISOString(), ...each }))
+  return { muster: { kind: 'running', status: { ...readyStatus(), problems } } }
+}
+
+describe('the machine’s screen', () => {
+  it('shows the name, the cards, and what the cluster waits for', () => {
+    const links = [
+      card('enp4s0', [], { isConnected: false }),
+      card('enp3s0', ['169.254.7.7/16']),
+      card('cni0', ['10.42.0.1/24'], { kind: 'bridge' }),
+      card('veth1', [], { kind: 'veth' }),
+    ]
+    expect(`\n${shown({ links })}`).toMatchInlineSnapshot(`
+      "
+      rack-1   2026-01-02 03:05 UTC
+      enp3s0  52:54:00:00:00:01  169.254.7.7/16 (no answer from DHCP)
+      enp4s0  52:54:00:00:00:01  not connected
+
+      shop-12: founding, 2 of 3 machines in sight
+      this machine rack-1 is taking part in the founding
+      its ID is 12D3KooWAlpha
+      waiting for 1 more machine: 2 of 3 are here, for 40 s
+
+      "
+    `)
+  })
+
+  it('shows the worst problem with its hint, and counts the others', () => {
+    const text = shown(
+      withProblems({ severity: 'warning', message: 'slight' }, { message: 'grave', hint: 'mend it' }),
+    )
+    expect(text).toMatch(/error: grave.*\n {2}hint: mend it\nand 1 more/)
+    expect(text).not.toContain('slight')
+  })
+
+  it('shows no secret, and lets no text give commands to the terminal or to agetty', () => {
+    const message = `\x1b]0;x\x07\x1b[2J\x9b2J \\e[2J \\S{X} ${TOKEN} password=hunter2 https://a:hunter3@b`
+    const text = screenText({ ...FACTS, ...withProblems({ message }) }, NOW)
+    expect(text).not.toMatch(/hunter|muster1/)
+    expect(text.replace(/\p{Cc}\[\d+m|\n|\\\\/gu, '')).not.toMatch(/[\p{Cc}\\]/u)
+  })
+
+  it('fits 80 columns and 25 rows with the prompt, however much there is to say', () => {
+    const long = { message: 'word '.repeat(300), hint: 'x'.repeat(300).concat(' word'.repeat(300)) }
+    const status = { ...formingStatus(), waitingFor: [long.message] }
+    const usual = { code: 'network.no-interface', severity: 'error', since: NOW.toISOString() } as const
+    const problems = [1, 2].map(() => ({ ...usual, ...long }))
+    const links = Array.from({ length: 9 }, (_, i) => card(`eth${i}`, Array(9).fill('2001:db8::1/64')))
+    const lines = shown({
+      links,
+      muster: { kind: 'running', status: { ...status, problems } },
+      cloudConfig: long,
+    })
+    expect(lines.split('\n').length).toBeLessThanOrEqual(24)
+    expect(lines).not.toMatch(/.{80}/)
+  })
+
+  it('says why muster does not start, in the words with which it ended', async () => {
+    const { stderr } = await run(['config', 'check', '/nowhere/muster.yaml'])
+    const why = complaintIn(`muster: an older error\n{"level":"info"}\n${stderr}muster: a second one\n`)
+    expect(why).toEqual({
+      message: '/nowhere/muster.yaml: does not exist',
+      hint: expect.stringContaining('name'),
+    })
+    expect(shown({ muster: { kind: 'away', why: why ?? { message: '', hint: '' } } })).toContain(
+      'muster is not running: /nowhere/muster.yaml: does not exist\n  hint: correct the name',
+    )
+  })
+})

@@ -1,0 +1,166 @@
+import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { parse } from 'yaml'
+import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
+import { cloudInitOf } from '../../../src/config/machine/one-machine.ts'
+import { type Files, makeFiles, TOKEN } from '../config-files.ts'
+import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
+
+const NETPLAN = 'run/netplan/50-cloud-config.yaml'
+const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
+const COPY = 'run/muster-cloud-config/cloud-config.yaml'
+
+let files: Files
+beforeEach(() => {
+  files = makeFiles()
+  files.write('etc/machine-id', '3f2a0000000000000000000000000000\n')
+  for (const name of ['etc/hostname', 'usr/local/etc/hostname']) files.write(name, 'node-3f2a\n')
+  files.write('etc/passwd', 'root:x:0:0::/root:/bin/sh\n')
+  mkdirSync(files.path('home'))
+})
+afterEach(() => files.remove())
+
+function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = false) {
+  if (text === null) rmSync(files.path('oem'), { recursive: true, force: true })
+  else files.write('oem/90_custom.yaml', text)
+  return applyCloudConfig({
+    root: files.directory,
+    cards: [{ name: 'wlp2s0', address }],
+    isKnown: () => isKnown,
+  })
+}
+const textOf = (name: string): string => readFileSync(files.path(name), 'utf8')
+const written = (name: string) => parse(textOf(name), { version: '1.1' })
+
+describe('the network of a machine', () => {
+  it('is its own entry, with a last default route for k3s', () => {
+    expect(boot(THREE_MACHINES)).toEqual([])
+    expect(written(NETPLAN).network.ethernets).toEqual({
+      two: {
+        match: { macaddress: '52:54:00:00:00:02' },
+        addresses: ['192.0.2.12/24'],
+        nameservers: { addresses: ['192.0.2.1'] },
+        routes: [
+          { to: 'default', via: '192.0.2.1' },
+          expect.objectContaining({ to: '0.0.0.0/0', scope: 'link' }),
+        ],
+      },
+    })
+  })
+
+  it('has a bond and the VLAN on it, also when one of the bond’s cards is broken', () => {
+    boot(BOND_AND_WIFI, '52:54:00:00:01:01')
+    const { network } = written(NETPLAN)
+    expect(Object.keys(network)).toEqual(['version', 'ethernets', 'bonds', 'vlans'])
+    expect(network).toMatchObject({
+      bonds: { bond1: { interfaces: ['one-b'] } },
+      vlans: { shop1: { link: 'bond1' } },
+    })
+  })
+
+  it('has nothing of another machine’s bond, and names its Wi-Fi card as netplan needs it', () => {
+    boot(BOND_AND_WIFI)
+    const wlp2s0 = {
+      'access-points': { Shop: { password: 'correct horse' } },
+      dhcp4: true,
+      'link-local': ['ipv4', 'ipv6'],
+      routes: expect.anything(),
+    }
+    expect(written(NETPLAN).network).toEqual({ version: 2, wifis: { wlp2s0 } })
+  })
+
+  it('is left to DHCP if no entry matches', () => {
+    boot(BOND_AND_WIFI, '52:54:00:00:00:09')
+    expect(() => textOf(NETPLAN)).toThrow('ENOENT')
+  })
+})
+
+describe('the name of a machine', () => {
+  it.each([
+    ['hostname: shop', 'shop-3f2a'],
+    ['hostname: shop-{{ trunc 4 .MachineID }}', 'shop-3f2a'],
+    ['hostname: {52:54:00:00:00:02: till}', 'till'],
+    ['hostname: {52:54:00:00:00:01: till}', 'node-3f2a'],
+  ])('is, with %j, %s', (text, name) => {
+    boot(`${HEAD}${text}`)
+    expect([textOf('etc/hostname'), textOf('usr/local/etc/hostname')]).toEqual([`${name}\n`, `${name}\n`])
+  })
+
+  it('stays once muster has run, as on a machine whose former system ignored `hostname`', () => {
+    boot(`${HEAD}hostname: shop`, undefined, true)
+    expect(textOf('etc/hostname')).toBe('node-3f2a\n')
+  })
+
+  it('stays if a person chose it', () => {
+    files.write('etc/hostname', 'cellar\n')
+    boot(`${HEAD}hostname: shop`)
+    expect(textOf('etc/hostname')).toBe('cellar\n')
+  })
+})
+
+describe('what cloud-init gets', () => {
+  it('has no token, and only root can read it', () => {
+    boot(THREE_MACHINES)
+    for (const name of [NETPLAN, CLOUD_INIT, COPY]) {
+      expect(textOf(name)).not.toContain(TOKEN)
+      expect(statSync(files.path(name)).mode & 0o777).toBe(0o600)
+    }
+  })
+
+  it('has values as they were written', () => {
+    boot(
+      `${HEAD}write_files: [{path: /etc/a, permissions: 0640, content: 1.10, append: no}]\nruncmd: [[echo, no, 007]]`,
+    )
+    expect(written(CLOUD_INIT)).toMatchObject({
+      write_files: [{ permissions: '0640', content: '1.10', append: false }],
+      runcmd: [['echo', 'no', '007']],
+    })
+  })
+
+  it('has passwords that work, as in Kairos', () => {
+    boot(`${HEAD}users: [{name: a, passwd: open}, {name: b, passwd: $6$salt$hash}, c]`)
+    expect(written(CLOUD_INIT).users).toMatchObject([
+      { plain_text_passwd: 'open', lock_passwd: false },
+      { hashed_passwd: '$6$salt$hash', lock_passwd: false },
+      { name: 'c', lock_passwd: true },
+    ])
+  })
+
+  it('gives an account the ID of its home, and a new one not that of somebody who left', () => {
+    const ids = {
+      system: new Map([['root', 0]]),
+      homes: new Map(Object.entries({ anna: 1_000, bob: 1_001 })),
+    }
+    expect(cloudInitOf({ users: [{ name: 'carl' }, { name: 'bob' }, { name: 'root' }] }, ids)).toMatchObject({
+      users: [{ uid: 1_002 }, { uid: 1_001 }, { uid: undefined }],
+    })
+  })
+})
+
+describe('people still get in', () => {
+  const anna = [{ name: 'anna', ssh_authorized_keys: [SSH_KEY] }]
+
+  it.each([
+    ['is no YAML any more', `${THREE_MACHINES}  [`],
+    ['has mistakes in these keys', THREE_MACHINES.replace('users:', 'user:').replace('.12/24', '.12')],
+    ['is lost', null],
+  ])('when the file %s', (_, text) => {
+    boot(THREE_MACHINES)
+    for (const _twice of [1, 2]) expect(boot(text)).not.toEqual([])
+    expect(written(CLOUD_INIT).users).toMatchObject(anna)
+    expect(written(NETPLAN).network.ethernets.two.addresses).toEqual(['192.0.2.12/24'])
+  })
+
+  it('but not after their account was taken out', () => {
+    boot(THREE_MACHINES)
+    boot(HEAD)
+    expect([written(CLOUD_INIT), written(COPY)]).toEqual([{ users: [] }, {}])
+  })
+
+  it('in recovery, where no command runs', () => {
+    files.write('run/cos/recovery_mode', '1')
+    boot(`${THREE_MACHINES}runcmd: [reboot]`)
+    expect(written(CLOUD_INIT).users).toMatchObject(anna)
+    expect(written(CLOUD_INIT)).not.toHaveProperty('runcmd')
+  })
+})

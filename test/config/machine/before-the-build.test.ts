@@ -1,0 +1,96 @@
+import { afterAll, describe, expect, it } from 'vitest'
+import { readDiskConfig } from '../../../src/config/disk-config.ts'
+import { makeFiles, TOKEN } from '../config-files.ts'
+import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
+
+const files = makeFiles()
+afterAll(() => files.remove())
+
+const read = (text: string | Uint8Array, isAlone = false) =>
+  readDiskConfig(files.write('shop.yaml', text), isAlone, {})
+const faults = (text: string): string[] =>
+  read(text).machineFaults.map(({ line, key, message, hint }) => `${line}: ${key}: ${message}; ${hint}`)
+const card = (more: string): string =>
+  `network: {ethernets: {a: {match: {macaddress: 52:54:00:00:00:01}, ${more}}}}`
+
+describe('the machine’s part of a cloud-config', () => {
+  it('has no fault in the manual’s examples, also as Windows saves them', () => {
+    expect(faults(THREE_MACHINES)).toEqual([])
+    expect(faults(BOND_AND_WIFI)).toEqual([])
+    const saved = Buffer.from(`\ufeff${THREE_MACHINES.replaceAll('\n', '\r\n')}`, 'utf16le')
+    expect(read(saved)).toMatchObject({ machineFaults: [], hasLogin: true })
+  })
+
+  it.each([
+    ['timzone: UTC', '3: timzone: nothing reads this key; did you mean timezone?'],
+    ['address: 192.0.2.10', '3: address: nothing reads this key; did you mean muster.address?'],
+    [
+      'users:\n- name: anna\n  ssh_authorised_keys: []',
+      '5: users.0.ssh_authorised_keys: nothing reads this key; did you mean ssh_authorized_keys?',
+    ],
+    [
+      'network:\n  ethernets:\n    a:\n      adresses: []',
+      '6: network.ethernets.a.adresses: nothing reads this key; did you mean addresses?',
+    ],
+  ])('names the key that nothing reads in %j, with its line and the nearest one', (text, fault) => {
+    expect(faults(`${HEAD}${text}`)).toEqual([fault])
+  })
+
+  it.each([
+    ['stages: {}', 'stages: nothing reads this key; known keys here: users,'],
+    ['users: [default]', 'users.0: names the default account'],
+    ['users: {anna: {}}', 'users: must be a list'],
+    ['users: [{groups: [admin]}]', 'users.0.name: is missing'],
+    ['users: [{name: anna, sudo: true}]', 'is not a rule for sudo'],
+    ['ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],
+    ['hostname: Shop.example', 'hostname: cannot be the name of a machine'],
+    ['hostname: {52-54-00-00-00-01: a}', 'hostname.52-54-00-00-00-01: is not the address of a network card'],
+    ['hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}', 'has the same name as another card'],
+    ['timezone: Europe/Berln', 'is not a time zone'],
+    ['timezone: Europe/berlin', 'is not a time zone'],
+    ['write_files: [{path: /etc/../usr/bin/x}]', 'is not where a machine can write'],
+    [
+      `write_files: [{path: /etc/x, content: ${TOKEN}}]`,
+      'has the token in a file that every account can read',
+    ],
+    ['runcmd:\n- echo a: b', '4: runcmd.0: is not a command'],
+    ['network: {version: 1}', 'network.version: is none of the known values; write 2'],
+    ['network: {tunnels: {}}', 'network.tunnels: nothing reads this key'],
+    [card('addresses: [192.0.2.11]'), 'is not an address with the length of its network'],
+    [card('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
+    [card('dhcp4: ja'), 'is neither true nor false'],
+    [card('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is in none of the networks'],
+    ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
+    ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
+    ['network: {ethernets: {a: {}}, vlans: {v: {id: 5000, link: a}}}', 'is not a number from 0 to 4094'],
+    ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
+    [
+      'network: {wifis: {w: {access-points: {Shop: {password: short}}}}}',
+      'cannot be the password of a Wi-Fi',
+    ],
+  ])('finds the mistake in %j', (text, fault) => {
+    expect(faults(`${HEAD}${text}`)).toEqual([expect.stringContaining(fault)])
+  })
+
+  it.each([
+    ['192.0.2.12/24', '192.0.2.11/24', 'is also the address of one'],
+    ['192.0.2.12/24', '192.0.2.10/24', 'is also the address of the servers'],
+    ['{macaddress: "52:54:00:00:00:02"}', '{macaddress: "52:54:00:00:00:01"}', 'is also the card of one'],
+  ])('finds an entry that was copied and has, for %s, %s', (right, wrong, fault) => {
+    expect(faults(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(fault)])
+  })
+
+  it('needs no card’s address for the only machine', () => {
+    const text = `${HEAD}network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}`
+    expect(read(text, true).machineFaults).toEqual([])
+  })
+
+  it.each([
+    ['users: [anna]', false],
+    ['users: [{name: anna, passwd: x, lock_passwd: yes}]', false],
+    ['users: [{name: anna, passwd: x}]', true],
+    [`ssh_authorized_keys: [${SSH_KEY}]`, true],
+  ])('knows whether %j lets somebody in', (text, hasLogin) => {
+    expect(read(`${HEAD}${text}`)).toMatchObject({ machineFaults: [], hasLogin })
+  })
+})
