@@ -190,7 +190,12 @@ export async function makeDisk(
     persistent: 320 + image * images.length,
   }
   const disk = join(work, 'disk.img')
-  await writeDiskImage(disk, { trees, sizes, arch: 'x64', work })
+  await writeDiskImage(disk, {
+    trees,
+    sizes,
+    programs: { arch: 'x64', signed: null, modules: new Map() },
+    work,
+  })
   return disk
 }
 

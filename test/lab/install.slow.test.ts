@@ -65,7 +65,7 @@ it(
     await using serving = serve('--dhcp')
     await serving.until(IS_SERVING)
     for (const [i, host] of hosts.entries()) {
-      const [kind, file] = i === 0 ? ([7, 'uefi.efi'] as const) : ([0, 'bios.0'] as const)
+      const [kind, file] = i === 0 ? ([7, 'unsigned.efi'] as const) : ([0, 'bios.0'] as const)
       expect(await askAsFirmware(host, kind)).toBe(`${file} from ${LAPTOP}`)
       const loaded = await host.exec(['busybox', 'tftp', '-g', '-l', '/dev/null', '-r', file, LAPTOP])
       expect(loaded.exitCode, loaded.stderr).toBe(0)

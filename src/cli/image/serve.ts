@@ -11,6 +11,7 @@ import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 interface Options {
   readonly interface?: string
   readonly dhcp?: true
+  readonly unsigned?: true
   readonly json?: true
   readonly wipe: readonly string[]
 }
@@ -49,6 +50,7 @@ export function addImageServe(image: Command, context: Context): void {
     )
     .option('--interface <name>', 'the network interface to the machines (default: the only one)')
     .option('--dhcp', 'also act as DHCP server, on a switch without one')
+    .option('--unsigned', 'offer a GRUB that needs Secure Boot off, for networks where the signed one hangs')
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
     .option('--json', 'print one JSON document for each change')
     .addHelpText('after', HELP)
@@ -70,6 +72,7 @@ async function serve(path: string, options: Options, context: Context): Promise<
   await serveImage(resolve(path), {
     card: options.interface ?? null,
     isDhcp: options.dhcp === true,
+    isUnsigned: options.unsigned === true,
     wipe: options.wipe,
     signal,
     readCluster: (cloudConfig) => clusterIn(cloudConfig, remark),

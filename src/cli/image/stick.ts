@@ -14,7 +14,7 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-Boot a machine from the stick: with UEFI, without Secure Boot, or with a BIOS. It copies the system onto the machine's disk,
+Boot a machine from the stick: with UEFI, where Secure Boot can stay on, or with a BIOS. It copies the system onto the machine's disk,
 and boots that. The stick may stay in, and installs any number of machines.
 
 Only machines with blank disks are installed without asking. Each other one shows on its own screen what is on its disk, and

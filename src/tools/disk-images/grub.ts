@@ -1,88 +1,108 @@
-/** Installs GRUB on a disk image. */
+/** Installs GRUB on a disk image: the signed one behind its shim where the system has them, else one made here. */
 import { readFileSync } from 'node:fs'
-import { open, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { ARCHITECTURES, type Architecture, BIOS, type BootPrograms } from './boot-programs.ts'
 import { GRUB_MODULES, runDiskTool } from './tools.ts'
 
+/** Debian's signed GRUB has these too, and can load no others. */
 const MODULES =
   'part_gpt ext2 normal configfile search search_label loopback linux gzio loadenv test echo boot reboot sleep squash4 minicmd serial terminal'
+/** Not for UEFI, whose own console includes the serial port: every line would come twice. */
+const SERIAL = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
-interface Platform {
-  readonly name: string
+export interface Grub {
+  /** Its first commands, which lead to its configuration. Upgrades can change all else. */
+  readonly early: string
+  /** Besides the usual ones. */
   readonly modules: string
-  /** UEFI boots this from an unknown disk (section 3.5.1.1); null for BIOS. */
-  readonly file: string | null
 }
-const BIOS: Platform = { name: 'i386-pc', modules: 'biosdisk', file: null }
-
-export const PLATFORMS: Readonly<Record<string, readonly Platform[]>> = {
-  x64: [BIOS, { name: 'x86_64-efi', modules: 'all_video', file: 'BOOTX64.EFI' }],
-  arm64: [{ name: 'arm64-efi', modules: 'all_video', file: 'BOOTAA64.EFI' }],
-}
-
-/** Built into GRUB's program; upgrades can change all else. */
-const EARLY = `serial --unit=0 --speed=115200
-terminal_output console serial
-search --no-floppy --set=root --label COS_STATE
-configfile /grub.cfg
-`
 
 export interface GrubLocations {
   /** First sector of the BIOS boot partition. */
   readonly core: number
   /** In bytes. */
-  readonly efi: { readonly at: number; readonly size: number }
+  readonly efi: { readonly at: number; readonly size: number; readonly label: string }
 }
 
-interface Grub {
-  readonly label: string
-  readonly early: string
-  readonly modules: string
-}
-const OF_MACHINES: Grub = { label: 'COS_GRUB', early: EARLY, modules: '' }
+/** UEFI boots this file in EFI/BOOT of a disk that it does not know (section 3.5.1.1). */
+export const uefiFileOf = (arch: Architecture): string =>
+  `BOOT${ARCHITECTURES[arch].suffix.toUpperCase()}.EFI`
 
 export async function installGrub(
   disk: string,
   work: string,
   { core, efi }: GrubLocations,
-  platforms: readonly Platform[],
-  grub = OF_MACHINES,
+  programs: BootPrograms,
+  grub: Grub,
 ): Promise<void> {
-  const early = join(work, 'early.cfg')
-  await writeFile(early, grub.early)
+  const made = await mkdtemp(join(work, 'grub-'))
+  await layUefiFiles(join(made, 'EFI'), programs, grub)
   const volume = ['-i', `${disk}@@${efi.at}`]
-  await runDiskTool('mformat', [
-    ...volume,
-    '-F',
-    '-T',
-    String(efi.size / 512),
-    '-h',
-    '255',
-    '-s',
-    '63',
-    '-v',
-    grub.label,
-    '::',
-  ])
-  await runDiskTool('mmd', [...volume, '::/EFI', '::/EFI/BOOT'])
-  for (const { name, modules, file } of platforms) {
-    const made = join(work, file ?? 'core.img')
-    const options = ['-O', name, '-o', made, '-c', early, '-p', '/grub']
-    await runDiskTool('grub-mkimage', [...options, ...modulesOf(modules, grub.modules)])
-    if (file === null) await installForBios(disk, made, core)
-    else await runDiskTool('mcopy', [...volume, made, `::/EFI/BOOT/${file}`])
-  }
+  const geometry = ['-T', String(efi.size / 512), '-h', '255', '-s', '63']
+  await runDiskTool('mformat', [...volume, '-F', ...geometry, '-v', efi.label, '::'])
+  await runDiskTool('mcopy', [...volume, '-s', join(made, 'EFI'), '::/'])
+  if (!ARCHITECTURES[programs.arch].hasBios) return
+  const program = join(made, 'core.img')
+  await makeGrub(program, BIOS, programs, grub)
+  await installForBios(disk, modulesFor(BIOS, programs), program, core)
 }
 
-export const modulesOf = (...more: readonly string[]): readonly string[] =>
-  [MODULES, ...more].join(' ').split(' ').filter(Boolean)
+async function layUefiFiles(folder: string, programs: BootPrograms, grub: Grub): Promise<void> {
+  const { arch, signed } = programs
+  const { uefi, suffix } = ARCHITECTURES[arch]
+  const boot = join(folder, 'BOOT')
+  await mkdir(boot, { recursive: true })
+  if (signed === null) return makeGrub(join(boot, uefiFileOf(arch)), uefi, programs, grub)
+  // shim looks for the other two beside itself, by these names.
+  await writeFile(join(boot, uefiFileOf(arch)), signed.shim)
+  await writeFile(join(boot, `grub${suffix}.efi`), signed.grub)
+  if (signed.mokManager !== null) await writeFile(join(boot, `mm${suffix}.efi`), signed.mokManager)
+  // A signed GRUB has its distribution's folder built in. If that is missing, it first searches all drives for the
+  // distribution's installer, and would boot one.
+  const vendor = /\0\/EFI\/([\w-]+)\0/.exec(signed.grub.toString('latin1'))?.[1] ?? 'BOOT'
+  await mkdir(join(folder, vendor), { recursive: true })
+  await writeFile(join(folder, vendor, 'grub.cfg'), grub.early)
+}
+
+/** Makes a GRUB that is not signed. @param format a platform, or `i386-pc-pxe` */
+export async function makeGrub(
+  path: string,
+  format: string,
+  programs: BootPrograms,
+  grub: Grub,
+): Promise<void> {
+  const platform = format.replace(/-pxe$/, '')
+  const config = `${path}.cfg`
+  await writeFile(config, `${platform === BIOS ? SERIAL : ''}${grub.early}`)
+  const modules = `${MODULES} ${platform === BIOS ? 'biosdisk' : 'all_video'} ${grub.modules}`
+    .trim()
+    .split(' ')
+  const options = [
+    '-O',
+    format,
+    '-d',
+    modulesFor(platform, programs),
+    '-o',
+    path,
+    '-c',
+    config,
+    '-p',
+    '/grub',
+  ]
+  await runDiskTool('grub-mkimage', [...options, ...modules])
+  await rm(config)
+}
+
+const modulesFor = (platform: string, { modules }: BootPrograms): string =>
+  modules.get(platform) ?? join(GRUB_MODULES, platform)
 
 /**
  * Does the work of grub-bios-setup, which wants root and a device: boot.img goes into the first sector,
  * core.img into its partition, and each names the next sector to load (grub: include/grub/i386/pc/boot.h).
  */
-async function installForBios(disk: string, core: string, sector: number): Promise<void> {
-  const first = readFileSync(join(GRUB_MODULES, BIOS.name, 'boot.img'))
+async function installForBios(disk: string, modules: string, core: string, sector: number): Promise<void> {
+  const first = readFileSync(join(modules, 'boot.img'))
   first.writeBigUInt64LE(BigInt(sector), KERNEL_SECTOR_AT)
   first.writeUInt16LE(NO_OPERATIONS, DRIVE_CHECK_AT)
   const rest = readFileSync(core)

@@ -13,8 +13,8 @@ import { headOf } from '../../host/os/images/inspect-image.ts'
 import { prepareImage } from '../../host/os/images/prepare-image.ts'
 import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
+import { ARCHITECTURES, bootProgramsOf, NEEDS_SECURE_BOOT_OFF } from './boot-programs.ts'
 import { DiskError } from './errors.ts'
-import { PLATFORMS } from './grub.ts'
 import { ANOTHER_PLACE, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
 import {
   diskBytes,
@@ -81,6 +81,8 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
+    const programs = await bootProgramsOf(image.path, work)
+    if (programs.signed === null) options.onRemark(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
     // For the recovery copy and the disk with both; and for a copy of somebody else's image.
     const isOurs = !source.startsWith('file:')
@@ -89,7 +91,7 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     const trees = await makePartitionTrees(work)
     await fill(trees, image, isOurs, options)
     const disk = join(work, 'disk.img')
-    await writeDiskImage(disk, { trees, sizes, arch, work, signal })
+    await writeDiskImage(disk, { trees, sizes, programs, work, signal })
     // Another run may have finished first.
     await refuseTaken(output)
     await moveDurably(disk, output)
@@ -108,18 +110,13 @@ export function needDiskTools(
   more: Readonly<Record<string, string>> = {},
   lacks: readonly Lack[] = [],
 ): void {
-  const platforms = PLATFORMS[arch]
-  if (platforms === undefined)
+  if (!Object.hasOwn(ARCHITECTURES, arch))
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `muster makes no disks for ${arch}`,
       'take a system for x86-64 or arm64',
     )
-  needTools(
-    platforms.map(({ name }) => name),
-    more,
-    lacks,
-  )
+  needTools([], more, lacks)
 }
 
 function refuseWithoutRoot(): void {

@@ -2,7 +2,8 @@
 import { mkdir, open, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { formatEnvBlock } from '../../host/os/engines/kairos/grub-env.ts'
-import { installGrub, PLATFORMS } from './grub.ts'
+import type { BootPrograms } from './boot-programs.ts'
+import { type Grub, installGrub } from './grub.ts'
 import { GRUB_CONFIG } from './grub-config.ts'
 import { runDiskTool } from './tools.ts'
 
@@ -43,6 +44,11 @@ const JOURNALS: Readonly<Record<Filled, number>> = { oem: 4, recovery: 16, state
 /** In blocks: it can grow online to 8 TiB. */
 const GROWTH = `,resize=${2 ** 31}`
 
+const GRUB: Grub = {
+  early: 'search --no-floppy --set=root --label COS_STATE\nconfigfile /grub.cfg\n',
+  modules: '',
+}
+
 export async function makePartitionTrees(work: string): Promise<PartitionTrees> {
   const at = (name: Filled): string => join(work, name)
   const trees = { oem: at('oem'), recovery: at('recovery'), state: at('state'), persistent: at('persistent') }
@@ -60,15 +66,14 @@ export const diskBytes = (sizes: PartitionSizes): number =>
 interface Disk {
   readonly trees: PartitionTrees
   readonly sizes: PartitionSizes
-  /** In Node's words. */
-  readonly arch: string
+  readonly programs: BootPrograms
   readonly work: string
   readonly signal?: AbortSignal
 }
 
 export async function writeDiskImage(
   path: string,
-  { trees, sizes, arch, work, signal }: Disk,
+  { trees, sizes, programs, work, signal }: Disk,
 ): Promise<void> {
   const file = await open(path, 'wx', 0o600)
   await file.truncate(diskBytes(sizes)).finally(() => file.close())
@@ -81,7 +86,7 @@ export async function writeDiskImage(
     return at
   }
   const core = place('bios', BIOS_MIB, TYPES.bios) * SECTORS
-  const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB }
+  const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB, label: 'COS_GRUB' }
   const places = FILLED.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))
   await runDiskTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], {
     input: `${table.join('\n')}\n`,
@@ -93,5 +98,5 @@ export async function writeDiskImage(
     const options = [...USUAL, '-J', `size=${JOURNALS[name]}`, '-E', extended, '-L', label, '-d', tree]
     await runDiskTool('mke2fs', ['-q', '-F', ...options, path, String(size)], { signal })
   }
-  await installGrub(path, work, { core, efi }, PLATFORMS[arch] ?? [])
+  await installGrub(path, work, { core, efi }, programs, GRUB)
 }

@@ -11,7 +11,7 @@ const TOOLS = {
   mformat: 'mtools',
   'grub-mkimage': 'grub-common',
 } as const
-export const INSTALLER_TOOLS = { busybox: 'busybox-static', cpio: 'cpio' } as const
+export const INSTALLER_TOOLS = { cpio: 'cpio', xz: 'xz-utils' } as const
 type Tool = keyof typeof TOOLS | keyof typeof INSTALLER_TOOLS | 'mmd' | 'mcopy' | 'debugfs'
 
 export const GRUB_MODULES = '/usr/lib/grub'

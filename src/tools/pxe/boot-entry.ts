@@ -3,7 +3,7 @@
  * firmware that boots from the network or a stick may wake no disk, and GRUB finds none.
  */
 
-interface Partition {
+export interface Partition {
   /** From 1. */
   readonly number: number
   /** 16 bytes, as on the disk. */

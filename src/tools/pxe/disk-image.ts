@@ -6,8 +6,7 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { readSuperblock } from '../../host/os/engines/kairos/superblock.ts'
 import { DiskError } from '../disk-images/errors.ts'
-import { PLATFORMS } from '../disk-images/grub.ts'
-import { bootEntry } from './boot-entry.ts'
+import type { Partition } from './boot-entry.ts'
 import { copyOut } from './copy-out.ts'
 
 const SECTOR_BYTES = 512
@@ -23,7 +22,7 @@ export interface DiskImage {
   readonly state: string
   /** Where partitions begin, in bytes. */
   readonly begins: ReadonlyMap<string, number>
-  readonly bootEntry: Buffer
+  readonly efi: Partition
 }
 
 const Table = z.object({
@@ -61,18 +60,17 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
     id: asOnDisk(table.id),
     state: state.uuid,
     begins,
-    bootEntry: entryFor(table.partitions),
+    efi: efiOf(table.partitions),
   }
 }
 
 type Partitions = z.infer<typeof Table>['partitiontable']['partitions']
 
-function entryFor(partitions: Partitions): Buffer {
+function efiOf(partitions: Partitions): Partition {
   const index = partitions.findIndex(({ name }) => name === 'efi')
   const { uuid = '', start = 0, size = 0 } = partitions[index] ?? {}
-  const file = PLATFORMS[process.arch]?.find((platform) => platform.file !== null)?.file
   const id = Buffer.from(asOnDisk(uuid), 'hex')
-  return bootEntry('muster', { number: index + 1, id, start, size }, `\\EFI\\BOOT\\${file}`)
+  return { number: index + 1, id, start, size }
 }
 
 /** @returns the path of the copy */

@@ -34,6 +34,8 @@ interface Options {
   readonly files: BootFiles
   /** An address that no machine is to get. */
   readonly reserved: string | null
+  /** The file in which the addresses of `isDhcp` stay from one run to the next. */
+  readonly leases: string
   /** Has `tftp`, with what machines may load. */
   readonly directory: string
   onSeen(seen: Seen): void
@@ -85,13 +87,14 @@ export function dnsmasqArguments({
   isDhcp,
   files,
   reserved,
+  leases,
   directory,
 }: Omit<Options, 'onSeen'>): string[] {
   const usual = [
     ...['--conf-file=/dev/null', '--keep-in-foreground', '--log-facility=-', '--log-dhcp', '--pid-file='],
     ...['--port=0', `--interface=${name}`, '--except-interface=lo', '--bind-interfaces'],
     ...['--enable-tftp', `--tftp-root=${join(directory, 'tftp')}`],
-    `--dhcp-leasefile=${join(directory, 'leases')}`,
+    `--dhcp-leasefile=${isDhcp ? leases : join(directory, 'leases')}`,
   ]
   if (!isDhcp)
     return [
@@ -103,7 +106,7 @@ export function dnsmasqArguments({
   return [
     ...usual,
     // The machines keep their addresses for as long as they run, also when this computer has gone. A later
-    // run knows none of these leases: dnsmasq's ping before each offer keeps it from giving one out again.
+    // run must know these leases: dnsmasq pings before an offer, but only six times in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${NOBODY},${reserved}`]),
     ...[...files].flatMap(([kind, file]) => [

@@ -5,8 +5,8 @@
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
-import { execa } from 'execa'
 import { findInode, namesIn } from '../../host/os/images/debugfs.ts'
+import { runDiskTool } from '../disk-images/tools.ts'
 import { copyOut } from './copy-out.ts'
 
 /** Many arm64 boards reach their disks through the last row. */
@@ -22,6 +22,7 @@ const WANTED = new RegExp(
 /** Switches of data centres, with many megabytes of firmware each. */
 const UNWANTED = /mlxsw|prestera/
 const PACKED = /\.(gz|xz|zst)$/
+const plain = (path: string): string => path.replace(PACKED, '')
 
 /**
  * @param system image of a root file system
@@ -49,11 +50,12 @@ export async function addDrivers(system: string, root: string, kernel: string): 
     system,
     [...chosen].map((path) => [`${from}/${path}`, join(to, path)]),
   )
+  await unpack([...chosen].map((path) => join(to, path)))
   const firmware = new Set<string>()
-  for (const path of chosen) for (const name of firmwareIn(await unpack(join(to, path)))) firmware.add(name)
+  for (const path of chosen)
+    for (const name of firmwareIn(await readFile(join(to, plain(path))))) firmware.add(name)
   await addFirmware(system, root, firmware)
 
-  const plain = (path: string): string => path.replace(PACKED, '')
   const rows = [...chosen].map((path) => `${plain(path)}: ${(needs.get(path) ?? []).map(plain).join(' ')}`)
   await writeFile(join(to, 'modules.dep'), `${rows.join('\n')}\n`)
   const names = new Set([...chosen].map(nameOf))
@@ -112,20 +114,16 @@ export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMa
   )
 }
 
-/** Leaves the file without its compression, and under its name without that. */
-async function unpack(path: string): Promise<Buffer> {
-  const packed = await readFile(path)
-  const kind = PACKED.exec(path)?.[1]
-  if (kind === undefined) return packed
-  const bytes = await {
-    gz: async () => gunzipSync(packed),
-    zst: async () => zstdDecompressSync(packed),
-    xz: async () =>
-      Buffer.from((await execa('busybox', ['xzcat'], { input: packed, encoding: 'buffer' })).stdout),
-  }[kind as 'gz' | 'zst' | 'xz']()
-  await rm(path)
-  await writeFile(path.replace(PACKED, ''), bytes)
-  return bytes
+/** Leaves the files without their compression, and under their names without that. */
+async function unpack(paths: readonly string[]): Promise<void> {
+  // One process for all: Debian 13 has hundreds of such drivers.
+  const input = paths.flatMap((path) => (path.endsWith('.xz') ? [`${path}\0`] : [])).join('')
+  if (input !== '') await runDiskTool('xz', ['--decompress', '--force', '--files0'], { input })
+  for (const path of paths.filter((each) => /\.(gz|zst)$/.test(each))) {
+    const unpacked = path.endsWith('.gz') ? gunzipSync : zstdDecompressSync
+    await writeFile(plain(path), unpacked(await readFile(path)))
+    await rm(path)
+  }
 }
 
 /** Modules name theirs in a section of texts that end with a zero. */
@@ -133,7 +131,7 @@ const firmwareIn = (module: Buffer): string[] =>
   [...module.toString('latin1').matchAll(/\0firmware=([\w./+-]+)(?=\0)/g)].map(([, name = '']) => name)
 
 async function addFirmware(system: string, root: string, names: ReadonlySet<string>): Promise<void> {
-  if ((await findInode(system, '/lib/firmware')) === null) return
+  if (names.size === 0 || (await findInode(system, '/lib/firmware')) === null) return
   const to = join(root, 'lib/firmware')
   for (const name of names) await mkdir(join(to, dirname(name)), { recursive: true })
   const endings = ['', '.xz', '.zst']
@@ -141,6 +139,5 @@ async function addFirmware(system: string, root: string, names: ReadonlySet<stri
     system,
     [...names].flatMap((name) => endings.map((end) => [`/lib/firmware/${name}${end}`, join(to, name + end)])),
   )
-  for (const name of await readdir(to, { recursive: true }))
-    if (PACKED.test(name)) await unpack(join(to, name))
+  await unpack((await readdir(to, { recursive: true })).map((name) => join(to, name)))
 }

@@ -7,10 +7,17 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { execa } from 'execa'
 import { findInode } from '../../host/os/images/debugfs.ts'
-import { kernelArchitecture, programArchitecture } from '../../host/os/images/inspect-image.ts'
+import { programArchitecture } from '../../host/os/images/inspect-image.ts'
+import {
+  type Architecture,
+  type BootPrograms,
+  bootProgramsOf,
+  readOut,
+} from '../disk-images/boot-programs.ts'
 import { DiskError } from '../disk-images/errors.ts'
-import { PLATFORMS } from '../disk-images/grub.ts'
+import { uefiFileOf } from '../disk-images/grub.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
+import { bootEntry } from './boot-entry.ts'
 import { copyOut } from './copy-out.ts'
 import type { DiskImage } from './disk-image.ts'
 import { addDrivers } from './drivers.ts'
@@ -22,7 +29,14 @@ export interface Installer {
   readonly initrd: string
   /** The volume ID that it gives to the EFI partition of each disk that it writes, as GRUB reads it: 1a2b-3c4d. */
   readonly mark: string
+  readonly programs: BootPrograms
 }
+
+const KERNEL = '/boot/vmlinuz'
+
+/** What config/installer/grub.cfg needs of GRUB, besides the usual modules. */
+export const installerModules = (arch: Architecture): string =>
+  `fat probe regexp${arch === 'x64' ? ' cpuid' : ''}`
 
 /** @param work with room for the operating system */
 export async function makeInstaller(
@@ -31,34 +45,28 @@ export async function makeInstaller(
   work: string,
   signal: AbortSignal,
 ): Promise<Installer> {
-  needTools(
-    (PLATFORMS[process.arch] ?? []).map(({ name }) => name),
-    INSTALLER_TOOLS,
-  )
-  const busybox = await readBusybox()
+  needTools([], INSTALLER_TOOLS)
   const system = join(work, 'system.img')
   const state = `${image.path}?offset=${image.begins.get('state')}`
   await copyOut(state, [['/cOS/active.img', system]], signal)
+  const programs = await bootProgramsOf(system, work)
+  const busybox = await readBusybox(system, programs.arch, work)
   const kernel = join(work, 'vmlinuz')
-  const found = await findInode(system, '/boot/vmlinuz')
-  if (found !== null) await copyOut(system, [[found.path, kernel]])
-  const arch = found === null ? null : kernelArchitecture(await readFile(kernel))
-  if (found === null || arch !== process.arch)
-    throw new DiskError(
-      'MUSTER_E_DISK_SYSTEM',
-      `${image.path} is for machines of ${arch ?? 'an unknown kind'}, and this computer is ${process.arch}`,
-      'use a computer with the same kind of processor as the machines',
-    )
+  const kernelPath = (await findInode(system, KERNEL))?.path ?? KERNEL
+  await copyOut(system, [[kernelPath, kernel]])
 
   const root = join(work, 'installer')
   await mkdir(join(root, 'bin'), { recursive: true })
-  await addDrivers(system, root, found.path)
+  await addDrivers(system, root, kernelPath)
   await rm(system)
   await writeFile(join(root, 'bin/busybox'), busybox, { mode: 0o755 })
   // The kernel loads modules by itself with this program, too.
   await execa('ln', ['-s', 'bin', join(root, 'sbin')])
   await writeFile(join(root, 'init'), INSTALLER, { mode: 0o755 })
-  await writeFile(join(root, 'boot-entry'), image.bootEntry)
+  await writeFile(
+    join(root, 'boot-entry'),
+    bootEntry('muster', image.efi, `\\EFI\\BOOT\\${uefiFileOf(programs.arch)}`),
+  )
   const mark = randomBytes(4)
   const marking = `efi_at=${image.begins.get('efi')} mark=${mark.toString('hex')}`
   await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size} ${marking}\n`)
@@ -71,7 +79,7 @@ export async function makeInstaller(
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
   await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
   await rm(root, { recursive: true })
-  return { kernel, initrd, mark: mark.reverse().toString('hex').replace(/^.{4}/, '$&-') }
+  return { kernel, initrd, programs, mark: mark.reverse().toString('hex').replace(/^.{4}/, '$&-') }
 }
 
 /** Where, how much, SHA-256 or 0 for zeros, and where on a stick, which has all but the zeros in a row. */
@@ -84,16 +92,22 @@ function rowsOf(pieces: readonly Piece[]): readonly string[] {
   })
 }
 
-/** busybox without libraries. Debian's package `busybox` needs some. */
-async function readBusybox(): Promise<Buffer> {
-  for (const directory of (process.env.PATH ?? '').split(delimiter)) {
-    const program = await readFile(join(directory, 'busybox')).catch(() => null)
-    if (program === null || programArchitecture(program) === null) continue
-    if (!program.subarray(0, 4_096).includes('/ld-')) return program
-  }
+/** The system's busybox, or else this computer's. It must need no libraries, and Debian's package `busybox` needs some. */
+async function readBusybox(system: string, arch: Architecture, work: string): Promise<Buffer> {
+  const here = (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, 'busybox'))
+  const programs = await Promise.all([
+    readOut(system, '/usr/bin/busybox', work),
+    ...here.map((path) => readFile(path).catch(() => null)),
+  ])
+  const found = programs.find(
+    (one) => one !== null && programArchitecture(one) === arch && !one.subarray(0, 4_096).includes('/ld-'),
+  )
+  if (found != null) return found
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    'busybox on this computer needs shared libraries, and the installer has none',
-    'on Debian and Ubuntu: `apt install busybox-static`',
+    `the installer needs a static busybox for ${arch}, and neither the system nor this computer has one`,
+    arch === process.arch
+      ? 'on Debian and Ubuntu: `apt install busybox-static`'
+      : 'add the package busybox-static to the system, and make the image again',
   )
 }

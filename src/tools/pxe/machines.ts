@@ -69,9 +69,14 @@ const SILENT_MS = 300_000
 const SILENT =
   'got the installer, and has been silent since. Look at its screen, or use `muster image stick`, which needs no network'
 const BOOT_PROGRAM = 'is loading the boot program'
+/** shim loads it, so the firmware has started shim. */
+const SIGNED_GRUB = 'is loading the signed GRUB'
 const STEPS: Readonly<Record<string, string>> = {
   'bios.0': `${BOOT_PROGRAM} (BIOS)`,
   'uefi.efi': `${BOOT_PROGRAM} (UEFI)`,
+  'unsigned.efi': `${BOOT_PROGRAM} (UEFI, not signed)`,
+  'grubx64.efi': SIGNED_GRUB,
+  'grubaa64.efi': SIGNED_GRUB,
   'grub.cfg': 'is looking for a system on its disks',
   vmlinuz: 'is loading the installer',
   initrd: 'is starting the installer',
@@ -84,7 +89,15 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   ],
   [
     STEPS['uefi.efi'],
-    'loaded the boot program, and did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: see docs/installer.md',
+    'loaded the boot program, and did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/secure-boot.md)',
+  ],
+  [
+    STEPS['unsigned.efi'],
+    'loaded the boot program, and did not start it. That program is not signed: switch Secure Boot off in the machine’s firmware',
+  ],
+  [
+    SIGNED_GRUB,
+    'loaded the signed GRUB, which then asked this computer for nothing. It asks the DHCP server instead if that names a boot file of its own. Use --dhcp on a separate switch, `muster image stick`, or --unsigned with Secure Boot off. If the screen says "Security Violation", this GRUB is revoked: build the image again',
   ],
 ])
 /** Asked for by x86 processors other than x86-64 (config/installer/grub.cfg). */

@@ -1,11 +1,11 @@
 /** `muster image serve`: lets the machines of a LAN install themselves. */
 import { chmodSync, renameSync, writeFileSync } from 'node:fs'
-import { chmod, copyFile, mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Token } from '../../core/base/token.ts'
 import { workBeside } from '../disk-images/output.ts'
 import { needTools } from '../disk-images/tools.ts'
-import { PROGRAMS, writeBootFiles } from './boot-files.ts'
+import { type Offer, writeBootFiles, writeBootPrograms } from './boot-files.ts'
 import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './card.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
@@ -37,6 +37,8 @@ export interface ServeOptions {
   readonly card: string | null
   /** Gives out addresses, where nobody else does. */
   readonly isDhcp: boolean
+  /** Offers the GRUB that is not signed, which has this computer's address built in. */
+  readonly isUnsigned: boolean
   readonly wipe: readonly string[]
   readonly signal: AbortSignal
   /** @param cloudConfig path of a copy of the image's @returns null if it cannot be read */
@@ -70,21 +72,18 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   await checkDhcp(card, directory, options)
 
   options.onStep('reading the disk')
-  const { cluster, mark } = await prepare(image, directory, options)
+  const { offer, cluster, mark } = await prepare(image, directory, card, options)
   const { token = null, address = null } = cluster ?? {}
   const remark = address === null ? null : sharedAddressRemark(address, card)
   if (remark !== null) options.onStep(remark)
-  const programs = PROGRAMS[process.arch] ?? []
+  if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
   const tftp = join(directory, 'tftp')
   const questions = new Questions(options.ask)
-  const machines = new Machines(
-    programs.flatMap(({ kinds }) => kinds),
-    (machine) => {
-      if (machine.state !== 'waits') questions.withdraw(machine.card)
-      writeLeaving(tftp, machines)
-      options.onMachine(machine)
-    },
-  )
+  const machines = new Machines([...offer.files.keys()], (machine) => {
+    if (machine.state !== 'waits') questions.withdraw(machine.card)
+    writeLeaving(tftp, machines)
+    options.onMachine(machine)
+  })
   const server = await startImageServer({
     address: card.address,
     image,
@@ -93,13 +92,14 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   ending.defer(() => server.stop())
-  await writeBootFiles(tftp, programs, { image, card, url: server.url, wipe, mark })
+  await writeBootFiles(tftp, { image, card, url: server.url, wipe, mark })
   const dnsmasq = startDnsmasq({
     card,
     isDhcp,
     directory,
     reserved: address,
-    files: new Map(programs.flatMap(({ kinds, file }) => kinds.map((kind) => [kind, file] as const))),
+    files: offer.files,
+    leases: `${path}.leases`,
     onSeen: (seen) => machines.seen(seen, performance.now()),
   })
   ending.defer(() => dnsmasq.stop())
@@ -182,17 +182,15 @@ async function checkDhcp(card: Card, work: string, { isDhcp, signal, onStep }: S
 async function prepare(
   image: DiskImage,
   directory: string,
-  { signal, readCluster }: ServeOptions,
-): Promise<{ readonly cluster: ClusterOnDisk | null; readonly mark: string }> {
+  card: Card,
+  { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
+): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly mark: string }> {
   const work = await workBeside(image.path)
   try {
     const pieces = await piecesOf(image.path, image.size, signal)
-    const { kernel, initrd, mark } = await makeInstaller(image, pieces, work, signal)
-    const tftp = join(directory, 'tftp')
-    await mkdir(tftp, { mode: 0o755 })
-    await copyFile(kernel, join(tftp, 'vmlinuz'))
-    await copyFile(initrd, join(tftp, 'initrd'))
-    return { cluster: readCluster(await copyCloudConfig(image, work)), mark }
+    const installer = await makeInstaller(image, pieces, work, signal)
+    const offer = await writeBootPrograms(join(directory, 'tftp'), installer, { card, isDhcp, isUnsigned })
+    return { offer, mark: installer.mark, cluster: readCluster(await copyCloudConfig(image, work)) }
   } finally {
     await rm(work, { recursive: true, force: true })
   }

@@ -2,12 +2,13 @@
 import { open, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
-import { installGrub, PLATFORMS } from '../disk-images/grub.ts'
+import { NEEDS_SECURE_BOOT_OFF } from '../disk-images/boot-programs.ts'
+import { installGrub } from '../disk-images/grub.ts'
 import { refuseExisting, unwritten, workBeside } from '../disk-images/output.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
 import { copyTo, isDevice, openStick } from './device.ts'
 import { type DiskImage, MIB, readDiskImage } from './disk-image.ts'
-import { type Installer, makeInstaller } from './installer.ts'
+import { type Installer, installerModules, makeInstaller } from './installer.ts'
 import { type Piece, piecesOf } from './pieces.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
@@ -25,9 +26,7 @@ const SECTORS = MIB / 512
 const LABEL = 'MUSTER'
 /** FAT32's minimum. */
 const BOOT_MIB_MIN = 64
-const EARLY = `serial --unit=0 --speed=115200
-terminal_output console serial
-search --no-floppy --set=root --label ${LABEL}
+const EARLY = `search --no-floppy --set=root --label ${LABEL}
 configfile /muster/grub.cfg
 `
 
@@ -42,6 +41,7 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
     onStep('reading the disk')
     const pieces = await piecesOf(path, image.size, signal)
     const installer = await makeInstaller(image, pieces, work, signal)
+    if (installer.programs.signed === null) onStep(NEEDS_SECURE_BOOT_OFF)
     const made = join(work, 'stick.img')
     await writeStick(made, { image, pieces, installer, work, wipe: options.wipe })
     const { size } = await stat(made)
@@ -90,9 +90,9 @@ async function writeStick(path: string, { image, pieces, installer, work, wipe }
     input: `${table.join('\n')}\n`,
   })
 
-  const places = { core: SECTORS, efi: { at: 2 * MIB, size: boot * MIB } }
-  const grub = { label: LABEL, early: EARLY, modules: 'fat cpuid' }
-  await installGrub(path, work, places, PLATFORMS[process.arch] ?? [], grub)
+  const places = { core: SECTORS, efi: { at: 2 * MIB, size: boot * MIB, label: LABEL } }
+  const grub = { early: EARLY, modules: installerModules(installer.programs.arch) }
+  await installGrub(path, work, places, installer.programs, grub)
   const config = join(work, 'grub.cfg')
   await writeFile(config, grubConfigOf(image, installer, wipe))
   const volume = ['-i', `${path}@@${places.efi.at}`]

@@ -79,10 +79,12 @@ it.each([
   expect(rangeBeside(address, netmask)).toEqual(range)
 })
 
-it('no machine gets the address that the servers will share', () => {
+it('no machine gets the address that the servers will share, or one that an earlier run gave out', () => {
   const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
   const options = { card, isDhcp: true, files: new Map(), directory: '/tmp', reserved: '192.0.2.10' }
-  expect(dnsmasqArguments(options)).toContain('--dhcp-host=02:00:00:00:00:00,192.0.2.10')
+  const args = dnsmasqArguments({ ...options, leases: '/srv/shop.img.leases' })
+  expect(args).toContain('--dhcp-host=02:00:00:00:00:00,192.0.2.10')
+  expect(args).toContain('--dhcp-leasefile=/srv/shop.img.leases')
 })
 
 it.each([
@@ -209,7 +211,7 @@ it('machines get pieces of this image, and nothing else', async () => {
     id: 'ab'.repeat(16),
     state: '',
     begins: new Map(),
-    bootEntry: Buffer.alloc(0),
+    efi: { number: 2, id: Buffer.alloc(16), start: 0, size: 0 },
   }
   const server = await startImageServer({
     ...{ address: '127.0.0.1', image, wipe: [CARD] },
