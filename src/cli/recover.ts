@@ -12,7 +12,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { VerbError } from './framework/errors.ts'
+import { EXIT, VerbError } from './framework/errors.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 import { table } from './terminal/table.ts'
@@ -65,7 +65,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   if (options.dryRun) {
     if (options.json) context.printJson({ survey })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))
-    return
+    return context.end(proposal === null ? EXIT.failed : EXIT.fine)
   }
   if (proposal === null) {
     const { message, hint } = refused ?? {

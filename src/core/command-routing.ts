@@ -2,7 +2,7 @@
 
 import { type Statement, statement } from './base/codec.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from './base/ids.ts'
-import { DOWNGRADE_GUARD_SINCE, MANIFESTS_AT_ONCE_SINCE } from './base/record.ts'
+import { DOWNGRADE_GUARD_SINCE, DRY_RUN_SINCE, MANIFESTS_AT_ONCE_SINCE } from './base/record.ts'
 import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
@@ -26,6 +26,7 @@ import {
   type Command,
   type CommandAnswer,
   commandStatement,
+  DRY_RUN_UNCHECKED,
   no,
   type OrderedCommand,
   yes,
@@ -105,12 +106,23 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
   }
   const unlawful = authorityFault(step.crypto, certified.plan, ordered)
   if (unlawful !== null) return no(unlawful.message, unlawful.hint)
+  const unchecked = dryRunWithOlder(step, certified.plan, command)
+  if (unchecked !== null) return unchecked
   if (commands.waiting.has(ordered.id))
     return no('the same command is already under way', 'wait for its answer')
   const until = after(step, COMMAND_WAIT_MS)
   commands.waiting.set(ordered.id, { request: given.request, ordered, until, askAt: step.now, asked: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
   return null
+}
+
+/** An older leader would drop the message. @until 14 */
+function dryRunWithOlder(step: Step, plan: Plan, command: Command): CommandAnswer | null {
+  if (!('dryRun' in command) || command.verb === 'upgrade') return null
+  const servers = { ...plan, members: plan.members.filter(({ id }) => plan.voters.includes(id)) }
+  const older = releaseFault(step, servers, DRY_RUN_SINCE)
+  // The real change of a manifest is refused for the same reason.
+  return older === null || command.verb === 'manifest' ? older : yes(DRY_RUN_UNCHECKED)
 }
 
 /** Leaves room for the reason. */
@@ -276,8 +288,11 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     answer(step, to, ordered.id, refused)
     return
   }
-  if (ordered.command.verb === 'upgrade' && ordered.command.dryRun === true) {
-    answer(step, to, ordered.id, yes(osOutlook(step, plan, ordered.command.policy)))
+  if ('dryRun' in ordered.command && ordered.command.dryRun === true) {
+    const { command } = ordered
+    const outlook =
+      command.verb === 'upgrade' ? osOutlook(step, plan, command.policy) : 'the cluster would accept it'
+    answer(step, to, ordered.id, yes(outlook))
     return
   }
   const far = ordered.command.verb === 'promote' && first !== undefined ? latencyText(state, plan, first) : ''

@@ -112,7 +112,18 @@ describe('muster app apply', () => {
     lab().daemon.appsNow = [appWith('shop', [hours, stock])]
     const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
     expect(JSON.parse(stdout)).toMatchObject({ name: 'shop', added: [], deleted: [stock] })
-    expect(lab().daemon.orders).toEqual([])
+    expect(lab().daemon.orders).toMatchObject([{ command: { verb: 'manifest', dryRun: true } }])
+    expect(lab().daemon.manifestsTaken).toEqual([])
+  })
+
+  it('fails a dry run that the leader would refuse', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours, stock])]
+    lab().daemon.answer = { ok: false, message: 'muster is too old', hint: 'update it', later: false }
+    for (const words of [
+      ['apply', fileWith('shop.yaml', HOURS)],
+      ['remove', 'shop'],
+    ])
+      expect(await app([...words, '--dry-run'])).toMatchObject({ code: 1, stdout: '' })
   })
 
   it('does not replace another project’s install.yaml, even with --yes', async () => {

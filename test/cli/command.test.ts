@@ -36,7 +36,7 @@ describe('a verb that does not exist', () => {
     [['node', 'delete'], 'unknown verb node delete', 'did you mean remove?'],
     [['config', 'show'], 'unknown verb config show', 'did you mean print?'],
     [['node', 'aprove'], 'unknown verb node aprove', 'did you mean approve?'],
-    [['act', 'start'], 'unknown verb act start', 'list, run, break'],
+    [['act', 'start'], 'unknown verb act start', 'list, run, output, break'],
     [['rollout', 'stop'], 'unknown verb rollout stop', 'status, pause, resume, abort, rollback'],
   ])('%j likewise', async (argv, message, hint) => {
     const { code, stderr } = await run(argv)

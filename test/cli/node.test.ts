@@ -202,7 +202,11 @@ describe('config apply', () => {
     lab().daemon.planSettings = { index: 4, settings }
     const path = file('  admission: approve\n')
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
-    expect(lab().daemon.orders).toEqual([])
+    expect(
+      lab()
+        .daemon.orders.splice(0)
+        .filter(({ command }) => !('dryRun' in command)),
+    ).toEqual([])
     expect((await run(at('config', 'apply', '--yes', path))).code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toEqual({
       verb: 'config',
@@ -235,7 +239,11 @@ describe('config apply', () => {
     await lab().start()
     lab().daemon.planSettings = { index: 4, settings }
     expect((await run(at('config', 'apply', file('')))).stdout).toMatch(/nothing to change/)
-    expect(lab().daemon.orders).toEqual([])
+    expect(
+      lab()
+        .daemon.orders.splice(0)
+        .filter(({ command }) => !('dryRun' in command)),
+    ).toEqual([])
   })
 
   it('wants no files here that the machines have', async () => {

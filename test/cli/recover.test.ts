@@ -82,7 +82,7 @@ describe('recover', () => {
     const { code, stderr } = await run(at('--yes'))
     expect(code).toBe(1)
     expect(stderr).toContain('there is nothing to recover')
-    expect((await run(at('--dry-run'))).code).toBe(0)
+    expect((await run(at('--dry-run'))).code).toBe(1)
   })
 
   it('signs with an operator’s key what the daemon then believes', async () => {

@@ -36,6 +36,8 @@ export interface RemoteMember {
   /** In the plan from now on. */
   lets(people: Partial<AuthorizedKeys>): void
   stop(): Promise<void>
+  /** After `stop`, with the same key and address. */
+  listenAgain(): Promise<void>
 }
 
 const running: RemoteApi[] = []
@@ -63,23 +65,27 @@ export async function startMember(
   daemon.planSettings = { index: 14, settings: SETTINGS }
   const at = port ?? (await freePort())
   const credentials = await credentialsOf(privateKey)
-  let isOpen = false
-  const log = (_: string, event: string): void => {
-    isOpen ||= event === 'remote.opened'
+  const listen = async (): Promise<RemoteApi> => {
+    let isOpen = false
+    const log = (_: string, event: string): void => {
+      isOpen ||= event === 'remote.opened'
+    }
+    const remote = startRemoteApi({
+      view: daemon,
+      port: at,
+      listen: [host],
+      credentials,
+      log,
+      ...PATIENT,
+      ...limits,
+    })
+    running.push(remote)
+    await eventually(() => {
+      if (!isOpen) throw new Error('it listens soon')
+    })
+    return remote
   }
-  const remote = startRemoteApi({
-    view: daemon,
-    port: at,
-    listen: [host],
-    credentials,
-    log,
-    ...PATIENT,
-    ...limits,
-  })
-  running.push(remote)
-  await eventually(() => {
-    if (!isOpen) throw new Error('it listens soon')
-  })
+  let remote = await listen()
   return {
     id,
     address: `${host}:${at}`,
@@ -88,7 +94,10 @@ export async function startMember(
       const named = authorizedKeysSetting({ operators, readers })
       daemon.planSettings = { index: 15, settings: { ...SETTINGS, operators: named } }
     },
-    stop: remote.close,
+    stop: () => remote.close(),
+    listenAgain: async () => {
+      remote = await listen()
+    },
   }
 }
 

@@ -121,6 +121,22 @@ describe('muster config set', () => {
     expect(ordered()).toBeUndefined()
   })
 
+  it('fails a dry run that the leader would refuse, also with --json', async () => {
+    lab().daemon.answer = {
+      ok: false,
+      message: 'too few servers',
+      hint: 'add --accept-downtime',
+      later: false,
+    }
+    const words = ['set', '--dry-run', 'admission', 'approve']
+    expect(await config(words)).toMatchObject({ code: 1, stderr: expect.stringContaining('too few servers') })
+    expect(await config([...words, '--json'])).toMatchObject({
+      code: 1,
+      stdout: expect.stringContaining('too few servers'),
+    })
+    expect(lab().daemon.orders.map(({ command }) => 'dryRun' in command)).toEqual([true, true])
+  })
+
   it('hides secrets, and still says that one changes', async () => {
     const { stdout } = await config(['set', '--dry-run', 'distribution.env.DB_PASSWORD', 'open'])
     expect(stdout).toBe('  distribution.env.DB_PASSWORD: a different secret\n')

@@ -105,13 +105,11 @@ describe('muster upgrade', () => {
     },
   )
 
-  it('makes nothing to show who would go, however long the reference is', async () => {
+  it('refuses in a dry run an image that cannot be made, however long the reference is', async () => {
     await lab().start()
-    const source = `docker://r.test/${'os/'.repeat(100)}os:latest`
-    const { code, stdout } = await upgrade(source, '--dry-run')
-    expect(code).toBe(0)
-    expect(stdout).toContain(`${source} goes to every machine`)
-    expect(lab().daemon.images).toEqual([])
+    const { code, stderr } = await upgrade(`docker://r.test/${'os/'.repeat(100)}os:latest`, '--dry-run')
+    expect(code).toBe(1)
+    expect(stderr).toContain('there is no such image')
   })
 
   it('shows who would go in which order, the leader’s server last, and changes nothing', async () => {

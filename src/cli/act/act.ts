@@ -19,6 +19,7 @@ import {
 } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
+import { addActOutput } from './output.ts'
 import { addActRun } from './run.ts'
 
 export const ACT_BREAK_DESCRIPTION =
@@ -46,6 +47,7 @@ export function addAct(program: Verb, context: Context): Verb {
     .addHelpText('after', LIST_HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
   addActRun(act, context)
+  addActOutput(act, context)
   withYesOption(withCommandOptions(act.command('break')))
     .summary('end an act whose holder does not come back')
     .description(ACT_BREAK_DESCRIPTION)

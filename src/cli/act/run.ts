@@ -16,6 +16,7 @@ import {
   confirmSendPrint,
   sendCommand,
   withCommandOptions,
+  withYesOption,
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { EXIT, UsageError, VerbError } from '../framework/errors.ts'
@@ -50,7 +51,8 @@ Ctrl-C before the command starts leaves nothing behind. On an agent, you need an
 
 With --all every machine runs it, one after another: servers first, each while the others are a healthy majority, the
 leader last; then agents. Start it on any server, or elsewhere with an operator's --key. It continues by itself, and
-\`muster rollout status\` shows how far it is. Between two machines it waits until the apps have their replicas again. If the command fails, or a machine is not healthy within --timeout, the
+\`muster rollout status\` shows how far it is, and \`muster act output\` what the command printed. Between two machines it
+waits until the apps have their replicas again. If the command fails, or a machine is not healthy within --timeout, the
 rollout halts: \`muster rollout resume\` runs the command there again, and \`muster rollout abort\` ends the rollout. The
 command runs as root, without input. All machines store it, and so does the history: put no secrets into it.
 
@@ -68,7 +70,7 @@ Examples:
     { [ ! -e /run/reboot-required ] || reboot; }'`
 
 export function addActRun(act: Verb, context: Context): void {
-  withCommandOptions(act.command('run'))
+  withYesOption(withCommandOptions(act.command('run')))
     .summary('run a command that may take this node down, or any command on all machines')
     .description('Runs a command that may take this node down, while no other server is down.')
     .usage('[options] -- <command...>')
@@ -97,7 +99,12 @@ async function runAll(words: string[], options: Options, context: Context): Prom
     timeoutMs: parseDuration(options.timeout),
     acceptDowntime: options.acceptDowntime === true,
   })
-  if (errand.success) return confirmSendPrint({ verb: 'run-all', ...errand.data }, null, options, context)
+  if (errand.success) {
+    await confirmSendPrint({ verb: 'run-all', ...errand.data }, null, options, context)
+    const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
+    if (!options.json) context.remark(`\`muster${cluster} act output\` shows what it printed.`)
+    return
+  }
   const [issue] = errand.error.issues
   if (issue?.path[0] === 'timeoutMs')
     throw new UsageError(`--timeout ${options.timeout} is out of range`, 'give each machine 1m to 24h')

@@ -7,6 +7,7 @@ import { appNameOf } from './app-name.ts'
 import {
   type AppOptions,
   presentApps,
+  requireManifestAccepted,
   sendManifest,
   settled,
   shown,
@@ -71,6 +72,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
       ? context.printJson({ ok: true, message, name, sha256: given.sha256, added, deleted })
       : context.print([message, ...more].map(shown).join('\n'))
   const count = `${given.objects.length} object${given.objects.length === 1 ? '' : 's'}`
+  if (options.dryRun && !isSame) await requireManifestAccepted(name, given.sha256, options, context)
   if (options.dryRun)
     return print(
       isSame ? `${name} has this text already` : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,

@@ -8,6 +8,7 @@ import {
   type CommandOptions,
   confirmAndSend,
   reasonAndKeyOf,
+  requireAccepted,
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
@@ -28,7 +29,7 @@ const POLL_MS = 750
 
 export const withAppOptions = (command: Verb): Verb =>
   withYesOption(withCommandOptions(command))
-    .option('--dry-run', 'show what would change, and change nothing')
+    .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
     .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
 
 /** Also refuses wrong options, and a reader's key, before anything is asked. */
@@ -78,6 +79,14 @@ export async function sendManifest(
   const file = taken === null ? null : { url: null, sha256: taken.sha256 }
   await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
 }
+
+/** For a dry run. Only Kubernetes can tell whether it takes the objects, when it gets them. */
+export const requireManifestAccepted = (
+  name: string,
+  sha256: string,
+  options: AppOptions,
+  context: Context,
+): Promise<void> => requireAccepted({ verb: 'manifest', name, file: { url: null, sha256 } }, options, context)
 
 const changedMeanwhile = (name: string): VerbError =>
   new VerbError(

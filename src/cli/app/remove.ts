@@ -10,6 +10,7 @@ import { nearest } from '../framework/nearest.ts'
 import {
   type AppOptions,
   presentApps,
+  requireManifestAccepted,
   sendManifest,
   settled,
   shown,
@@ -58,6 +59,8 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     options.json
       ? context.printJson({ ok: true, message, name, deleted })
       : context.print([message, ...more].map(shown).join('\n'))
+  if (options.dryRun && app.sha256 !== NO_OBJECTS_SHA256)
+    await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
   if (options.dryRun) return print(`${name} would be removed`, warnings)
   await warnAndAsk(warnings, options, context)
   if (app.sha256 !== NO_OBJECTS_SHA256) await sendManifest(name, NO_OBJECTS, app.sha256, options, context)

@@ -7,12 +7,14 @@ import type { HostProblem } from '../../core/base/problem.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG, versionReason } from '../../core/kubernetes/version-change.ts'
+import type { Command } from '../../core/plan/commands.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import { manifestWarnings } from '../app/manifest-warnings.ts'
 import {
   type CommandOptions,
   confirmAndSend,
   reasonAndKeyOf,
+  requireAccepted,
   WHY_MAX,
   withCommandOptions,
   withYesOption,
@@ -39,7 +41,7 @@ With --dry-run --json {"settings": [{"key", "from", "to"}]}; secrets are hidden.
 
 export const withChangeOptions = (command: Verb): Verb =>
   withYesOption(withCommandOptions(command))
-    .option('--dry-run', 'show what would change, and change nothing')
+    .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
     .option(
       '--accept-downtime',
       'even if too few servers are left, and the cluster is down while one restarts',
@@ -79,10 +81,9 @@ export async function changeSettings(
   }: ChangeTexts = {},
 ): Promise<void> {
   const changes = changesBetween(current, wanted)
-  if (options.dryRun === true && options.json === true)
-    return context.printJson({ ...more, settings: changes })
+  const preview = { ...more, settings: changes }
   if (changes.length === 0) {
-    const answer = { ok: true, message: unchanged }
+    const answer = options.dryRun === true ? preview : { ok: true, message: unchanged }
     return options.json === true ? context.printJson(answer) : context.print(unchanged)
   }
   refuseFixedKeys(changes)
@@ -90,8 +91,13 @@ export async function changeSettings(
   const effects = await effectLines(current, wanted, options, context)
   const deletions = (await manifestWarnings(current, wanted, manifests, context.connect(options))).map(plain)
   const lines = diffLines(changes, about)
-  if (options.dryRun === true)
-    return context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))
+  if (options.dryRun === true) {
+    if (options.json !== true) context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))
+    await sendChange(current, wanted, options, (command, by) =>
+      requireAccepted(command, by, context, preview),
+    )
+    return options.json === true ? context.printJson(preview) : undefined
+  }
   reasonAndKeyOf(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
@@ -193,7 +199,6 @@ export async function sendSettings(
   options: ChangeOptions,
   context: Context,
 ): Promise<string> {
-  const changes = changesBetween(current, wanted)
   // Settings of k3s are sent as a whole, which would undo somebody else's change.
   if (!isDeepStrictEqual((await context.connect(options).settings()).settings, current))
     throw new VerbError(
@@ -201,6 +206,18 @@ export async function sendSettings(
       'somebody else changed the settings in the meantime',
       'run the command again',
     )
+  return await sendChange(current, wanted, options, (command, by) =>
+    confirmAndSend(command, null, by, context),
+  )
+}
+
+async function sendChange<Answer>(
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+  options: ChangeOptions,
+  send: (command: Extract<Command, { verb: 'config' }>, by: CommandOptions) => Promise<Answer>,
+): Promise<Answer> {
+  const changes = changesBetween(current, wanted)
   const settings = Object.fromEntries(
     Object.entries(wanted).filter(
       ([key, value]) => !isDeepStrictEqual(value, current[key as keyof ClusterSettings]),
@@ -215,12 +232,12 @@ export async function sendSettings(
     acceptDowntime,
   } as const
   try {
-    return await confirmAndSend(command, null, by, context)
+    return await send(command, by)
   } catch (error) {
     // @until 14: its daemons refuse the key, so it is sent only to a leader that asks for it.
     const isAskedFor = error instanceof VerbError && error.hint.includes(DOWNGRADE_FLAG)
     if (!isAskedFor || options.allowDowngrade !== true) throw error
-    return await confirmAndSend({ ...command, allowDowngrade: true }, null, by, context)
+    return await send({ ...command, allowDowngrade: true }, by)
   }
 }
 

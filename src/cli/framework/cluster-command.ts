@@ -2,9 +2,10 @@
 import { hostname, userInfo } from 'node:os'
 import type { Command as Verb } from 'commander'
 import { digest } from '../../core/base/ids.ts'
-import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import { type Command, type CommandAnswer, DRY_RUN_UNCHECKED, yes } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import { DaemonApiError } from '../../host/api/errors.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
@@ -40,7 +41,7 @@ export const withCommandOptions = (command: Verb): Verb =>
     .option('--why <text>', 'the reason, for the history')
     .option('--key <file>', "an operator's private key, to sign the command with")
 
-/** For commands that no other can undo. */
+/** Also for commands that ask nothing, so that a script can give it to all of them. */
 export const withYesOption = (command: Verb): Verb => command.option('--yes', 'do not ask')
 
 export async function confirmSendPrint(
@@ -95,6 +96,27 @@ export async function sendCommand(
   const meant = withIds(command, nodes)
   // Valid only in this cluster, and for its next few changes.
   return await client.order(meant, { ...by, operator: key.sign(digest(era), meant, planIndex) })
+}
+
+/**
+ * Has the leader check a change of settings or manifests as it would check the real one.
+ * @param data for the error of --json
+ */
+export async function requireAccepted(
+  command: Extract<Command, { verb: 'config' | 'manifest' }>,
+  options: CommandOptions,
+  context: Context,
+  data: VerbError['data'] = {},
+): Promise<void> {
+  const answer = await sendCommand({ ...command, dryRun: true }, options, context).catch((error: unknown) => {
+    // @until 14: its daemons refuse the key.
+    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_BODY' && command.verb === 'config')
+      return yes(DRY_RUN_UNCHECKED)
+    throw error
+  })
+  if (!answer.ok)
+    throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint ?? 'see `muster status`', data)
+  if (answer.message === DRY_RUN_UNCHECKED) context.remark(`warning: ${DRY_RUN_UNCHECKED}`)
 }
 
 /** With more, the hint does not list them. */

@@ -63,8 +63,7 @@ export async function departingVolumes(
 
 export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, context: Context): void {
   const command = withCommandOptions(group.command(verb)).summary(spec.summary).description(spec.description)
-  if (spec.question !== null || spec.warning !== undefined || spec.runInstead !== undefined)
-    withYesOption(command)
+  withYesOption(command)
   for (const [name, help] of Object.entries(spec.args)) command.argument(`<${name}>`, help)
   for (const [flag, help] of Object.entries(spec.flags)) command.option(`--${flag}`, help)
   command.addHelpText('after', `${spec.help ?? ''}${COMMAND_HELP}`).action(async () => {

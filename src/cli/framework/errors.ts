@@ -20,6 +20,8 @@ export type VerbErrorCode =
   | 'MUSTER_E_OPERATOR_KEY'
   | 'MUSTER_E_NOT_RUN'
   | 'MUSTER_E_ARCHIVE'
+  | 'MUSTER_E_FILE'
+  | 'MUSTER_E_OLDER'
   | 'MUSTER_E_CONTEXTS'
 
 export class VerbError extends HintedError<VerbErrorCode> {

@@ -17,7 +17,7 @@ export function reportError(error: unknown, help: string, isJson: boolean, conte
 
 /** Hints name them with `--cluster NAME` if the user asked a cluster elsewhere. */
 const REMOTE_VERBS =
-  /`muster (?=(?:status|history|node|rollout|act (?:list|break)|snapshot|logs|events|upgrade|operator list|token)\b)/g
+  /`muster (?=(?:status|history|node|rollout|act (?:list|break|output)|snapshot|logs|events|upgrade|operator list|token)\b)/g
 /** The hint says on which machine to run the command: then it needs no `--cluster`. */
 const NAMES_A_MACHINE = /\b(?:on|to) (?:a|an|the|that|one|another|this)\b[^`]*\b(?:server|machine)\b/
 

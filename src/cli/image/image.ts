@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import type { Context } from '../framework/context.ts'
 import { addImageBuild } from './build.ts'
+import { addImageExtract } from './extract.ts'
 import { addImageMake } from './make.ts'
 import { addImageServe } from './serve.ts'
 import { addImageStick } from './stick.ts'
@@ -19,5 +20,6 @@ export function addImage(program: Command, context: Context): Command {
   addImageMake(image, context)
   addImageServe(image, context)
   addImageStick(image, context)
+  addImageExtract(image, context)
   return image
 }

@@ -8,6 +8,7 @@ import {
   type CommandOptions,
   confirmSendPrint,
   withCommandOptions,
+  withYesOption,
 } from '../framework/cluster-command.ts'
 import { addCommandVerb } from '../framework/command-spec.ts'
 import {
@@ -63,7 +64,7 @@ export function addRollout(program: Verb, context: Context): Verb {
     .addHelpText('after', STATUS_HELP)
     .action((options: StatusOptions) => status(options, context))
   for (const [verb, offer] of Object.entries(ROLLOUT_COMMANDS)) addCommandVerb(rollout, verb, offer, context)
-  withCommandOptions(rollout.command('limit'))
+  withYesOption(withCommandOptions(rollout.command('limit')))
     .summary('change its limits (for settings of Kubernetes only --accept-downtime)')
     .description('Changes these limits of the current rollout, from now on.')
     .option('--max-unavailable <n>', MAX_UNAVAILABLE_HELP, parseWholeNumber)

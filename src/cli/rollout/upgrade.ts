@@ -1,4 +1,5 @@
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
+import { basename } from 'node:path'
 import { InvalidArgumentError, type Command as Verb } from 'commander'
 import type { ZodError } from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
@@ -21,9 +22,12 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
+import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plain } from '../terminal/plain.ts'
+import { type ImageFile, openImageFile } from './image-file.ts'
 import { DOWNTIME_HELP } from './rollout-commands.ts'
+import { sendFile } from './send-file.ts'
 
 export interface UpgradeOptions extends CommandOptions {
   readonly named?: string
@@ -45,6 +49,11 @@ type Image = OsRelease['images'][number]
 
 const HELP = `
 IMAGE is one of these:
+
+A file of this computer, also with --cluster: [ARCH=]PATH. That is the disk image of \`muster image build\`, of which only
+the system is sent, never the token; an archive of \`docker save\`; or a file system with kernel and initrd in it. The last
+two may be packed with gzip or zstd. It is sent to one machine, and the others get it from there. After a cut the command
+goes on where it stopped, also if you run it again within a day.
 
 A container image: docker://REGISTRY/NAME:TAG, or oci:…. The daemon's machine resolves the tag, makes a file system of it, and
 gives that to all others; with --arch also for other architectures. os.registries in its configuration has logins and
@@ -74,10 +83,11 @@ For other containers muster makes the file system first, and says where that is,
 Servers go one by one, each only while the others are a healthy majority, the leader last; then agents. A machine that is
 not healthy within --health-deadline boots what it ran before, and the rollout halts.
 ${COMMAND_HELP}
-With --dry-run the daemon only says what prevents the upgrade, and whether it would be refused (exit code 1); with --json
-{"order": [{"name", "role", "runs", "canary"}], "target", "message"}.
+--dry-run does everything but start the rollout: it sends the file or makes the image, and says what delays the upgrade,
+or why it would be refused (exit code 1); with --json {"order": [{"name", "role", "runs", "canary"}], "target", "message"}.
 
 Examples:
+  muster --cluster shop-12 upgrade shop-12.img
   muster upgrade https://files.example.org/os-v2.img@sha256:$SUM --named v2 --canary 1
   muster upgrade docker://registry.example.org/shop/os:v2 --arch amd64 arm64
   muster rollout status
@@ -93,7 +103,7 @@ export function addUpgrade(program: Verb, context: Context): void {
   withYesOption(withCommandOptions(program.command('upgrade')))
     .summary('boot another image on every machine, one after another')
     .description('Upgrades the operating system of all machines that boot from images.')
-    .argument('<image...>', '[ARCH=]ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS')
+    .argument('<image...>', 'a file, [ARCH=]ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS')
     .option('--named <version>', 'a name for the version', parseVersionName)
     .option('--signature <file...>', 'minisign signatures, in the order of the images')
     .option('--arch <arch...>', 'architectures to make a container image for (default: this machine’s)')
@@ -110,7 +120,7 @@ export function addUpgrade(program: Verb, context: Context): void {
     .option('--accept-downtime', DOWNTIME_HELP)
     .option(
       '--dry-run',
-      'show the order of machines and what prevents the upgrade, without changing anything',
+      'check the image, and show the order of machines and what prevents the upgrade, without starting it',
     )
     .addHelpText('after', HELP)
     .action((images: string[], options: Options) => upgrade(images, options, context))
@@ -128,18 +138,23 @@ function parseVersionName(version: string): string {
 
 async function upgrade(words: readonly string[], options: Options, context: Context): Promise<void> {
   const planned = await planUpgrade(words, options, context)
-  const { order, target, policy } = planned
-  if (options.dryRun === true) {
-    const message = await dryRun(planned, options, context)
-    if (options.json === true) context.printJson({ order, target, message })
-    else context.print([...upgradeOrderLines(planned), plain(message)].join('\n'))
-    return
-  }
-  // Checked before the image is made, which may take minutes.
-  if (planned.source !== null) await dryRun(planned, options, context)
-  const made = await resolveTarget(planned, options, context)
-  const question = upgradeOrderLines({ order, target: made }).join('\n')
-  await confirmSendPrint({ verb: 'upgrade', target: made, policy }, question, options, context)
+  const { order, policy } = planned
+  if (options.dryRun !== true && options.yes !== true) requireTerminalOrYes(context.io)
+  // Checked before the image is sent or made, which may take minutes.
+  if (planned.target.images.length === 0) await dryRun(planned, options, context)
+  const target = await resolveTarget(planned, options, context)
+  const lines = upgradeOrderLines({ order, target })
+  if (options.dryRun !== true)
+    return await confirmSendPrint({ verb: 'upgrade', target, policy }, lines.join('\n'), options, context)
+  const message = await dryRun({ ...planned, target }, options, context)
+  if (options.json === true) context.printJson({ order, target, message })
+  else context.print([...lines, plain(message)].join('\n'))
+}
+
+interface FileToSend {
+  readonly file: ImageFile
+  readonly architectures: readonly string[]
+  readonly signature: string | null
 }
 
 export interface PlannedUpgrade {
@@ -150,6 +165,8 @@ export interface PlannedUpgrade {
   /** What the daemon makes the image from; null if machines can use the addresses directly. */
   readonly source: string | null
   readonly signature: string | null
+  /** In place of a source. */
+  readonly files: readonly FileToSend[]
 }
 
 export async function planUpgrade(
@@ -167,12 +184,49 @@ export async function planUpgrade(
   const policy = policyOf(options)
   const [first] = words
   const source = words.length === 1 && first !== undefined && needsDaemon(first) ? first : null
-  if (source === null && options.arch !== undefined)
+  const files = words.some(isPath) ? await filesToSend(words, signatures, options) : []
+  const isGiven = source === null && files.length === 0
+  if (source === null && files.length !== 1 && options.arch !== undefined)
     throw new UsageError('--arch goes with a container image', 'write ARCH= before each image')
-  const images = source === null ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
+  const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
   const order = upgradeOrder(await context.connect(options).status(), policy)
-  const target = { version: options.named ?? source, images }
-  return { order, target, policy, source, signature: signatures[0] ?? null }
+  const target = { version: options.named ?? source ?? files[0]?.file.name ?? null, images }
+  return { order, target, policy, source, signature: signatures[0] ?? null, files }
+}
+
+const ARCHITECTURE = /^([a-z0-9]{1,32})=/
+
+/** A word that names no file is a mistyped path only if it looks like one. */
+function isPath(word: string): boolean {
+  const path = word.replace(ARCHITECTURE, '')
+  if (needsDaemon(path) || /^(https?|file):/.test(path)) return false
+  return existsSync(path) || /^\.{0,2}\/|\.(img|tar|gz|tgz|zst|raucb)$/.test(path)
+}
+
+async function filesToSend(
+  words: readonly string[],
+  signatures: readonly string[],
+  { arch = [] }: UpgradeOptions,
+): Promise<FileToSend[]> {
+  const named = words.map((word) => ARCHITECTURE.exec(word)?.[1])
+  if (
+    words.length > 1 &&
+    (!words.every(isPath) || named.includes(undefined) || new Set(named).size < words.length)
+  )
+    throw new UsageError(
+      'several images must all be files or all be addresses, each for another architecture',
+      'such as amd64=shop-12.img arm64=shop-12-arm64.img',
+    )
+  const files: FileToSend[] = []
+  for (const [i, word] of words.entries()) {
+    const file = await openImageFile(word.replace(ARCHITECTURE, ''))
+    files.push({
+      file,
+      architectures: named[i] === undefined ? arch : [named[i]],
+      signature: signatures[i] ?? null,
+    })
+  }
+  return files
 }
 
 /** For the dry run of an image that is not made yet: the checks do not depend on it. */
@@ -200,15 +254,32 @@ const needsDaemon = (word: string): boolean =>
   (word.startsWith('file:') && !word.includes('@sha256:'))
 
 export async function resolveTarget(
-  { target, source, signature }: PlannedUpgrade,
+  { target, source, signature, files }: PlannedUpgrade,
   options: UpgradeOptions,
   context: Context,
 ): Promise<OsRelease> {
+  const client = context.connect(options)
+  const made: OsRelease[] = []
+  for (const { file, ...wanted } of files) {
+    const sent = await sendFile(file, wanted.signature !== null, client, context)
+    context.remark(
+      file.form === 'container' ? 'making the image; a large one takes minutes' : 'checking the image',
+    )
+    const answer = await client.image({ ...wanted, source: sent })
+    if (!answer.ok) {
+      // The member knows the file only by its checksum.
+      const message = answer.message.replace(/\S*\/content\/[0-9a-f]{64}/, () => file.name)
+      throw new VerbError('MUSTER_E_REFUSED', message, answer.hint)
+    }
+    made.push({ version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images })
+  }
+  if (made[0] !== undefined)
+    return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
   if (source === null) return target
   if (!source.startsWith('ref:'))
     context.remark(`resolving ${source} and making the image; a large one takes minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
-  const answer = await context.connect(options).image(wanted)
+  const answer = await client.image(wanted)
   if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
   return { version: options.named ?? answer.version, images: answer.images }
 }
@@ -231,7 +302,7 @@ export function parseImage(word: string, signature: string | null): Image {
     )
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
-    'write docker://REGISTRY/NAME:TAG for a container image; [ARCH=]ADDRESS@sha256:DIGEST for a file, with an http, https or file address and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own tool',
+    'write the path of a file on this computer; docker://REGISTRY/NAME:TAG for a container image; [ARCH=]ADDRESS@sha256:DIGEST for a file elsewhere, with an http, https or file address and the digest that `sha256sum IMAGE` prints; or ref:WORDS for the system’s own tool',
   )
 }
 

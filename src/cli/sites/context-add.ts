@@ -8,7 +8,7 @@ import { memberAddressText, overHttps } from '../../host/api/remote/https-client
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
-import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
+import { confirm } from '../terminal/confirm.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { table } from '../terminal/table.ts'
 import { type ClusterContext, CONTEXT_NAME, changeContexts } from './contexts-file.ts'
@@ -61,7 +61,6 @@ async function add(
     )
   const addresses = words.map(parseMemberAddress)
   const isAsked = options.yes !== true && options.member === undefined
-  if (isAsked) requireTerminalOrYes(context.io)
   const keyFile = resolve(expandHome(options.key))
   const key = readOperatorKey(keyFile)
   let answering: { readonly id: NodeId; readonly address: string } | null = null
@@ -100,6 +99,11 @@ async function add(
     context.io.now(),
   )
   if (!options.json) context.print(membersTable(status, id, address))
+  if (isAsked && context.io.stdin.isTTY !== true)
+    throw new UsageError(
+      'this needs confirmation, and there is no terminal to ask at',
+      `compare the ID with the machine’s own, and add --member ${id}; or add --yes`,
+    )
   if (isAsked)
     await confirm(
       `From now on you trust these machines as ${name}, and those that they let join.`,

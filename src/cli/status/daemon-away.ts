@@ -11,6 +11,12 @@ export function isDaemonAway(error: unknown): error is DaemonAway {
   return error instanceof DaemonApiError && error.code === 'MUSTER_E_API_TIMEOUT'
 }
 
+/** The daemon is older than the request. From elsewhere, it denies what it does not know. */
+export const isUnknownRoute = (error: unknown): boolean =>
+  error instanceof DaemonApiError &&
+  (error.code === 'MUSTER_E_API_NOT_FOUND' ||
+    (error.code === 'MUSTER_E_API_RIGHT' && error.message.startsWith('this concerns only one machine')))
+
 /** Null after Ctrl-C. */
 export async function statusOrAway(
   client: DaemonClient,

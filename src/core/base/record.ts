@@ -54,6 +54,8 @@ export const RELEASE = 15
 export const MANIFESTS_AT_ONCE_SINCE = 15
 /** From this release on a command can have `allowDowngrade`. @until 14 */
 export const DOWNGRADE_GUARD_SINCE = 15
+/** From this release on changes of settings and manifests can have `dryRun`. @until 14 */
+export const DRY_RUN_SINCE = 15
 /** From this release on a machine knows the message `probe`. @until 14 */
 export const FAILOVER_SINCE = 15
 

@@ -18,6 +18,12 @@ export const COMMAND_WINDOW = 64
 /** A name, or an unambiguous start of an ID. */
 const wordSchema = z.string().min(1).max(128)
 
+/** The leader checks the command and answers, but proposes nothing. Releases before 15 know it only for upgrades. */
+const dryRunSchema = z.literal(true).optional()
+/** @until 14 */
+export const DRY_RUN_UNCHECKED =
+  'a machine runs an older muster, so it is not known whether the cluster would accept this change'
+
 export const commandSchema = z.discriminatedUnion('verb', [
   /** `server`: the node may become one; also for members. */
   z.strictObject({ verb: z.literal('approve'), node: wordSchema, as: z.enum(['agent', 'server']) }),
@@ -42,12 +48,14 @@ export const commandSchema = z.discriminatedUnion('verb', [
     acceptDowntime: z.boolean(),
     /** A person means to go back to an older k3s or k0s. Releases before 15 do not know the key. */
     allowDowngrade: z.literal(true).optional(),
+    dryRun: dryRunSchema,
   }),
   /** Sets one manifest, or removes it if `file` is null. Without a URL a member must have the file. */
   z.strictObject({
     verb: z.literal('manifest'),
     name: manifestNameSchema,
     file: manifestFileSchema.nullable(),
+    dryRun: dryRunSchema,
   }),
   /** The network's token and those of k3s: what revoked nodes know is then worthless. */
   z.strictObject({ verb: z.literal('rotate'), acceptDowntime: z.boolean() }),
@@ -63,7 +71,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     verb: z.literal('upgrade'),
     target: osReleaseSchema,
     policy: policySchema,
-    dryRun: z.literal(true).optional(),
+    dryRun: dryRunSchema,
   }),
   z.strictObject({
     verb: z.literal('rollout'),

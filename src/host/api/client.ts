@@ -18,7 +18,7 @@ export interface ApiRequest {
   /** With the query. */
   readonly path: string
   readonly headers: Readonly<Record<string, string>>
-  readonly body?: string
+  readonly body?: string | Uint8Array
 }
 
 export interface DaemonTransport {
@@ -88,6 +88,15 @@ const inJson = <Signed extends { readonly signature: Uint8Array }>(signed: Signe
   }
 
 function requestOf(route: Route, given: object): ApiRequest {
+  if (route.takesBytes && 'body' in given && given.body instanceof Uint8Array) {
+    const { body, ...query } = given
+    return {
+      route,
+      path: withQuery(route, query),
+      headers: { 'content-type': 'application/octet-stream' },
+      body,
+    }
+  }
   if (route.method === 'POST')
     return {
       route,
@@ -95,10 +104,14 @@ function requestOf(route: Route, given: object): ApiRequest {
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify(given),
     }
+  return { route, path: withQuery(route, given), headers: {} }
+}
+
+function withQuery({ path }: Route, given: object): string {
   const query = new URLSearchParams(
     Object.entries(given).filter(([, value]) => value !== undefined && value !== null),
   )
-  return { route, path: query.size === 0 ? route.path : `${route.path}?${query}`, headers: {} }
+  return query.size === 0 ? path : `${path}?${query}`
 }
 
 async function* linesOf<T>(

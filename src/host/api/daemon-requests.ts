@@ -1,9 +1,11 @@
 /** API requests that take more than one call to a part of the daemon. */
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { ContentError } from '../downloads/errors.ts'
+import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
 import type { OsUpdater } from '../os/os-updater.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
@@ -33,13 +35,40 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
   }
 }
 
-export async function offeredImage(
+export const offeredImage = (
   slots: OsUpdater,
   wanted: ImageRequest,
   signal: AbortSignal,
-): Promise<ImageAnswer> {
+): Promise<ImageAnswer> => withRefusal(slots.offer(wanted, signal))
+
+export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
+  withRefusal(bytes.then((bytes) => ({ bytes })))
+
+/** The others need not answer: then the file is sent once more. */
+export async function isOnAnotherMember(
+  sha256: string,
+  { self, nodes }: StatusDocument,
+  ask: InquiryRouter['ask'],
+): Promise<boolean> {
+  const signal = AbortSignal.timeout(MEMBERS_MS)
+  const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
+  // Laptops mostly talk to servers.
+  const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
+  const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
+    for await (const _ of await ask(id, { about: 'file', sha256 }, signal)) return true
+    throw new Error('it lacks the file')
+  })
+  return await Promise.any(answers).catch(() => false)
+}
+
+const MEMBERS_MS = 15_000
+const MEMBERS_ASKED = 16
+
+async function withRefusal<Fields extends object>(
+  work: Promise<Fields>,
+): Promise<(Fields & { ok: true }) | { ok: false; message: string; hint: string }> {
   try {
-    return { ok: true, ...(await slots.offer(wanted, signal)) }
+    return { ...(await work), ok: true }
   } catch (error) {
     if (!(error instanceof SlotError || error instanceof ContentError)) throw error
     return { ok: false, message: error.message, hint: error.hint }

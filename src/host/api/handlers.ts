@@ -85,6 +85,7 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
     notices: ({ node, follow, apps }, signal) =>
       inquire(view, node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal),
     support: ({ node }, signal) => inquire(view, node, { about: 'support' }, signal),
+    errandOutput: ({ node }, signal) => inquire(view, node, { about: 'errand-output' }, signal),
     events: () => logStream(view),
     traffic: async () => ({ apiVersion, traffic: await view.traffic() }),
     health: () => view.health(),

@@ -39,6 +39,14 @@ export const PERMISSIONS = {
     'no',
   ]),
   command: may('command the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
+  output: may('read what `muster act run --all` printed on other machines', [
+    'yes',
+    'no',
+    'yes',
+    'no',
+    'no',
+    'no',
+  ]),
   prepare: may(
     'read and upload what a command needs: all settings, images, manifests, which servers survived',
     ['yes', 'yes', 'yes', 'no', 'no', 'no'],
@@ -109,5 +117,5 @@ export const FILES_OF_MACHINE: AccessDenied = {
   code: 'MUSTER_E_API_RIGHT',
   message:
     'this names a file on the machine that was asked, and commands from elsewhere cannot use files there',
-  hint: 'give an address or a registry instead, or log in to the machine that has the file',
+  hint: 'give an address or a registry instead, or log in to the machine that has the file; `muster upgrade FILE`, with a plain path, sends one of this computer',
 }

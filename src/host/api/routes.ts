@@ -21,6 +21,13 @@ import { appsSchema, leftoversSchema } from '../observe/apps/app-report.ts'
 import { pieceSchema } from '../observe/inquiry/support-files.ts'
 import { logLineSchema } from '../observe/journal/log-line.ts'
 import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from '../os/bundles/manifest.ts'
+import { errandOutputSchema } from '../os/errands/errand-output.ts'
+import {
+  UPLOAD_PIECE_BYTES,
+  uploadAnswerSchema,
+  uploadPieceSchema,
+  uploadRequestSchema,
+} from '../os/sources/upload-requests.ts'
 import { backupAnswerSchema, backupListSchema, documentOf, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
@@ -37,6 +44,8 @@ import {
 interface RouteDetails {
   /** The body of a POST, or the query of a GET. Without it, a POST takes {}. */
   readonly request?: z.ZodType
+  /** The body of this POST is bytes, which handler and client call `body`. `request` is then its query. */
+  readonly takesBytes?: true
   /** The handler gives the input of this schema, and the client its output. */
   readonly answer?: z.ZodType
   /** In place of `answer`: one JSON document per line. A last line {error} tells why they stop early. */
@@ -51,7 +60,7 @@ interface RouteDetails {
   readonly isSecret?: true
   /** A client elsewhere must ask a server. */
   readonly needsServer?: true
-  /** Later requests must go to the same member: it has opened a backup, or drafted an era. */
+  /** Later requests must go to the same member: it has opened a backup, drafted an era, or begun an upload. */
   readonly isFirstStep?: true
 }
 
@@ -69,6 +78,9 @@ const COMMAND_MS = 120_000
 const BACKUP_MS = 3_600_000
 /** For gigabytes on a slow line. */
 const IMAGE_MS = 4 * 3_600_000
+
+/** For a piece at 128 kbit/s, or for reading gigabytes that came before a restart. */
+const PIECE_MS = 10 * 60_000
 
 const row =
   (method: Route['method'], timeoutMs: number) =>
@@ -98,6 +110,12 @@ export const ROUTES = {
   logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
   notices: get('/v1/notices', 'read', { request: noticesQuerySchema, lines: noticeSchema }),
   support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
+
+  errandOutput: get('/v1/errand/output', 'output', {
+    request: nodeQuerySchema,
+    lines: errandOutputSchema,
+    needsServer: true,
+  }),
 
   traffic: get('/v1/traffic', 'read', {
     answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
@@ -131,6 +149,23 @@ export const ROUTES = {
     }),
     answer: outcomeOf(osReleaseSchema),
     timeoutMs: IMAGE_MS,
+  }),
+  /** Announces a file for an upgrade, and learns how much of it is here. */
+  upload: post('/v1/uploads', 'prepare', {
+    request: uploadRequestSchema,
+    answer: uploadAnswerSchema,
+    timeoutMs: PIECE_MS,
+    isFirstStep: true,
+  }),
+  uploadPiece: post('/v1/uploads/piece', 'prepare', {
+    request: uploadPieceSchema.extend({
+      body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array>,
+    }),
+    takesBytes: true,
+    // Packing makes random bytes a little longer.
+    bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
+    answer: uploadAnswerSchema,
+    timeoutMs: PIECE_MS,
   }),
   /** Stores what Kubernetes is to apply, once the plan names its checksum. */
   takeManifest: post('/v1/manifests', 'prepare', {

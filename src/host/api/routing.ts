@@ -60,7 +60,7 @@ export function serve<Request>(
   if (isPost)
     routes.post(path, bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLarge(bytesMax)) }))
   routes.on(method, path, async (asked) => {
-    const request = schema.safeParse(isPost ? jsonOf(await asked.req.text()) : asked.req.query())
+    const request = schema.safeParse(await givenIn(asked, route))
     if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
     if (holder !== null && isUnsigned(holder, route, request.data))
       return errorResponse(403, UNSIGNED_COMMAND)
@@ -69,6 +69,11 @@ export function serve<Request>(
     if (reply instanceof Readable) return ndjsonResponse(asked, reply)
     return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE : {})
   })
+}
+
+async function givenIn({ req }: RequestContext, { method, takesBytes }: Route): Promise<unknown> {
+  if (takesBytes) return { ...req.query(), body: new Uint8Array(await req.arrayBuffer()) }
+  return method === 'POST' ? jsonOf(await req.text()) : req.query()
 }
 
 export const json = (

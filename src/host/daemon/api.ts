@@ -1,5 +1,12 @@
 /** How people and programs reach this node: local socket, page and remote API. */
-import { adoptDisk, kubeconfigOf, resetMachine, storedFile } from '../api/daemon-requests.ts'
+import {
+  adoptDisk,
+  isOnAnotherMember,
+  kubeconfigOf,
+  resetMachine,
+  storedFile,
+  uploadedBytes,
+} from '../api/daemon-requests.ts'
 import { startPageServer } from '../api/page/page-server.ts'
 import { trackPreviousSettings } from '../api/previous-settings.ts'
 import { credentialsOf } from '../api/remote/certificate.ts'
@@ -74,6 +81,11 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),
     order,
     image,
+    upload: async (wanted) => {
+      const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), inquiry.ask)
+      return await uploadedBytes((await parts.slots).beginUpload(wanted, isOnPeer))
+    },
+    uploadPiece: async ({ body, ...piece }) => uploadedBytes((await parts.slots).addToUpload(piece, body)),
     loadBundle: ({ path }, signal) => bundles.load(path, signal),
     bundleFile: bundles.get,
     takeFile: ({ path }) => storedFile(content.adoptLocal(path)),

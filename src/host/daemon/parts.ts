@@ -22,6 +22,7 @@ import { type SharedAddress, startSharedAddress } from '../net/shared-address/sh
 import { distributionPaths } from '../observe/left-running.ts'
 import { type Bundles, startBundles } from '../os/bundles/loaded-bundles.ts'
 import { type ErrandDrain, startErrandDrain } from '../os/errands/errand-drain.ts'
+import { errandDirectory } from '../os/errands/errand-output.ts'
 import { type ErrandRunner, startErrandRunner } from '../os/errands/errand-runner.ts'
 import { type ErrandWatch, startErrandWatch } from '../os/errands/errand-watch.ts'
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
@@ -222,7 +223,7 @@ export function startSystemParts(
   })
   opened.defer(errandDrain.stop)
   const errandOrders = startErrandRunner({
-    directory: join(config.stateDirectory, 'errand'),
+    directory: errandDirectory(config.stateDirectory),
     env: { ...env, PATH: process.env.PATH },
     takesSignedOnly: config.os.keys.length > 0,
     begin: (errand) => core.driver.beginErrand(errand),

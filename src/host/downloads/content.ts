@@ -12,6 +12,7 @@ import type { ContentNetwork, LogAndCount, Progress } from './download-options.t
 import { checksumMismatch, problemOf } from './errors.ts'
 import { FILE_PROTOCOL } from './file-protocol.ts'
 import type { OriginOptions } from './origin.ts'
+import type { PartialFile } from './partial-file.ts'
 import { type FileStatus, type ServedFile, serveFiles } from './serve-files.ts'
 import { ContentStore } from './store.ts'
 
@@ -39,6 +40,8 @@ export interface Content {
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** For peers too. */
   adoptLocal(path: string): Promise<Artefact>
+  /** Moves a finished file of the same file system here. It stays while an owner keeps it. */
+  adoptPart(part: PartialFile): Promise<void>
   /** A manifest, for servers too. */
   adoptText(name: string, text: string): Promise<Artefact>
   /** A manifest that another server has, and that the plan is about to name. */
@@ -57,6 +60,8 @@ export interface Content {
     signal: AbortSignal,
   ): Promise<string>
   find(sha256: string): Promise<string | null>
+  /** Whether any member can get all of the file from this one. */
+  isShared(sha256: string): Promise<boolean>
   /**
    * Once all {@link ARTEFACT_OWNERS} have called it, removes all others, except those stored in this run or
    * being downloaded.
@@ -199,10 +204,13 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       }
     },
     adoptLocal: async (path) => {
+      const own = path === store.path(basename(path)) ? store.known(basename(path)) : null
+      if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
       const { found, size } = await store.adopt(path, null, stopping.signal)
       adopted.add(found)
       return { sha256: found, size, url: null, name: basename(path) }
     },
+    adoptPart: (part) => store.complete(part.sum(), part),
     adoptText: async (name, text) => {
       const bytes = Buffer.from(text)
       const sha256 = createHash('sha256').update(bytes).digest('hex')
@@ -226,6 +234,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       return await store.take(artefact, pieces, AbortSignal.any([signal, stopping.signal]))
     },
     find: async (sha256) => ((await open(sha256)) === null ? null : store.path(sha256)),
+    isShared: async (sha256) => !withheld.has(sha256) && (await open(sha256)) !== null,
     keep: async (sha256s, keeper = 'distribution') => {
       wanted.set(keeper, [...sha256s])
       return await collect()

@@ -21,7 +21,7 @@ import { MODE, PartialFile } from './partial-file.ts'
 import { type ServedFile, wholeFile } from './serve-files.ts'
 
 /** For muster's state and the datastore. */
-const SPACE_RESERVE = 256 * 1024 ** 2
+export const SPACE_RESERVE = 256 * 1024 ** 2
 /** Or a sync at the end could take a minute. */
 const UNSYNCED_MAX = 64 * 1024 ** 2
 const READ_BYTES = 1024 ** 2

@@ -14,9 +14,17 @@ import { SlotController } from './slot-controller.ts'
 import type { SlotError } from './slot-engine.ts'
 import type { HealthSettings, SlotKind, SlotsSettings } from './slot-settings.ts'
 import { fetchForSystem, fetchImage } from './sources/fetch-image.ts'
-import { type ImageOffer, type OfferOptions, type OfferRequest, offerImage } from './sources/image-offer.ts'
+import {
+  type ImageOffer,
+  type OfferOptions,
+  type OfferRequest,
+  offerImage,
+  refuseUnfitFile,
+} from './sources/image-offer.ts'
 import { KeptImages } from './sources/kept-images.ts'
 import { delayMissingImage } from './sources/missing-image.ts'
+import type { UploadPiece, UploadRequest } from './sources/upload-requests.ts'
+import { Uploads } from './sources/uploads.ts'
 import { noteStarted } from './turn/failed-start.ts'
 import { startHealthChecks } from './turn/health-checks.ts'
 import { isWindowOpen } from './turn/maintenance-window.ts'
@@ -36,7 +44,7 @@ export interface OsUpdaterOptions {
   /** In memory, so that a reboot clears its notes. */
   readonly notes: string
   readonly drainer: NodeDrainer
-  readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'keep'>
+  readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
   readonly bundled?: OfferOptions['bundled']
   /** Null if muster knows no slots here. */
   onFacts(facts: OsFacts | null): void
@@ -48,6 +56,9 @@ export interface OsUpdater {
   /** Counts once the slots can be read. */
   apply(order: OsOrder): void
   offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
+  /** These two tell how many bytes of a person's file have arrived. */
+  beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
+  addToUpload(piece: UploadPiece, packed: Uint8Array): Promise<number>
   stop(): Promise<void>
 }
 
@@ -60,11 +71,23 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root: options.root })
   // Or a power cut could lose it with its record.
   await makeDirectoryDurably(directory)
-  const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => {
-    content.keep(sha256s, 'os').catch((error: unknown) => {
+  const needed: Partial<Record<'images' | 'uploads', readonly string[]>> = {}
+  const keep = (what: keyof typeof needed, sha256s: readonly string[]): void => {
+    needed[what] = sha256s
+    if (needed.images === undefined || needed.uploads === undefined) return
+    content.keep([...needed.images, ...needed.uploads], 'os').catch((error: unknown) => {
       log('warn', 'slots.not-cleared', { message: String(error) })
     })
-  })
+  }
+  const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => keep('images', sha256s))
+  // A full disk may refuse uploads, but must not keep a machine from its trial boot's checks.
+  const openUploads = () => Uploads.open({ directory, content, keep: (sha256s) => keep('uploads', sha256s) })
+  let opening = openUploads()
+  await opening.catch(() => keep('uploads', []))
+  const uploads = (): Promise<Uploads> => {
+    opening = opening.catch(openUploads)
+    return opening
+  }
   const stopping = new AbortController()
   let kind: SlotKind = 'none'
   let fault: SlotError | null = null
@@ -106,6 +129,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       content,
       signal,
       ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
+      uploaded: async (sha256) => (await uploads()).whole(sha256, signal),
       keys: keysOf(os),
       ...(BY_COMMIT.has(kind) ? { pin: (words) => pinBranch(shell, words) } : {}),
     })
@@ -128,9 +152,17 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       offering = next.catch(() => undefined)
       return next
     },
+    beginUpload: async (wanted, isOnPeer) => {
+      await looked.promise
+      if (fault !== null) throw fault
+      refuseUnfitFile(wanted, { kind, keys: keysOf(os) })
+      log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
+      return await (await uploads()).begin(wanted, isOnPeer)
+    },
+    addToUpload: async (piece, packed) => (await uploads()).add(piece, packed),
     stop: async () => {
       stopping.abort(new Error('the daemon stops'))
-      await Promise.all([searching, offering])
+      await Promise.all([searching, offering, opening.then((open) => open.stop()).catch(() => undefined)])
       await slots?.stop()
     },
   }

@@ -405,6 +405,22 @@ describe('who asks first what would become of an upgrade', () => {
     expect(ask(stage, { acceptDowntime: true }).message).toBe(slotless)
   })
 
+  test('can ask so about settings too, which then stay', async () => {
+    const stage = await five()
+    const { index } = planIn(leaderOf(stage))
+    const change = (maxNodes: number, more = {}) =>
+      answerTo(stage, leaderOf(stage), {
+        verb: 'config',
+        settings: { maxNodes },
+        acceptDowntime: false,
+        ...more,
+      })
+    expect(change(9, { dryRun: true }).ok).toBe(true)
+    const { ok, message } = change(2, { dryRun: true })
+    expect(planIn(leaderOf(stage)).index).toBe(index)
+    expect([ok, message]).toEqual([false, change(2).message])
+  })
+
   test('is refused as the upgrade itself would be', async () => {
     const one = await slotted({ count: 1 })
     expect(ask(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })

@@ -287,6 +287,13 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.kubeconfigAnswer)
   }
 
+  uploads: Pick<DaemonView, 'upload' | 'uploadPiece'> = {
+    upload: ({ size }) => ({ ok: true, bytes: size }),
+    uploadPiece: () => ({ ok: false, message: 'no file is expected', hint: 'announce it' }),
+  }
+  upload: DaemonView['upload'] = (...asked) => this.uploads.upload(...asked)
+  uploadPiece: DaemonView['uploadPiece'] = (...asked) => this.uploads.uploadPiece(...asked)
+
   image(wanted: ImageRequest): Promise<ImageAnswer> {
     this.images.push(wanted)
     return Promise.resolve(this.imageAnswer)

@@ -61,6 +61,10 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('holding'), ...holdingRequestSchema.shape }),
   /** A server asks another to fetch and keep a manifest's text. One item says that it has. */
   z.object({ about: z.literal('store'), ...artefactSchema.pick({ name: true, sha256: true }).shape }),
+  /** One item says that this machine has all of a file that a person is about to send. */
+  z.object({ about: z.literal('file'), ...artefactSchema.pick({ sha256: true }).shape }),
+  /** What the last command of `muster act run --all` printed. Only servers may ask. */
+  z.object({ about: z.literal('errand-output') }),
   z.object({ about: z.literal('support') }),
 ])
 export type InquiryQuestion = z.infer<typeof questionSchema>

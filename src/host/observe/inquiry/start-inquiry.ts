@@ -11,6 +11,7 @@ import type { Log } from '../../base/log/log.ts'
 import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes/program/from-servers.ts'
 import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
 import type { Content } from '../../downloads/content.ts'
+import { errandDirectory, readErrandOutput } from '../../os/errands/errand-output.ts'
 import type { CoreDriver } from '../../state/core-driver.ts'
 import type { Identity } from '../../state/identity/identity.ts'
 import type { LocalHealth } from '../health/local-health.ts'
@@ -28,7 +29,7 @@ import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../preflight
 import { type CheckResult, checkEnvironment } from '../preflight/environment.ts'
 import { deliveredByOthers } from './delivered-events.ts'
 import { type InquiryRouter, startInquiryRouter } from './inquiry-router.ts'
-import type { AnswerInquiry } from './protocol.ts'
+import { type AnswerInquiry, InquiryError } from './protocol.ts'
 import { supportFiles } from './support-files.ts'
 
 export interface InquiryOptions {
@@ -50,7 +51,7 @@ export interface InquiryOptions {
   readonly paths: () => object
   readonly health: LocalHealth
   readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
-  readonly content: Pick<Content, 'adoptFromPeer'>
+  readonly content: Pick<Content, 'adoptFromPeer' | 'isShared'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
   readonly holding: (request: HoldingRequest) => Promise<Holding>
   readonly settings: () => Readonly<Record<string, string>>
@@ -101,6 +102,9 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
 
+  const isServer = (node: string | undefined): boolean =>
+    status().nodes.some(({ id, role }) => id === node && role === 'server')
+
   const answer: AnswerInquiry = async function* (question, signal, from) {
     switch (question.about) {
       case 'logs':
@@ -133,9 +137,25 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'holding':
         return yield await parts.holding(question)
       case 'store':
-        if (!status().nodes.some(({ id, role }) => id === from && role === 'server')) return
+        if (!isServer(from)) return
         await parts.content.adoptFromPeer(question, signal)
         return yield question.sha256
+      case 'file':
+        if (await parts.content.isShared(question.sha256)) yield question.sha256
+        return
+      case 'errand-output': {
+        // The token is enough to become an agent, and the command ran as root.
+        if (from !== undefined && !isServer(from))
+          throw new InquiryError(
+            'MUSTER_E_NOT_SERVER',
+            'only a server may read this',
+            'run the command on a server',
+          )
+        const censor = new Redactor(await secrets())
+        return yield* await readErrandOutput(errandDirectory(config.stateDirectory), (line) =>
+          censor.redactLine('output', line),
+        )
+      }
       case 'support': {
         const censor = new Redactor(await secrets())
         const events = notices.recent()

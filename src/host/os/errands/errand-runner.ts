@@ -3,13 +3,13 @@
  * may be updating, so output and exit code go to files, `ATTEMPT.log` and `ATTEMPT.code`. Without a code, a
  * power cut interrupted it.
  */
-import { closeSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
-import type { ErrandOrder } from '../../../core/plan/errand-rollout.ts'
+import { type ErrandOrder, shownCommand } from '../../../core/plan/errand-rollout.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
 import type { ErrandBegin } from '../../state/core-driver.ts'
 import type { HealthChecks } from '../turn/health-checks.ts'
@@ -57,7 +57,8 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
   const stopped = new AbortController()
   let turn: { readonly attempt: number; readonly over: AbortController } | null = null
 
-  const pathOf = (attempt: number, kind: 'log' | 'code'): string => join(directory, `${attempt}.${kind}`)
+  const pathOf = (attempt: number, kind: 'log' | 'code' | 'command'): string =>
+    join(directory, `${attempt}.${kind}`)
   const pause = (ms: number, signal: AbortSignal): Promise<void> =>
     sleep(ms, undefined, { signal }).catch(() => undefined)
 
@@ -92,6 +93,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
   }
 
   const startGated = async (attempt: number, words: readonly string[]): Promise<GatedProcess | null> => {
+    writeFileSync(pathOf(attempt, 'command'), shownCommand(words))
     const output = new OutputLog(pathOf(attempt, 'log')).open()
     try {
       return await startGatedProcess(

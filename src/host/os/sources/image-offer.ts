@@ -11,6 +11,7 @@ import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
 import type { Content } from '../../downloads/content.ts'
 import { tooLarge } from '../../downloads/errors.ts'
 import type { BundledFile } from '../bundles/manifest.ts'
+import { imageFormAt } from '../images/image-form.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
 import { type PrepareOptions, prepareImage } from '../images/prepare-image.ts'
@@ -25,9 +26,10 @@ import { SlotError } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
 import { parseSource } from './image-source.ts'
 import { checkNativeReference, nameOfNativeReference, nativeReference } from './native-reference.ts'
+import type { UploadRequest } from './upload-requests.ts'
 
 export interface OfferRequest {
-  /** Of image-source.ts or native-reference.ts. */
+  /** Of image-source.ts or native-reference.ts; or `bundle:NAME`, or `upload:SHA256`. */
   readonly source: string
   /** OCI's names; empty for this machine's. */
   readonly architectures: readonly string[]
@@ -46,6 +48,7 @@ export interface OfferOptions {
   readonly content: Pick<Content, 'adoptLocal'>
   readonly signal: AbortSignal
   bundled?(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
+  uploaded?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
   /** If the tool knows what a moving reference names now. */
   pin?(words: string): Promise<string>
   readonly arch?: string
@@ -71,6 +74,16 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
   if (words !== null) return await offerNative(words, wanted, options)
   const name = /^bundle:(.+)$/.exec(wanted.source)?.[1]
   if (name !== undefined) return await offerBundled(name, wanted, options)
+  const sha256 = /^upload:([0-9a-f]{64})$/.exec(wanted.source)?.[1]
+  if (sha256 !== undefined && options.uploaded !== undefined) {
+    const { path, size } = await options.uploaded(sha256)
+    const isContainer = (await imageFormAt(path)) === 'container'
+    return await offerShared(
+      { path, sha256, size, isContainer, arch: wanted.architectures[0] ?? null },
+      wanted,
+      options,
+    )
+  }
   const source = parseSource(wanted.source)
   if (source.kind === 'address') {
     throw new SlotError(
@@ -105,21 +118,61 @@ async function offerBundled(name: string, wanted: OfferRequest, options: OfferOp
     )
   }
   const { path, file } = found
-  const isContainer = file.what === 'container'
-  if (options.kind === 'kairos' || options.kind === 'none') {
-    const source = `${isContainer ? 'ocifile' : 'file'}:${path}`
-    const architectures = file.arch === null ? wanted.architectures : [file.arch]
-    return await offerImage({ ...wanted, source, architectures }, options)
-  }
-  if (isContainer && !BY_ARCHIVE.has(options.kind)) {
-    throw new SlotError(
-      'MUSTER_E_SLOT_UNSUPPORTED',
-      `the tool of this system (${options.kind}) gets containers only from a registry, not from a file`,
-      'set up a registry at the site, and name it in the tool’s own settings',
-    )
-  }
-  const { sha256: digest, arch, size } = file
+  const architectures = file.arch === null ? wanted.architectures : [file.arch]
+  const shared = { ...file, path, isContainer: file.what === 'container' }
+  return await offerShared(shared, { ...wanted, architectures }, options)
+}
+
+/** A file that the machines can already get from this one. */
+interface SharedFile extends Pick<BundledFile, 'sha256' | 'size' | 'arch'> {
+  readonly path: string
+  readonly isContainer: boolean
+}
+
+async function offerShared(
+  file: SharedFile,
+  wanted: OfferRequest,
+  options: OfferOptions,
+): Promise<ImageOffer> {
+  const { path, isContainer, sha256: digest, arch, size } = file
+  if (options.kind === 'kairos' || options.kind === 'none')
+    return await offerImage({ ...wanted, source: `${isContainer ? 'ocifile' : 'file'}:${path}` }, options)
+  if (isContainer && !BY_ARCHIVE.has(options.kind)) throw needsRegistry(options.kind)
   return { version: null, images: [{ digest, arch, size, source: null, signature: wanted.signature }] }
+}
+
+const needsRegistry = (kind: SlotKind): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_UNSUPPORTED',
+    `the tool of this system (${kind}) gets containers only from a registry, not from a file`,
+    'set up a registry at the site, and name it in the tool’s own settings',
+  )
+
+/** These take a file of their own kind. */
+const BY_FILE: ReadonlySet<SlotKind> = new Set(['rauc', 'flatcar', 'exec'])
+
+/** Refuses what can be known before a person sends gigabytes. */
+export function refuseUnfitFile(
+  { form, isSigned }: UploadRequest,
+  { kind, keys }: Pick<OfferOptions, 'kind' | 'keys'>,
+): void {
+  const isBuiltHere = kind === 'kairos' || kind === 'none'
+  if (form === 'container' && !isBuiltHere && !BY_ARCHIVE.has(kind)) throw needsRegistry(kind)
+  if (form !== 'container' && !(isBuiltHere ? form === 'file-system' : BY_FILE.has(kind)))
+    throw unsupportedSource(kind, 'such a file')
+  if (keys.length === 0) return
+  if (form === 'container' && isBuiltHere)
+    throw new SlotError(
+      'MUSTER_E_SLOT_SIGNATURE',
+      'os.keys requires a signature of the file system that machines boot, and this is a container image',
+      'make that with `muster image make` and `muster image extract`, sign it, and send it instead',
+    )
+  if (!isSigned)
+    throw new SlotError(
+      'MUSTER_E_SLOT_SIGNATURE',
+      'the file is not signed, and os.keys requires a signature',
+      'sign it with `minisign -S -m FILE`, and add --signature FILE.minisig',
+    )
 }
 
 async function offerNative(

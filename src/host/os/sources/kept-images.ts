@@ -7,8 +7,9 @@ import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
 
-/** A rollout may go back to one of them. */
 const OFFERED_MAX = 16
+/** The latest offer has yet to be ordered, and a person may try the one before again. Each takes gigabytes. */
+const OFFERS_KEPT = 2
 
 const keptSchema = z.strictObject({
   offered: z.array(z.string().max(256)).max(OFFERED_MAX),
@@ -29,7 +30,10 @@ export class KeptImages {
 
   async offer(digests: readonly string[]): Promise<void> {
     const offered = [...this.#kept.offered.filter((each) => !digests.includes(each)), ...digests]
-    await this.#change({ ...this.#kept, offered: offered.slice(-OFFERED_MAX) })
+    await this.#change({
+      ...this.#kept,
+      offered: offered.slice(-Math.min(OFFERED_MAX, OFFERS_KEPT * digests.length)),
+    })
   }
 
   async order(digests: readonly string[]): Promise<void> {

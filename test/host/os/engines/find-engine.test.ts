@@ -33,6 +33,8 @@ async function start(settings: SlotsSettings): Promise<void> {
     content: {
       ensure: () => Promise.reject(new Error('nothing is fetched')),
       adoptLocal: () => Promise.reject(new Error('nothing is offered')),
+      adoptPart: () => Promise.reject(new Error('nothing is sent')),
+      find: async () => null,
       keep: async () => [],
     },
     againMs: 20,

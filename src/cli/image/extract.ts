@@ -1,0 +1,49 @@
+import { createWriteStream } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { basename } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import type { Command } from 'commander'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { sha256Of } from '../../host/base/files/checksum.ts'
+import { type Context, type JsonOption, withJson } from '../framework/context.ts'
+import { UsageError, VerbError } from '../framework/errors.ts'
+import { openImageFile } from '../rollout/image-file.ts'
+import { plain } from '../terminal/plain.ts'
+
+const HELP = `
+The new file has neither the token nor the cloud-config. \`muster upgrade\` takes the disk image itself, so you need this
+only to sign the system, or to put it on a web server.
+
+Exit codes: 0 done, 1 it failed, 2 wrong usage. With --json {"file", "sha256"}.
+
+Example:
+  muster image extract shop-12.img system.img`
+
+export function addImageExtract(image: Command, context: Context): void {
+  withJson(image.command('extract'))
+    .summary('copy the operating system out of a disk image, without the token')
+    .description('Copies the operating system out of a disk image, into a file that holds no token.')
+    .argument('<disk>', 'the disk image')
+    .argument('<file>', 'the file to write, which must not exist')
+    .addHelpText('after', HELP)
+    .action((disk: string, file: string, options: JsonOption) => extract(disk, file, options, context))
+}
+
+async function extract(disk: string, file: string, options: JsonOption, context: Context): Promise<void> {
+  const system = await openImageFile(disk)
+  if (!system.isInDisk)
+    throw new UsageError(`${disk} is not a disk image`, '`muster upgrade` takes this file as it is')
+  try {
+    await pipeline(system.read(), createWriteStream(file, { flags: 'wx' }))
+  } catch (error) {
+    if (errorCode(error) === 'EEXIST')
+      throw new UsageError(`${file} already exists`, 'move it away, or name another file')
+    await rm(file, { force: true })
+    if (error instanceof UsageError) throw error
+    throw new VerbError('MUSTER_E_FILE', `cannot write ${file}: ${errorText(error)}`, 'name another place')
+  }
+  const sha256 = await sha256Of(file)
+  if (options.json) return context.printJson({ file, sha256 })
+  context.print(plain(`${file} has the system. On a web server, it is this to \`muster upgrade\`:`))
+  context.print(`  ${plain(`http://SERVER/${basename(file)}@sha256:${sha256}`)}`)
+}

@@ -1,0 +1,156 @@
+/**
+ * The operating system in a file of this computer, as a stream. Of a disk image that is only the system in its
+ * first slot: the token and the rest of the cloud-config lie in another partition, and are not read.
+ */
+import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { stat } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import { pipeline } from 'node:stream'
+import { createGunzip } from 'node:zlib'
+import { execa } from 'execa'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
+import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import { runProgram } from '../../host/base/run-program.ts'
+import { tooLarge } from '../../host/downloads/errors.ts'
+import { findInode } from '../../host/os/images/debugfs.ts'
+import { FORM_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
+import { unpackedFrames } from '../../host/os/images/zstd.ts'
+import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
+import { readDiskImage } from '../../tools/pxe/disk-image.ts'
+import { UsageError } from '../framework/errors.ts'
+
+export interface ImageFile {
+  readonly name: string
+  readonly form: UploadRequest['form']
+  readonly isInDisk: boolean
+  /** Starts at the beginning each time. */
+  read(): AsyncIterable<Uint8Array>
+}
+
+const READ_BYTES = 1024 ** 2
+const SYSTEM_IN_STATE = '/cOS/active.img'
+const WHAT_FITS =
+  'name the disk image of `muster image build` or `image make`, a file of `docker save`, or a file system with kernel and initrd in it'
+
+export async function openImageFile(name: string): Promise<ImageFile> {
+  const path = resolve(name)
+  try {
+    if (!(await stat(path)).isFile())
+      throw new UsageError(`${name} is not a file`, `${WHAT_FITS}; on a member, dir:PATH takes a directory`)
+    const outer = await imageFormAt(path)
+    const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
+    const read =
+      outer === 'disk'
+        ? await systemInDisk(path)
+        : outer === 'gzip'
+          ? () => pipeline(plain(), createGunzip({ chunkSize: READ_BYTES }), () => undefined)
+          : outer === 'zstd'
+            ? () => unpackedFrames(plain())
+            : plain
+    return {
+      name,
+      form: await formOf(name, read()),
+      isInDisk: outer === 'disk',
+      read: () => told(name, read()),
+    }
+  } catch (error) {
+    throw unreadable(name, error)
+  }
+}
+
+async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {
+  for await (const head of piecesOf(bytes, FORM_BYTES)) {
+    const form = imageFormOf(head)
+    if (form === 'file-system' || form === 'container' || form === 'other') return form
+    if (form === 'text') throw new UsageError(`${name} is a text, not an operating system`, WHAT_FITS)
+    throw new UsageError(`${name} is a packed disk image, or is packed twice`, 'unpack it first')
+  }
+  throw new UsageError(`${name} is empty`, WHAT_FITS)
+}
+
+async function systemInDisk(path: string): Promise<ImageFile['read']> {
+  // Only root has these in its PATH.
+  process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`
+  for (const program of ['sfdisk', 'debugfs'])
+    if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
+      throw new UsageError(
+        `this computer lacks ${program}, to read a disk image`,
+        'on Debian and Ubuntu: `apt install fdisk e2fsprogs`',
+      )
+  const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
+  const system = await findInode(state, SYSTEM_IN_STATE)
+  if (system?.type !== 'regular') throw new UsageError(`the disk image ${path} has no system`, WHAT_FITS)
+  return async function* () {
+    const options = { buffer: false, reject: false, stdin: 'ignore', stderr: 'ignore' } as const
+    const debugfs = execa('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state], options)
+    let bytes = 0
+    try {
+      for await (const chunk of debugfs.stdout) {
+        bytes += chunk.length
+        yield chunk
+      }
+    } finally {
+      debugfs.kill()
+    }
+    // debugfs exits with 0 also then.
+    if (bytes !== system.size) throw new Error(`its system ends after ${bytes} of ${system.size} bytes`)
+  }
+}
+
+async function* told(name: string, bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  try {
+    yield* bytes
+  } catch (error) {
+    throw unreadable(name, error)
+  }
+}
+
+function unreadable(name: string, error: unknown): Error {
+  if (error instanceof HintedError) return error
+  if (errorCode(error) === 'ENOENT') return new UsageError(`${name} does not exist`, WHAT_FITS)
+  if (errorCode(error) === 'EACCES')
+    return new UsageError(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
+  return new UsageError(
+    `${name} cannot be read: ${errorText(error)}`,
+    'it may be damaged: make or copy it again',
+  )
+}
+
+export async function measure({ name, read }: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {
+  const sum = createHash('sha256')
+  let size = 0
+  for await (const chunk of read()) {
+    sum.update(chunk)
+    size += chunk.length
+    if (size > ARTEFACT_BYTES_MAX) throw tooLarge(name, size)
+  }
+  return { sha256: sum.digest('hex'), size }
+}
+
+/** All pieces but the last have `size` bytes. @param from how many bytes to skip */
+export async function* piecesOf(
+  bytes: AsyncIterable<Uint8Array>,
+  size: number,
+  from = 0,
+): AsyncGenerator<Buffer> {
+  let piece = Buffer.allocUnsafe(size)
+  let filled = 0
+  let skipped = 0
+  for await (const chunk of bytes) {
+    let at = Math.min(chunk.length, from - skipped)
+    skipped += at
+    while (at < chunk.length) {
+      const taken = Math.min(chunk.length - at, size - filled)
+      piece.set(chunk.subarray(at, at + taken), filled)
+      at += taken
+      filled += taken
+      if (filled < size) continue
+      yield piece
+      piece = Buffer.allocUnsafe(size)
+      filled = 0
+    }
+  }
+  if (filled > 0) yield piece.subarray(0, filled)
+}

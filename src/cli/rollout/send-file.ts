@@ -1,0 +1,132 @@
+/** Sends a file of this computer to the member that takes the command. The member says where to go on. */
+import { basename } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { zstdCompress } from 'node:zlib'
+import { errorText } from '../../core/base/error-text.ts'
+import { shellWord } from '../../core/base/shell-quoted.ts'
+import type { DaemonClient } from '../../host/api/client.ts'
+import type { AnswerOf } from '../../host/api/routes.ts'
+import { inMebibytes } from '../../host/base/files/free-space.ts'
+import { UPLOAD_PIECE_BYTES, type UploadRequest } from '../../host/os/sources/upload-requests.ts'
+import type { Context } from '../framework/context.ts'
+import { VerbError } from '../framework/errors.ts'
+import { isDaemonAway, isUnknownRoute } from '../status/daemon-away.ts'
+import { plain } from '../terminal/plain.ts'
+import { type ImageFile, measure, piecesOf } from './image-file.ts'
+
+/** Longer than a router or the member takes to restart. */
+const PATIENCE_MS = 5 * 60_000
+const RETRY_MS = 2_000
+
+/** @returns the source by which the member knows the file */
+export async function sendFile(
+  file: ImageFile,
+  isSigned: boolean,
+  client: DaemonClient,
+  context: Context,
+): Promise<string> {
+  context.remark(
+    file.isInDisk
+      ? `reading the system in ${file.name}; its token and its cloud-config stay here`
+      : `reading ${file.name}`,
+  )
+  const wanted = { ...(await measure(file)), form: file.form, isSigned }
+  let bytes = arrived(await begin(wanted, file, client), file)
+  if (bytes === wanted.size) context.remark('the cluster has this file already')
+  else if (bytes > 0) context.remark(`${inMebibytes(bytes)} have arrived before; sending the rest`)
+  using progress = progressOf(wanted.size, context)
+  while (bytes < wanted.size) {
+    progress.show(bytes)
+    let offset = bytes
+    for await (const piece of piecesOf(file.read(), UPLOAD_PIECE_BYTES, bytes)) {
+      const asked = { sha256: wanted.sha256, offset, body: await promisify(zstdCompress)(piece) }
+      const answer = await patiently(() => client.uploadPiece(asked), progress.remark, context)
+      bytes = arrived(answer, file)
+      progress.show(bytes)
+      offset += piece.length
+      if (bytes !== offset) break
+    }
+    if (bytes === offset && bytes < wanted.size)
+      throw new VerbError(
+        'MUSTER_E_REFUSED',
+        `${file.name} changed while it was sent`,
+        'run the command again',
+      )
+  }
+  return `upload:${wanted.sha256}`
+}
+
+/** @until 14: its daemons take no files. */
+async function begin(
+  wanted: UploadRequest,
+  file: ImageFile,
+  client: DaemonClient,
+): Promise<AnswerOf<'upload'>> {
+  try {
+    return await client.upload(wanted)
+  } catch (error) {
+    if (!isUnknownRoute(error)) throw error
+    const { self } = await client.status()
+    const name = shellWord(file.name)
+    throw new VerbError(
+      'MUSTER_E_OLDER',
+      `${self.name} runs an older muster, which cannot receive files`,
+      file.form === 'container'
+        ? `this once, push the image to a registry and name it as docker://…; or copy it to a server, and run \`muster upgrade ocifile:PATH\` there`
+        : `this once, let the machines download it: put ${file.isInDisk ? `the file of \`muster image extract ${name} system.img\`` : `${name}, unpacked,`} on a web server, and upgrade to http://SERVER/${file.isInDisk ? 'system.img' : basename(file.name)}@sha256:${wanted.sha256}`,
+    )
+  }
+}
+
+function arrived(answer: AnswerOf<'upload'>, { name, isInDisk }: ImageFile): number {
+  if (answer.ok) return answer.bytes
+  const isToSign = isInDisk && answer.hint.includes('minisign')
+  const before = isToSign ? `get the system by \`muster image extract ${shellWord(name)} FILE\`, then ` : ''
+  throw new VerbError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
+}
+
+async function patiently<T>(ask: () => Promise<T>, remark: Context['remark'], { io }: Context): Promise<T> {
+  for (let over: AbortSignal | null = null; ; await sleep(RETRY_MS)) {
+    try {
+      return await ask()
+    } catch (error) {
+      if (!isDaemonAway(error)) throw error
+      if (over === null) remark(`${errorText(error)}; trying again`)
+      over ??= io.timeout(PATIENCE_MS)
+      if (over.aborted)
+        throw new VerbError(
+          'MUSTER_E_NOT_REACHED',
+          `the file was not sent to its end: ${errorText(error)}`,
+          'run the command again within a day: it goes on where it stopped',
+        )
+    }
+  }
+}
+
+/** A terminal gets one line that changes, and a script a line for each tenth. */
+function progressOf(size: number, { io: { stderr }, remark }: Context) {
+  let tenths = -1
+  let isLineOpen = false
+  const endLine = (): void => {
+    if (isLineOpen) stderr.write('\n')
+    isLineOpen = false
+  }
+  return {
+    show(bytes: number): void {
+      const line = plain(
+        `sent ${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`,
+      )
+      const before = tenths
+      tenths = Math.floor((10 * bytes) / size)
+      isLineOpen = stderr.isTTY === true
+      if (isLineOpen) stderr.write(`\r${line}\x1b[K`)
+      else if (tenths !== before) remark(line)
+    },
+    remark(text: string): void {
+      endLine()
+      remark(text)
+    },
+    [Symbol.dispose]: endLine,
+  }
+}

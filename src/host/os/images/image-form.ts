@@ -1,0 +1,25 @@
+/** Tells from a file's first bytes what it is. */
+import { open } from 'node:fs/promises'
+
+export type ImageForm = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' | 'text' | 'other'
+
+/** Reaches past the magic number of an ext file system. */
+export const FORM_BYTES = 2_048
+
+export function imageFormOf(head: Buffer): ImageForm {
+  const has = (at: number, magic: string): boolean => head.toString('latin1', at, at + magic.length) === magic
+  if (has(0, '\x1f\x8b\x08')) return 'gzip'
+  if (has(0, '\x28\xb5\x2f\xfd')) return 'zstd'
+  if (has(257, 'ustar')) return 'container'
+  if (has(512, 'EFI PART')) return 'disk'
+  if (has(1_080, '\x53\xef')) return 'file-system'
+  if (has(510, '\x55\xaa')) return 'disk'
+  const isUtf16 = has(0, '\xff\xfe') || has(0, '\xfe\xff')
+  return isUtf16 || !head.includes(0) ? 'text' : 'other'
+}
+
+export async function imageFormAt(path: string): Promise<ImageForm> {
+  await using file = await open(path, 'r')
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(FORM_BYTES), 0, FORM_BYTES, 0)
+  return imageFormOf(buffer.subarray(0, bytesRead))
+}

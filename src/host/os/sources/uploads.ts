@@ -1,0 +1,238 @@
+/**
+ * Files that a person sends for an upgrade, piece by piece. A part waits in a directory of its own, because the
+ * same file may be in a download. Once its checksum is right it moves to the files that machines share.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { zstdDecompress } from 'node:zlib'
+import * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
+import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
+import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
+import { jsonOrNull } from '../../base/files/json.ts'
+import type { Content } from '../../downloads/content.ts'
+import { ContentError, diskError } from '../../downloads/errors.ts'
+import type { PartialFile } from '../../downloads/partial-file.ts'
+import { ContentStore, SPACE_RESERVE } from '../../downloads/store.ts'
+import { UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest } from './upload-requests.ts'
+
+/** Time to run the command again, also on the next morning. */
+const KEPT_MS = 24 * 3_600_000
+const SWEEP_MS = 10 * 60_000
+/** Two tries, each for two architectures. */
+const UPLOADS_MAX = 4
+/** So that hashing a piece does not hold up heartbeats. */
+const STEP_BYTES = 1024 ** 2
+/** The archive, its layers, the unpacked tree and the file system exist at once, and layers may be packed. */
+const CONTAINER_FACTOR = 4
+
+const uploadSchema = z.object({
+  sha256: z.string().regex(/^[0-9a-f]{64}$/),
+  size: z.number().int().min(1).max(ARTEFACT_BYTES_MAX),
+  /** When a command last asked for it. */
+  at: z.number(),
+})
+type Upload = z.infer<typeof uploadSchema>
+
+export interface UploadsOptions {
+  readonly directory: string
+  readonly content: Pick<Content, 'find' | 'adoptPart' | 'ensure'>
+  /** Gets the files that must stay among the shared ones. */
+  keep(sha256s: readonly string[]): void
+  readonly now?: () => number
+  readonly freeBytes?: (directory: string) => Promise<number>
+}
+
+export class Uploads {
+  readonly #options: UploadsOptions
+  readonly #record: string
+  readonly #parts: ContentStore
+  /** Open, because opening one means reading all of it for its checksum. */
+  readonly #open = new Map<string, PartialFile>()
+  readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
+  /** The oldest comes first. */
+  #uploads: readonly Upload[]
+  #working: Promise<unknown> = Promise.resolve()
+
+  private constructor(options: UploadsOptions, parts: ContentStore) {
+    this.#options = options
+    this.#parts = parts
+    this.#record = join(options.directory, 'uploads.json')
+    this.#uploads = read(this.#record)
+  }
+
+  static async open(options: UploadsOptions): Promise<Uploads> {
+    const uploads = new Uploads(options, await ContentStore.open(join(options.directory, 'uploads')))
+    await uploads.sweep()
+    return uploads
+  }
+
+  /**
+   * @param isOnPeer another member has all of the file, so that it need not be sent
+   * @returns how many of its bytes the cluster has
+   */
+  begin({ sha256, size, form }: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number> {
+    return this.#inTurn(async () => {
+      const others = this.#uploads.filter((each) => each.sha256 !== sha256)
+      const upload = { sha256, size, at: this.#now() }
+      await this.#remember([...others, upload].slice(-UPLOADS_MAX))
+      const isHere = (await this.#options.content.find(sha256)) !== null
+      const isWhole = isHere || (await isOnPeer())
+      const part = isWhole ? null : await this.#partOf(sha256)
+      const needed =
+        (form === 'container' ? CONTAINER_FACTOR : 1) * size - (isHere ? size : (part?.bytes ?? 0))
+      await this.#makeRoom(upload, needed)
+      return part === null ? size : await this.#settle(upload, part)
+    })
+  }
+
+  /**
+   * A piece for another place than the part's end is dropped: it came twice, or a power cut shortened the part.
+   * @returns how many bytes are here now
+   */
+  add({ sha256, offset }: UploadPiece, packed: Uint8Array): Promise<number> {
+    return this.#inTurn(async () => {
+      const upload = this.#expected(sha256)
+      if ((await this.#options.content.find(sha256)) !== null) return upload.size
+      const part = await this.#partOf(sha256)
+      if (offset !== part.bytes) return part.bytes
+      const piece = await unpacked(packed)
+      if (offset + piece.length > upload.size) throw refused('the file is longer than the command said')
+      for (let at = 0; at < piece.length; at += STEP_BYTES)
+        await part.append(piece.subarray(at, at + STEP_BYTES))
+      return await this.#settle(upload, part)
+    })
+  }
+
+  /** The file that was sent, to this member or another. */
+  async whole(
+    sha256: string,
+    signal: AbortSignal,
+  ): Promise<{ readonly path: string; readonly size: number }> {
+    const { size } = this.#expected(sha256)
+    const missing = new AbortController()
+    const path = await this.#options.content.ensure(
+      { sha256, size, url: null, name: 'the file that was sent' },
+      {
+        signal: AbortSignal.any([signal, missing.signal]),
+        progress: ({ problem }) => problem && missing.abort(refused(problem.message)),
+      },
+    )
+    return { path, size }
+  }
+
+  /** A clock that was set back must not keep a file for years. */
+  sweep(): Promise<void> {
+    return this.#inTurn(() =>
+      this.#remember(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < KEPT_MS)),
+    )
+  }
+
+  async stop(): Promise<void> {
+    clearInterval(this.#timer)
+    await this.#working
+    for (const part of this.#open.values()) await part.close()
+    this.#open.clear()
+  }
+
+  #expected(sha256: string): Upload {
+    const upload = this.#uploads.find((each) => each.sha256 === sha256)
+    if (upload === undefined) throw refused('this machine does not expect that file, or not any more')
+    return upload
+  }
+
+  #now(): number {
+    return (this.#options.now ?? Date.now)()
+  }
+
+  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const next = this.#working.then(work).catch((error: unknown) => {
+      throw error instanceof Error && 'syscall' in error ? unstored(error) : error
+    })
+    this.#working = next.catch(() => undefined)
+    return next
+  }
+
+  async #partOf(sha256: string): Promise<PartialFile> {
+    const part = this.#open.get(sha256) ?? (await this.#parts.partial(sha256))
+    this.#open.set(sha256, part)
+    return part
+  }
+
+  async #settle({ sha256, size }: Upload, part: PartialFile): Promise<number> {
+    if (part.bytes < size) return part.bytes
+    this.#open.delete(sha256)
+    if (part.bytes === size && part.sum() === sha256) {
+      await this.#options.content.adoptPart(part)
+      return size
+    }
+    await part.discard()
+    throw new ContentError(
+      'MUSTER_E_CONTENT_CHECKSUM',
+      `the file arrived with the SHA-256 ${part.sum()}, but ${sha256} is expected`,
+      'the file changed while it was sent, or a disk damaged it: run the command again',
+    )
+  }
+
+  /** Older uploads give way first. */
+  async #makeRoom(upload: Upload, needed: number): Promise<void> {
+    const free = (): Promise<number> => (this.#options.freeBytes ?? freeBytes)(this.#parts.directory)
+    if (needed <= 0 || (await free()) >= needed + SPACE_RESERVE) return
+    await this.#remember([upload])
+    if ((await free()) >= needed + SPACE_RESERVE) return
+    throw new ContentError(
+      'MUSTER_E_CONTENT_SPACE',
+      `the file needs ${inMebibytes(needed + SPACE_RESERVE)} in ${this.#options.directory}, and ${inMebibytes(await free())} are free`,
+      MAKE_ROOM,
+    )
+  }
+
+  /** Deletes the parts of all others. */
+  async #remember(uploads: readonly Upload[]): Promise<void> {
+    const wanted = new Set(uploads.map(({ sha256 }) => sha256))
+    for (const [sha256, part] of this.#open) {
+      if (wanted.has(sha256)) continue
+      this.#open.delete(sha256)
+      await part.close()
+    }
+    await this.#parts.collect(wanted)
+    this.#options.keep([...wanted])
+    const text = JSON.stringify(uploads)
+    const isSame = text === JSON.stringify(this.#uploads)
+    this.#uploads = uploads
+    if (!isSame) await writeDurably(this.#record, `${text}\n`)
+  }
+}
+
+const MAKE_ROOM = 'make room on that machine’s disk, and run the command again: it goes on where it stopped'
+
+function unstored(error: Error): ContentError {
+  const { code, message } = diskError(error, 'cannot store the file')
+  const hint = code === 'MUSTER_E_CONTENT_SPACE' ? MAKE_ROOM : 'check that machine’s disk, and `dmesg` there'
+  return new ContentError(code, message, hint, { cause: error })
+}
+
+const refused = (why: string): ContentError =>
+  new ContentError('MUSTER_E_CONTENT_FILE', why, 'run the command again')
+
+async function unpacked(packed: Uint8Array): Promise<Buffer> {
+  try {
+    return await promisify(zstdDecompress)(packed, { maxOutputLength: UPLOAD_PIECE_BYTES })
+  } catch (error) {
+    throw refused(`a piece of the file cannot be unpacked: ${errorText(error)}`)
+  }
+}
+
+/** Without the record, all parts are deleted. */
+function read(path: string): readonly Upload[] {
+  try {
+    return z
+      .array(uploadSchema)
+      .max(UPLOADS_MAX)
+      .parse(jsonOrNull(readFileSync(path, 'utf8')))
+  } catch {
+    return []
+  }
+}

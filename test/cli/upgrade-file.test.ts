@@ -1,0 +1,262 @@
+import { execFileSync } from 'node:child_process'
+import { createHash, randomBytes } from 'node:crypto'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { gzipSync, zstdCompressSync } from 'node:zlib'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { offeredImage, uploadedBytes } from '../../src/host/api/daemon-requests.ts'
+import { errorResponse } from '../../src/host/api/routing.ts'
+import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
+import { type Content, startContent } from '../../src/host/downloads/content.ts'
+import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
+import { addMountPoints } from '../../src/host/os/images/mount-points.ts'
+import { type OsUpdater, startOsUpdater } from '../../src/host/os/os-updater.ts'
+import { UPLOAD_PIECE_BYTES } from '../../src/host/os/sources/upload-requests.ts'
+import { containerOf, rootTree, tarOf, writeDockerArchive } from '../host/os/images/containers.ts'
+import { laptop, type RemoteMember, startMember } from './remote-member.ts'
+import { Screen } from './run.ts'
+
+const TOKEN = 'muster1-the-secret-of-this-shop'
+const sumOf = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex')
+
+let shared: string
+let system: Buffer
+const at = (name: string): string => join(shared, name)
+
+beforeAll(async () => {
+  shared = mkdtempSync(join(tmpdir(), 'muster-upgrade-file-'))
+  await makeFileSystem(rootTree(at('root')), at('system.img'))
+  await addMountPoints(at('system.img'))
+  system = readFileSync(at('system.img'))
+  mkdirSync(at('state/cOS'), { recursive: true })
+  mkdirSync(at('oem'))
+  writeFileSync(at('state/cOS/active.img'), system)
+  writeFileSync(at('oem/90_custom.yaml'), `muster: {token: ${TOKEN}}`)
+  writeFileSync(at('shop-12.img'), '')
+  truncateSync(at('shop-12.img'), 40 * 2 ** 20)
+  const input = 'label: gpt\nstart=1MiB, size=2MiB, name=oem\nstart=3MiB, size=32MiB, name=state\n'
+  execFileSync('sfdisk', ['-q', at('shop-12.img')], { input })
+  for (const [name, offset, size] of [
+    ['oem', 1, '2M'],
+    ['state', 3, '32M'],
+  ] as const) {
+    const options = ['-L', `COS_${name.toUpperCase()}`, '-E', `offset=${offset * 2 ** 20}`, '-d', at(name)]
+    execFileSync('mke2fs', ['-q', '-F', ...options, at('shop-12.img'), size])
+  }
+})
+afterAll(() => rmSync(shared, { recursive: true, force: true }))
+
+let work: string
+let member: RemoteMember
+let computer: ReturnType<typeof laptop>
+let content: Content
+let slots: OsUpdater
+let offsets: number[]
+/** Runs before the member takes a piece. */
+let onPiece: (offset: number) => Promise<void>
+
+async function startDaemon(): Promise<void> {
+  const log = (): void => undefined
+  const origin = { caFile: null, env: {} }
+  content = await startContent({
+    directory: join(work, 'content'),
+    bytesPerSecond: null,
+    origin,
+    log,
+    count: log,
+  })
+  slots = await startOsUpdater({
+    directory: join(work, 'os'),
+    root: work,
+    env: {},
+    os: {
+      slots: 'none',
+      exec: null,
+      talosNode: null,
+      keys: [],
+      health: { commands: [], timeoutMs: 1 },
+      registries: new Map(),
+    },
+    notes: join(work, 'notes'),
+    drainer: noDrainer('a test', log),
+    content,
+    onFacts: log,
+    log,
+  })
+}
+
+async function stopDaemon(): Promise<void> {
+  await slots.stop()
+  await content.stop()
+}
+
+beforeEach(async () => {
+  work = mkdtempSync(at('work-'))
+  offsets = []
+  onPiece = async () => undefined
+  await startDaemon()
+  member = await startMember()
+  member.daemon.image = (wanted) => offeredImage(slots, wanted, new AbortController().signal)
+  member.daemon.uploads = {
+    upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
+    async uploadPiece({ body, ...piece }) {
+      await onPiece(piece.offset)
+      offsets.push(piece.offset)
+      return await uploadedBytes(slots.addToUpload(piece, body))
+    },
+  }
+  computer = laptop(work)
+  const key = await computer.newKey('me.pem')
+  member.lets({ operators: [key.id] })
+  await computer.type(['context', 'add', 'shop-12', member.address, '--key', key.file, '--yes'])
+})
+afterEach(stopDaemon)
+
+const UPGRADE = ['--cluster', 'shop-12', 'upgrade']
+const upgrade = (...words: string[]) => computer.type([...UPGRADE, ...words])
+const targets = () =>
+  member.daemon.orders.flatMap(({ command }) =>
+    command.verb === 'upgrade' && !command.dryRun ? [command.target] : [],
+  )
+const written = (name: string, bytes: Uint8Array | string): string => {
+  writeFileSync(join(work, name), bytes)
+  return join(work, name)
+}
+
+describe('muster --cluster NAME upgrade FILE', () => {
+  it('sends only the system of a disk image, never its token, and orders that', async () => {
+    const { code, stderr } = await upgrade(at('shop-12.img'), '--yes')
+    expect(stderr).toMatch(/its token and its cloud-config stay here.*sent 0 MiB of .*\(100 %\)/s)
+    expect(code).toBe(0)
+    expect(targets()).toMatchObject([
+      { images: [{ digest: sumOf(system), size: system.length, source: null }] },
+    ])
+    expect(readFileSync(at('shop-12.img')).includes(TOKEN)).toBe(true)
+    expect(readFileSync((await content.find(sumOf(system))) ?? '').includes(TOKEN)).toBe(false)
+    expect(readdirSync(join(work, 'os/uploads'))).toEqual(['boot'])
+  })
+
+  it('does not send again what the cluster has, however it is packed, also after a dry run', async () => {
+    expect((await upgrade(written('os.img.gz', gzipSync(system)), '--dry-run')).code).toBe(0)
+    expect(targets()).toEqual([])
+    offsets = []
+    const { stderr } = await upgrade(written('os.img.zst', zstdCompressSync(system)), '--yes')
+    expect(stderr).toContain('the cluster has this file already')
+    expect(offsets).toEqual([])
+    expect(targets()).toHaveLength(1)
+  })
+
+  it('has the member make the image of a `docker save` archive', async () => {
+    const archive = writeDockerArchive(
+      join(work, 'docker'),
+      join(work, 'os.tar'),
+      containerOf([tarOf(at('root'))]),
+    )
+    expect((await upgrade(archive, '--yes')).code).toBe(0)
+    const digest = targets()[0]?.images[0]?.digest ?? ''
+    expect(digest).not.toBe(sumOf(readFileSync(archive)))
+    expect(await content.find(digest)).not.toBeNull()
+  })
+
+  it('goes on where it stopped when it is run again, also after a restart of the daemon', async () => {
+    onPiece = async (offset) => {
+      if (offset > 0) await member.stop()
+    }
+    const cut = await computer.type([...UPGRADE, at('system.img'), '--yes'], { timeout: AbortSignal.abort() })
+    expect(cut).toMatchObject({ code: 1, stderr: expect.stringContaining('it goes on where it stopped') })
+    await stopDaemon()
+    await startDaemon()
+    await member.listenAgain()
+    onPiece = async () => undefined
+    offsets = []
+    const { code, stderr } = await upgrade(at('system.img'), '--yes')
+    expect(stderr).toMatch(/\d+ MiB have arrived before/)
+    expect(code).toBe(0)
+    expect(offsets[0]).toBeGreaterThanOrEqual(UPLOAD_PIECE_BYTES)
+  })
+
+  it('waits for a member that lost power, and sends again what that lost', async () => {
+    onPiece = async (offset) => {
+      if (offset === 0) return
+      onPiece = async () => undefined
+      await member.stop()
+      await stopDaemon()
+      writeFileSync(join(work, 'os/uploads/boot'), 'another boot')
+      await startDaemon()
+      await member.listenAgain()
+    }
+    const stderr = new Screen(true)
+    const { code } = await computer.type([...UPGRADE, at('system.img'), '--yes'], { stderr })
+    expect(stderr.text).toMatch(/\rsent 8 MiB of .*\n.*trying again\n/)
+    expect(code).toBe(0)
+    expect(offsets.filter((offset) => offset < UPLOAD_PIECE_BYTES)).toEqual([0, 4 * 2 ** 20])
+  })
+
+  it.each([
+    ['a text', () => written('shop.yaml', `token: ${TOKEN}`), /shop.yaml is a text/],
+    ['an empty file', () => written('empty.img', ''), /is empty/],
+    ['a missing file', () => join(work, 'shop-13.img'), /shop-13.img does not exist/],
+    ['a directory', () => work, /is not a file/],
+    ['a cut archive', () => written('cut.gz', gzipSync(system).subarray(0, 4_000)), /cannot be read/],
+    [
+      'a packed disk',
+      () => written('disk.gz', gzipSync(readFileSync(at('shop-12.img')).subarray(0, 4_096))),
+      /unpack it first/,
+    ],
+    [
+      'other bytes',
+      () => written('noise', Buffer.concat([Buffer.alloc(2_048), randomBytes(99)])),
+      /cannot use an image from such a file/,
+    ],
+    [
+      'a file of the member',
+      () => `ocifile:${at('os.tar')}`,
+      /with a plain path, sends one of this computer/,
+    ],
+  ])('refuses %s before anything is sent, in a dry run too', async (_, file, said) => {
+    for (const flag of ['--dry-run', '--yes']) {
+      const { code, stderr } = await upgrade(file(), flag)
+      expect(stderr).toMatch(said)
+      expect(code).not.toBe(0)
+    }
+    expect(offsets).toEqual([])
+  })
+
+  it('refuses a system without a kernel in a dry run too, by the file’s own name', async () => {
+    execFileSync('mke2fs', ['-q', '-F', join(work, 'bare.img'), '1M'])
+    const { code, stderr } = await upgrade(join(work, 'bare.img'), '--dry-run')
+    expect(stderr).toContain('the image has no /boot/vmlinuz')
+    expect(code).toBe(1)
+  })
+
+  it('sends nothing if the upgrade is refused anyway, or nobody could confirm it', async () => {
+    expect((await upgrade(at('system.img'))).stderr).toContain('add --yes')
+    member.daemon.answer = { ok: false, message: 'one server', hint: 'add --accept-downtime', later: false }
+    expect((await upgrade(at('system.img'), '--yes')).stderr).toContain('add --accept-downtime')
+    expect(offsets).toEqual([])
+  })
+
+  it('tells how to reach a member that takes no files, and `image extract` makes that file', async () => {
+    const message = 'this concerns only one machine, and cannot be done from elsewhere'
+    member.daemon.upload = () => errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
+    const { stderr } = await upgrade(at('shop-12.img'), '--yes')
+    expect(stderr).toMatch(/runs an older muster.*muster image extract/s)
+    const file = join(work, 'system.img')
+    const { stdout } = await computer.type(['image', 'extract', at('shop-12.img'), file])
+    for (const text of [stderr, stdout])
+      expect(text).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)
+    expect(sumOf(readFileSync(file))).toBe(sumOf(system))
+    expect((await computer.type(['image', 'extract', at('shop-12.img'), file])).stderr).toContain(
+      'already exists',
+    )
+  })
+})

@@ -1,0 +1,125 @@
+import { createHash, randomBytes } from 'node:crypto'
+import { mkdtemp, readdir, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { zstdCompressSync } from 'node:zlib'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
+import { UPLOAD_PIECE_BYTES } from '../../../../src/host/os/sources/upload-requests.ts'
+import { Uploads } from '../../../../src/host/os/sources/uploads.ts'
+
+const MIB = 2 ** 20
+const DAY_MS = 24 * 3_600_000
+
+let directory: string
+let content: Content
+let uploads: Uploads
+let kept: readonly string[]
+let now: number
+let free: number
+
+const open = () =>
+  Uploads.open({
+    directory,
+    content,
+    keep: (sums) => {
+      kept = sums
+    },
+    now: () => now,
+    freeBytes: async () => free,
+  })
+
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'muster-uploads-'))
+  const log = (): void => undefined
+  const origin = { caFile: null, env: {} }
+  content = await startContent({
+    directory: join(directory, 'content'),
+    bytesPerSecond: null,
+    origin,
+    log,
+    count: log,
+  })
+  now = 1e12
+  free = 1e12
+  uploads = await open()
+})
+afterEach(async () => {
+  await uploads.stop()
+  await content.stop()
+  await rm(directory, { recursive: true })
+})
+
+function newFile() {
+  const bytes = randomBytes(100)
+  const sha256 = createHash('sha256').update(bytes).digest('hex')
+  const wanted = { sha256, size: bytes.length, form: 'file-system', isSigned: false } as const
+  return {
+    ...wanted,
+    begin: (isOnPeer = false) => uploads.begin(wanted, async () => isOnPeer),
+    add: (offset: number, piece: Uint8Array = bytes.subarray(offset, offset + 50)) =>
+      uploads.add({ sha256, offset }, zstdCompressSync(piece)),
+  }
+}
+const parts = async () => (await readdir(join(directory, 'uploads'))).filter((name) => name.endsWith('.part'))
+
+describe('a file that a person sends', () => {
+  it('is shared only when all of it is there, whichever pieces came twice or too early', async () => {
+    const file = newFile()
+    expect([await file.begin(), await file.add(50), await file.add(0), await file.add(0)]).toEqual([
+      0, 0, 50, 50,
+    ])
+    expect(await content.isShared(file.sha256)).toBe(false)
+    expect([await file.add(50), await file.add(50), await file.begin()]).toEqual([100, 100, 100])
+    expect(await content.isShared(file.sha256)).toBe(true)
+  })
+
+  it('is not needed if another member has it', async () => {
+    expect(await newFile().begin(true)).toBe(100)
+  })
+
+  it('is thrown away if its checksum is wrong', async () => {
+    const file = newFile()
+    await file.begin()
+    await expect(file.add(0, randomBytes(100))).rejects.toMatchObject({ code: 'MUSTER_E_CONTENT_CHECKSUM' })
+    expect(await parts()).toEqual([])
+    expect(await content.find(file.sha256)).toBeNull()
+  })
+
+  it('must be announced, and no longer than announced, and its pieces are bounded', async () => {
+    const file = newFile()
+    await expect(file.add(0)).rejects.toThrow('does not expect that file')
+    await file.begin()
+    await expect(file.add(0, randomBytes(101))).rejects.toThrow('longer than the command said')
+    await expect(file.add(0, Buffer.alloc(UPLOAD_PIECE_BYTES + 1))).rejects.toThrow('cannot be unpacked')
+  })
+
+  it('needs room beside the datastore’s reserve, and older parts give way first', async () => {
+    await newFile().begin()
+    free = 200 * MIB
+    const file = newFile()
+    await expect(file.begin()).rejects.toThrow(/needs 257 MiB .* 200 MiB are free/)
+    expect(kept).toEqual([file.sha256])
+  })
+
+  it('is one of four at most', async () => {
+    for (let i = 0; i < 6; i++) await newFile().begin()
+    expect(await parts()).toHaveLength(4)
+  })
+
+  it.each([DAY_MS, -DAY_MS])(
+    'is given up when the clock has moved by %d ms, also over a restart',
+    async (ms) => {
+      const file = newFile()
+      await file.begin()
+      await file.add(0)
+      await uploads.stop()
+      now += ms / 2
+      uploads = await open()
+      expect(await parts()).toHaveLength(1)
+      now += ms / 2
+      await uploads.sweep()
+      expect([await parts(), kept]).toEqual([[], []])
+    },
+  )
+})
