@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError } from '../config/config-error.ts'
 import { stateDirectoryOf } from '../config/host-settings.ts'
-import { applyCloudConfig, applyNetwork } from '../config/machine/at-boot.ts'
+import { appliesCloudConfig, applyCloudConfig, applyNetwork } from '../config/machine/at-boot.ts'
 import { readConfig } from '../config.ts'
 import type { Context } from './framework/context.ts'
 import { UsageError } from './framework/errors.ts'
@@ -18,10 +18,10 @@ export function addCloudConfig(program: Command, context: Context): void {
     )
     .option('--network', 'only the network, for a card that has just appeared')
     .action(async ({ network }: { readonly network?: true }) => {
-      if (!existsSync('/run/muster-cloud-config'))
+      if (!appliesCloudConfig('/'))
         throw new UsageError(
           'this is a step in the boot of the system that `muster image build` makes',
-          'to check a file, run `muster config check`',
+          'that command also checks a cloud-config, before it begins',
         )
       const machine = {
         root: '/',

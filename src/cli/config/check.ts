@@ -1,9 +1,12 @@
 import type { Command } from 'commander'
-import { readConfig } from '../../config.ts'
+import { appliesCloudConfig, cloudConfigFaults } from '../../config/machine/at-boot.ts'
+import { ConfigError, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 
 const HELP = `
+Without a file, in the system of \`muster image build\`, it also checks the rest of /oem/90_custom.yaml, such as \`network:\`.
+
 Exit codes: 0 it is valid, 2 it has errors. With --json {"ok": true, "sources", "warnings"}, or
 {"error": {…}, "faults": [{"file", "line", "key", "message", "hint"}]}.
 
@@ -28,6 +31,8 @@ function check(
   { io, terminal, print, printJson }: Context,
 ): void {
   const { sources, warnings } = readConfig({ files, env: io.env, flags: {} })
+  const faults = files.length === 0 && appliesCloudConfig('/') ? cloudConfigFaults('/') : []
+  if (faults.length > 0) throw new ConfigError(faults)
   if (json) {
     printJson({ ok: true, sources, warnings })
     return

@@ -20,6 +20,16 @@ const NETPLAN = 'run/netplan/50-cloud-config.yaml'
 const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
 const KEPT_NAME = 'usr/local/etc/hostname'
 
+/** Whether this is muster's own Debian, where the script has begun. */
+export const appliesCloudConfig = (root: string): boolean => existsSync(join(root, dirname(LOGIN_COPY)))
+
+/** What the next boot would leave out. */
+export function cloudConfigFaults(root: string): readonly ConfigFault[] {
+  const faults: ConfigFault[] = []
+  read(join(root, CLOUD_CONFIG), faults)
+  return faults
+}
+
 export interface Machine {
   readonly root: string
   readonly cards: readonly NetworkCard[]

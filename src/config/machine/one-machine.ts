@@ -20,10 +20,10 @@ export function nameOf(
 }
 
 /**
- * As in 80-dhcp.network: k3s does not start without a default route. Any other one wins over this. The metric is the
- * highest that netplan takes.
+ * As in 80-dhcp.network: k3s does not start without a default route. Any other one wins over this. The metrics are the
+ * highest that netplan takes, which complains of equal ones.
  */
-const LAST_ROUTE = { to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 }
+const lastRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 4_294_967_294 - index })
 
 /**
  * Only the entries for this machine's cards, or null if there are none. netplan would also make the bonds and bridges of
@@ -42,7 +42,7 @@ export function netplanOf(network: Network, cards: readonly NetworkCard[]): obje
     entries.filter(({ name }) => here.has(name)).map((entry) => [entry.name, cardName(entry) ?? entry.name]),
   )
   const sections: Record<string, Record<string, object>> = {}
-  for (const { section, name, settings, lower } of entries) {
+  for (const [index, { section, name, settings, lower }] of entries.entries()) {
     const called = names.get(name)
     if (called === undefined) continue
     const { addresses = [], dhcp4 = false, routes = [] } = settings
@@ -54,7 +54,7 @@ export function netplanOf(network: Network, cards: readonly NetworkCard[]): obje
         // Without an answer from DHCP the machine chooses an address itself.
         ...(dhcp4 && addresses.length === 0 && { 'link-local': ['ipv4', 'ipv6'] }),
         ...settings,
-        ...((dhcp4 || addresses.some((each) => !each.includes(':'))) && { routes: [...routes, LAST_ROUTE] }),
+        ...((dhcp4 || addresses.some((each) => !each.includes(':'))) && { routes: [...routes, lastRoute(index)] }),
         ...(section === 'wifis' && { match: undefined }),
         ...(section === 'vlans' ? { link: below[0] } : below.length > 0 && { interfaces: below }),
         ...(parameters?.primary !== undefined && {
