@@ -24,11 +24,18 @@ export interface Lan extends AsyncDisposable {
   readonly doors: readonly string[]
 }
 
-/** @param registryPort local port of the machines' registry; null for none */
-export async function startLan(machines: number, registryPort: number | null = null): Promise<Lan> {
+/**
+ * @param registryPort local port of the machines' registry; null for none
+ * @param port the machines' port behind the doors
+ */
+export async function startLan(
+  machines: number,
+  registryPort: number | null = null,
+  port = REMOTE_PORT,
+): Promise<Lan> {
   const hub = await startSwitch()
   const ports = await Promise.all(Array.from({ length: machines }, freePort))
-  const visitors = ports.map((each, i) => `hostfwd=tcp:127.0.0.1:${each}-192.0.2.${i + 1}:${REMOTE_PORT}`)
+  const visitors = ports.map((each, i) => `hostfwd=tcp:127.0.0.1:${each}-192.0.2.${i + 1}:${port}`)
   const ways =
     registryPort === null ? [] : [`guestfwd=tcp:${REGISTRY}:443-cmd:busybox nc 127.0.0.1 ${registryPort}`]
   const router = spawn(

@@ -54,7 +54,9 @@ export function netplanOf(network: Network, cards: readonly NetworkCard[]): obje
         // Without an answer from DHCP the machine chooses an address itself.
         ...(dhcp4 && addresses.length === 0 && { 'link-local': ['ipv4', 'ipv6'] }),
         ...settings,
-        ...((dhcp4 || addresses.some((each) => !each.includes(':'))) && { routes: [...routes, lastRoute(index)] }),
+        ...((dhcp4 || addresses.some((each) => !each.includes(':'))) && {
+          routes: [...routes, lastRoute(index)],
+        }),
         ...(section === 'wifis' && { match: undefined }),
         ...(section === 'vlans' ? { link: below[0] } : below.length > 0 && { interfaces: below }),
         ...(parameters?.primary !== undefined && {
