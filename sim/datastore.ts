@@ -19,6 +19,8 @@ export interface Datastore {
   readonly genesis: Digest
   readonly epoch: number
   readonly madeBy: string
+  /** It began with no data of another one. */
+  readonly isInitialised: boolean
   members: Member[]
   readonly restoredIn: number | null
 }
@@ -257,6 +259,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       genesis: given.genesis,
       epoch: given.epoch,
       madeBy: machine.keys.id,
+      isInitialised: given.action === 'initialise',
       members: [member],
       restoredIn: isReturned ? (machine.disk.durable?.certified?.plan.os?.number ?? null) : null,
     }

@@ -24,7 +24,10 @@ export function differs(
   const waitingFor = status.waitingFor.filter(
     (text) =>
       !(image !== null && text.includes(`${image} `)) &&
-      !(command !== null && text.includes(` to run ${command}`)),
+      !(
+        command !== null &&
+        (text.includes(` to run ${command}`) || text.startsWith('the command to reach '))
+      ),
   )
   const { replication } = world.oracles
   const newest = replication.newest(plan.era)

@@ -22,6 +22,8 @@ export function createRolloutOracle(
   /** When each node last wrote a plan, and the index of the one before. */
   const basis = new Map<NodeId, { readonly at: number; readonly index: number }>()
   const through = new Set<string>()
+  /** The datastore for which each machine last started k3s. */
+  const startedFor = new Map<Machine, string | null>()
 
   const checkVersions = (
     machine: Machine,
@@ -35,7 +37,12 @@ export function createRolloutOracle(
     const { clusterId, members } = plan.datastore
     const { id } = machine.keys
     const isPart = order.role === 'agent' || members.includes(id) || wasRunning
-    const isInUse = clusterId !== null && isPart && !copies.has(id)
+    // An era that begins from a plan without a datastore makes a new one, which owes nothing to the lost one.
+    const former = startedFor.get(machine) ?? null
+    startedFor.set(machine, clusterId)
+    const store = world().datastores.find((one) => one.id === clusterId)
+    const isAnew = former !== null && former !== clusterId && store?.isInitialised === true
+    const isInUse = clusterId !== null && isPart && !isAnew && !copies.has(id)
     if (before !== null && isInUse) {
       const step = minorsBetween(before, version)
       if (step > 1 || step < 0) violate(6, `${machine.name} goes from ${before} to ${version}`)

@@ -47,6 +47,8 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
 
   const isHeldUp = (machine: Machine): boolean => world().now - machine.awakeSince < 2 * LATELY_MS
   const serves = ({ datastore }: Machine): boolean => world().now - datastore.servedAt <= LATELY_MS
+  const isMember = ({ disk, keys }: Machine): boolean =>
+    disk.durable?.certified?.plan.datastore.members.includes(keys.id) === true
   const isTold = (): boolean =>
     world().machines.every(({ datastore }) => world().now - datastore.muteUntil > LATELY_MS)
 
@@ -60,7 +62,7 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
     const machine = world().machineOf(id)
     if (held.attempt === attempt && machine?.os?.again !== attempt)
       violate(6, `${held.name} gives act ${attempt} back, and went down for it`)
-    else if (machine !== undefined && !isHeldUp(machine) && !serves(machine))
+    else if (machine !== undefined && isMember(machine) && !isHeldUp(machine) && !serves(machine))
       violate(6, `${held.name} gives act ${attempt} back, and does not serve`)
   }
 
