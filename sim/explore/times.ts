@@ -58,6 +58,7 @@ export function takeTimesOut(state: NodeState): void {
   const { candidacy } = founding
   if (candidacy !== null) {
     candidacy.retryAt = millis(FAR)
+    candidacy.retryMs = 0
     if (candidacy.quorumAt !== null) candidacy.quorumAt = millis(NOW)
   }
   replication.electionAt = millis(FAR)

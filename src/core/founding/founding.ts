@@ -50,6 +50,7 @@ interface Candidacy {
   /** With the term that each had promised. */
   readonly refusals: Map<NodeId, Term>
   retryAt: Millis
+  retryMs: number
 }
 
 export interface FoundingState {
@@ -159,6 +160,7 @@ function stand(step: Step): void {
     acceptances: new Map(),
     refusals: new Map(),
     retryAt: step.now,
+    retryMs: FOUNDING_RETRY_MS,
   }
   log(step, 'info', 'founding.candidate', { term: next })
   const promise = makePromise(step, next, state.id)
@@ -176,7 +178,11 @@ function pursue(step: Step, candidacy: Candidacy): void {
     if (now >= awaitedUntil(state, candidacy.quorumAt, missing)) propose(step, candidacy)
   }
   if (state.durable.genesis !== null || now < candidacy.retryAt) return
-  candidacy.retryAt = after(step, FOUNDING_RETRY_MS)
+  candidacy.retryAt = after(step, candidacy.retryMs)
+  // From here on a request or its answer carries a genesis. On a link of 32 kbit/s, one every 400 ms fills the queue
+  // until every answer comes too late.
+  if (state.durable.founding.accepted !== null)
+    candidacy.retryMs = Math.min(2 * candidacy.retryMs, FOUNDING_BACKOFF_MAX_MS)
   for (const id of known) {
     if (candidacy.proposal === null) {
       if (!candidacy.promises.has(id)) {
@@ -369,6 +375,7 @@ function propose(step: Step, candidacy: Candidacy): void {
   const value: Proposal = { genesis, layers: [...(adopted?.layers ?? []), layer] }
   candidacy.proposal = { value, id }
   candidacy.retryAt = step.now
+  candidacy.retryMs = FOUNDING_RETRY_MS
   log(step, 'info', adopted === null ? 'founding.propose' : 'founding.adopt', {
     term: candidacy.term,
     genesis: id,
