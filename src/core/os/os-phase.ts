@@ -19,7 +19,8 @@
  */
 
 import type { Millis } from '../base/ids.ts'
-import { OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
+import { LEADER_QUORUM_MS, OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
+import { isLeader } from '../consensus/voters.ts'
 import type { LastingCondition } from '../locks/isolated.ts'
 import { type ActStep, hasDeclined } from '../locks/permits.ts'
 import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osTurnOf } from '../plan/os.ts'
@@ -147,10 +148,21 @@ function isCalledOff(
 
 function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): OsPhase {
   const isUnwanted = isByPowerCut(facts, plan)
-  if (isSteady(state, now) && !facts.isLeaving && !isUnwanted)
+  if (isSteady(state, now) && reachesMajority(state) && !facts.isLeaving && !isUnwanted)
     return isWithdrawn(state, plan, facts) ? 'trial' : 'proven'
   if (osTurnOf(plan, state.id) === null) return isUnwanted ? 'disowned' : 'trial'
   return trialFault(state, plan, now) === null ? 'trial' : 'failed'
+}
+
+/**
+ * An image may cut off a whole site, and the leader with it. That leader goes on for {@link LEADER_QUORUM_MS}, and is
+ * missed only some seconds later: long enough to look steady. A later word of it shows that a majority answers.
+ */
+function reachesMajority(state: NodeState): boolean {
+  const { os, replication } = state
+  return (
+    isLeader(state) || (os.wellSince !== null && replication.heardLeader - os.wellSince >= LEADER_QUORUM_MS)
+  )
 }
 
 /** An image from a turn that a person ended goes as soon as it is unhealthy: another is to come. */
