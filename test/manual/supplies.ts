@@ -2,10 +2,12 @@
  * What the story needs beforehand: two releases of k3s, and an app. With the real k3s
  * the machines also need what they would otherwise pull from a registry.
  */
+
 import { constants, copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { stringify } from 'yaml'
+import { CONTAINERD } from '../../lab/bench/apps/shop.ts'
 import { installK3s } from '../../lab/k3s/install.ts'
 import { writeImages } from '../../lab/kubernetes/images.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
@@ -18,8 +20,6 @@ import type { Shop } from './shop.ts'
 const APP_IMAGE = 'lab.test/busybox:1'
 /** k3s imports the archives in there when it starts. */
 const IMAGES = '/var/lib/rancher/k3s/agent/images'
-/** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
-const CONTAINERD = "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
 /** Slower than in other tests: at their tempo a node counts as lost after five seconds on a busy computer. */
 const TEMPO = 0.3
 

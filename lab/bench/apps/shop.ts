@@ -26,7 +26,8 @@ const SINGLE = EXAMPLE.replaceAll(/(name|app): shop/g, '$1: single')
   .replace('- http:', `- host: ${SITES.single}\n      http:`)
 
 /** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
-const CONTAINERD = "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
+export const CONTAINERD =
+  "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
 const PREPARE = `cd /var/lib && mkdir -p rancher/k3s/agent/images rancher/k3s/agent/etc/containerd/config-v3.toml.d
 cat >rancher/k3s/agent/etc/containerd/config-v3.toml.d/lab.toml && cp "$@" rancher/k3s/agent/images/ && sync`
 

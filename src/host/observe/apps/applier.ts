@@ -1,11 +1,11 @@
 /** What differs between k3s and k0s when muster reads back what became of a manifest. */
-import type { Requester } from './cluster-objects.ts'
+import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import type { ManifestContent } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
 /** One look at a manifest whose present text lies in this server's folder. */
 export interface Look {
-  readonly api: Requester
+  readonly api: Requests
   readonly node: string
   /** Only the leader is sure to have the newest text. */
   readonly isLeader: boolean

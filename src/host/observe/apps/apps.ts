@@ -2,6 +2,7 @@
  * What Kubernetes made of the plan's manifests, on every machine. A working server reads it back itself. All
  * others ask one, often while a manifest is not applied, and rarely after that.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -15,6 +16,7 @@ import {
   runsControlPlane,
   withOwnApi,
 } from '../../distribution/control-plane.ts'
+import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
 import {
@@ -26,7 +28,6 @@ import {
   leftoversSchema,
   REASON_MAX,
 } from './app-report.ts'
-import type { Requester } from './cluster-objects.ts'
 import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
 import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
@@ -97,7 +98,7 @@ export function startApps(options: AppsOptions): Apps {
         },
     )
 
-  const withApi = async <T>(use: (kind: KubernetesKind, api: Requester) => Promise<T>): Promise<T> => {
+  const withApi = async <T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> => {
     const kind = options.distribution()?.kind ?? 'none'
     if (!isKubernetes(kind) || !runsControlPlane(options)) throw noApiHere()
     return await withOwnApi(options, (api) => use(kind, api))

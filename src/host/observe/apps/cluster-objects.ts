@@ -1,20 +1,10 @@
 /** Finds a manifest's objects in Kubernetes, and asks by a dry run whether it would take them. */
+
 import * as z from 'zod'
-import { type KubernetesApi, KubernetesApiError } from '../../distribution/kubernetes/api.ts'
+import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
+import { type Requests, readObject } from '../../distribution/kubernetes/objects.ts'
 import { objectText } from './app-report.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
-
-export type Requester = Pick<KubernetesApi, 'request'>
-
-/** Returns null for a 404. */
-export async function getOrNull<T>(api: Requester, path: string, schema: z.ZodType<T>): Promise<T | null> {
-  try {
-    return schema.parse(JSON.parse(await api.request('GET', path)))
-  } catch (error) {
-    if (error instanceof KubernetesApiError && error.status === 404) return null
-    throw error
-  }
-}
 
 const resourceSchema = z.object({
   name: z.string(),
@@ -43,19 +33,19 @@ const COPIES = ['Endpoints', 'EndpointSlice']
 
 /** Lives for one look, because the kinds that Kubernetes serves change. */
 export class ClusterObjects {
-  readonly #api: Requester
+  readonly #api: Requests
   readonly #defaultNamespace: string | null
   readonly #resources = new Map<string, Promise<readonly Resource[]>>()
 
   /** @param defaultNamespace for objects that name none; null if the applier has no default */
-  constructor(api: Requester, defaultNamespace: string | null) {
+  constructor(api: Requests, defaultNamespace: string | null) {
     this.#api = api
     this.#defaultNamespace = defaultNamespace
   }
 
   async stored(object: WantedObject): Promise<StoredObject | null> {
     const place = await this.#placeOf(object)
-    return 'fault' in place ? null : await getOrNull(this.#api, place.object, storedSchema)
+    return 'fault' in place ? null : await readObject(this.#api, place.object, storedSchema)
   }
 
   /**
@@ -83,14 +73,14 @@ export class ClusterObjects {
 
   /** Returns an object with this label that no other object owns, or null. */
   async anyLabelled(label: string): Promise<string | null> {
-    const groups = (await getOrNull(this.#api, '/apis', groupsSchema))?.groups ?? []
+    const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
     for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {
       // A group of another program, such as the metrics server, may be down.
       const resources = await this.#resourcesOf(apiVersion).catch(() => [])
       for (const { name, kind, verbs } of resources) {
         if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue
         const path = `${pathOf(apiVersion)}/${name}?labelSelector=${encodeURIComponent(label)}`
-        const items = (await getOrNull(this.#api, path, listSchema))?.items ?? []
+        const items = (await readObject(this.#api, path, listSchema))?.items ?? []
         const left = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
         if (left !== undefined)
           return objectText({ kind, namespace: left.namespace ?? null, name: left.name })
@@ -119,7 +109,7 @@ export class ClusterObjects {
     if (!/^(v1|[a-z0-9][a-z0-9.-]*\/[a-z0-9]+)$/.test(apiVersion)) return Promise.resolve([])
     const known =
       this.#resources.get(apiVersion) ??
-      getOrNull(this.#api, pathOf(apiVersion), resourcesSchema).then((list) =>
+      readObject(this.#api, pathOf(apiVersion), resourcesSchema).then((list) =>
         (list?.resources ?? []).filter(({ name }) => !name.includes('/')),
       )
     this.#resources.set(apiVersion, known)

@@ -2,8 +2,9 @@
  * What k0s did with a manifest (its pkg/applier). It keeps no record but an annotation on each object, makes no
  * events, and gives up after ten tries. So muster asks Kubernetes for the reason, and has k0s try again.
  */
+import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
-import { ClusterObjects, type Requester, type StoredObject } from './cluster-objects.ts'
+import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
@@ -40,7 +41,7 @@ export async function readStack(look: Look): Promise<Verdict> {
   return { kind: 'missing', reason: refusals.find((refusal) => refusal !== null) ?? null }
 }
 
-export const stackHasObjects = async (api: Requester, owner: string): Promise<boolean> =>
+export const stackHasObjects = async (api: Requests, owner: string): Promise<boolean> =>
   (await new ClusterObjects(api, null).anyLabelled(`${STACK}=${owner}`)) !== null
 
 function lastApplied(stored: StoredObject | null): unknown {

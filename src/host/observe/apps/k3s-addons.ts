@@ -2,9 +2,11 @@
  * What k3s did with a manifest (its pkg/deploy/controller.go). The Addon has the checksum of the last text that
  * was applied whole, and events say why a later one was not.
  */
+
 import * as z from 'zod'
+import { type Requests, readObject } from '../../distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
-import { ClusterObjects, getOrNull, type Requester } from './cluster-objects.ts'
+import { ClusterObjects } from './cluster-objects.ts'
 import type { Verdict } from './refusals.ts'
 
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
@@ -35,7 +37,7 @@ const eventsSchema = z.object({
 })
 
 export async function readAddon(look: Look): Promise<Verdict> {
-  const addon = await getOrNull(look.api, `${ADDONS}/${look.owner}`, addonSchema)
+  const addon = await readObject(look.api, `${ADDONS}/${look.owner}`, addonSchema)
   if (addon?.spec.checksum === look.sha256) return { kind: 'applied' }
   const isSilent = look.stalledMs('') >= EVENT_PATIENCE_MS
   const reason = (await lastFailure(look)) ?? (isSilent ? await dryRun(look) : null)
@@ -49,7 +51,7 @@ export async function readAddon(look: Look): Promise<Verdict> {
 async function lastFailure({ api, owner, node, writtenAt }: Look): Promise<string | null> {
   const selector = encodeURIComponent(`involvedObject.kind=Addon,involvedObject.name=${owner}`)
   const path = `/api/v1/namespaces/kube-system/events?fieldSelector=${selector}`
-  const fresh = ((await getOrNull(api, path, eventsSchema))?.items ?? [])
+  const fresh = ((await readObject(api, path, eventsSchema))?.items ?? [])
     .filter(({ source }) => source.host === '' || source.host === node)
     .map((event) => ({ ...event, at: Date.parse(event.lastTimestamp ?? '') }))
     .filter(({ at }) => at > writtenAt)
@@ -96,15 +98,15 @@ async function noteHalfApplied({ api, owner, content }: Look, { metadata, spec }
 }
 
 /** An Addon outlives its file, and k3s would not apply the same text again. Its objects stay. */
-export async function forgetAddon(api: Requester, owner: string, sha256: string): Promise<void> {
-  const addon = await getOrNull(api, `${ADDONS}/${owner}`, addonSchema)
+export async function forgetAddon(api: Requests, owner: string, sha256: string): Promise<void> {
+  const addon = await readObject(api, `${ADDONS}/${owner}`, addonSchema)
   if (addon?.spec.checksum !== sha256) return
   const { resourceVersion } = addon.metadata
   await api.request('PATCH', `${ADDONS}/${owner}`, { metadata: { resourceVersion }, spec: { checksum: '' } })
 }
 
 /** An Addon names the kinds of its objects, and none once `muster app remove` has deleted them. */
-export async function addonHasObjects(api: Requester, owner: string): Promise<boolean> {
-  const addon = await getOrNull(api, `${ADDONS}/${owner}`, addonSchema)
+export async function addonHasObjects(api: Requests, owner: string): Promise<boolean> {
+  const addon = await readObject(api, `${ADDONS}/${owner}`, addonSchema)
   return (addon?.metadata.annotations[KINDS] ?? '') !== ''
 }

@@ -1,10 +1,11 @@
 /** A server reads back from its own Kubernetes API what became of each manifest in the plan. */
+
 import { lutimes, readFile, stat } from 'node:fs/promises'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
+import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
 import type { AppObject, AppState } from './app-report.ts'
 import type { ReadApplier } from './applier.ts'
-import type { Requester } from './cluster-objects.ts'
 import { readStack } from './k0s-stacks.ts'
 import { forgetAddon, readAddon } from './k3s-addons.ts'
 import { contentOf, type ManifestContent, type ReadObjects } from './manifest-content.ts'
@@ -27,7 +28,7 @@ export interface ReadBackOptions {
 
 export interface ReadingServer {
   readonly kind: KubernetesKind
-  readonly api: Requester
+  readonly api: Requests
   readonly node: string
   readonly isLeader: boolean
 }

@@ -1,4 +1,5 @@
 /** This machine's health and that of the cluster's apps, for members that ask. */
+
 import { errorText } from '../../../core/base/error-text.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
@@ -10,7 +11,7 @@ import type { AppHealth, AppRemarks } from '../../../core/status/health.ts'
 import type { Backups } from '../../distribution/backups/backups.ts'
 import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
-import type { Requester } from '../apps/cluster-objects.ts'
+import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
@@ -75,7 +76,7 @@ export function localHealth({ directory, backups, settings, ...own }: LocalHealt
   }
 }
 
-async function withApi<T>(own: LocalControlPlane, read: (api: Requester) => Promise<T>): Promise<T> {
+async function withApi<T>(own: LocalControlPlane, read: (api: Requests) => Promise<T>): Promise<T> {
   if (!runsControlPlane(own)) throw noKubernetes('it does not run the Kubernetes API')
   return await withOwnApi(own, read).catch((error: unknown) => {
     throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error

@@ -1,8 +1,9 @@
 /** Reads the apps from Kubernetes: a fixed number of lists, however many apps there are. */
+
 import * as z from 'zod'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { Placement, Workloads } from '../../../core/status/apps/workloads.ts'
-import { getOrNull, type Requester } from '../apps/cluster-objects.ts'
+import { type Requests, readObject } from '../../distribution/kubernetes/objects.ts'
 import {
   eventSchema,
   ingressClassSchema,
@@ -21,7 +22,7 @@ const PAGE_ITEMS = 250
 const PAGES_MAX = 600
 
 /** A kind that this Kubernetes does not serve has no objects. */
-async function listAll<T>(api: Requester, path: string, item: z.ZodType<T>, selector = {}): Promise<T[]> {
+async function listAll<T>(api: Requests, path: string, item: z.ZodType<T>, selector = {}): Promise<T[]> {
   const schema = z.object({
     metadata: z.object({ continue: z.string().nullish() }).nullish(),
     items: z.array(item).nullish(),
@@ -29,7 +30,7 @@ async function listAll<T>(api: Requester, path: string, item: z.ZodType<T>, sele
   const items: T[] = []
   const query = new URLSearchParams({ ...selector, limit: String(PAGE_ITEMS) })
   for (let pages = 0; pages < PAGES_MAX; pages++) {
-    const page = await getOrNull(api, `${path}?${query}`, schema)
+    const page = await readObject(api, `${path}?${query}`, schema)
     for (const each of page?.items ?? []) items.push(each)
     if (!page?.metadata?.continue) return items
     query.set('continue', page.metadata.continue)
@@ -38,7 +39,7 @@ async function listAll<T>(api: Requester, path: string, item: z.ZodType<T>, sele
 }
 
 /** @param isBrief leaves out the pods, unless Kubernetes itself counts none that is ready for some app */
-export async function readWorkloads(api: Requester, isBrief: boolean): Promise<Workloads> {
+export async function readWorkloads(api: Requests, isBrief: boolean): Promise<Workloads> {
   const readAt = Date.now()
   const [deployments, statefulSets, daemonSets, services, ingresses, classes] = await Promise.all([
     listAll(api, '/apis/apps/v1/deployments', workloadSchema('Deployment')),
@@ -60,10 +61,10 @@ export async function readWorkloads(api: Requester, isBrief: boolean): Promise<W
   }
 }
 
-export const readVolumes = (api: Requester): Promise<Volume[]> =>
+export const readVolumes = (api: Requests): Promise<Volume[]> =>
   listAll(api, '/api/v1/persistentvolumes', persistentVolumeSchema)
 
-async function readPlacement(api: Requester): Promise<Placement> {
+async function readPlacement(api: Requests): Promise<Placement> {
   const [pods, nodes, leases, volumes] = await Promise.all([
     listAll(api, '/api/v1/pods', podSchema),
     listAll(api, '/api/v1/nodes', nodeSchema),
@@ -81,7 +82,7 @@ async function readPlacement(api: Requester): Promise<Placement> {
 }
 
 /** A pod that cannot mount a volume only says `ContainerCreating`. The cause is in an event. */
-async function readFailedMounts(api: Requester): Promise<Map<string, string>> {
+async function readFailedMounts(api: Requests): Promise<Map<string, string>> {
   // The apps are worth showing without this reason.
   const events = await listAll(api, '/api/v1/events', eventSchema, {
     fieldSelector: 'reason=FailedMount',
