@@ -3,7 +3,7 @@
  * that next month's build leaves nothing out.
  */
 import { statSync } from 'node:fs'
-import { dirname, resolve } from 'node:path'
+import { dirname, relative, resolve } from 'node:path'
 import * as z from 'zod'
 import { ConfigError, type ConfigFault } from './config-error.ts'
 import { readConfigFile } from './config-files.ts'
@@ -66,7 +66,7 @@ export function readSystemRecipe(path: string): SystemRecipe {
   for (const issue of error?.issues ?? []) faults.push(...faultsOf(issue, document))
   const named = data?.image?.files
   const files = named === undefined ? null : resolve(dirname(path), named)
-  if (files !== null) faults.push(...folderFaults(files, document))
+  if (files !== null) faults.push(...folderFaults(files, resolve(path), document))
   if (data === undefined || faults.length > 0) throw new ConfigError(faults)
   return {
     packages: data.packages ?? [],
@@ -91,11 +91,15 @@ function faultsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigFaul
 /** The machine's own partitions are mounted there. */
 const COVERED = ['usr/local', 'oem', 'tmp', 'run']
 
-function folderFaults(folder: string, document: ConfigDocument): ConfigFault[] {
+function folderFaults(folder: string, cloudConfig: string, document: ConfigDocument): ConfigFault[] {
   const place = document.place(['image', 'files'])
   if (!isFolder(folder)) {
     const hint = 'name a folder beside this file: its usr/bin/x becomes /usr/bin/x'
     return [{ ...place, message: `${folder} is not a folder`, hint }]
+  }
+  if (!relative(folder, cloudConfig).startsWith('../')) {
+    const message = 'has this file in it, whose token would get into the system and into every upgrade'
+    return [{ ...place, message, hint: 'name a folder of its own, such as `files`' }]
   }
   return COVERED.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
     ...place,

@@ -69,6 +69,12 @@ describe('whoever builds', () => {
     expect(remarks).toEqual([expect.stringContaining(keyFile), expect.stringContaining(person.contexts)])
   })
 
+  it('is told how to meet machines that a stick has installed', async () => {
+    const { keyFile } = await admitted(`${MUSTER}  address: 192.0.2.10\n`)
+    const ran = await run(['--cluster', 'shop-12', 'status'], { env: { MUSTER_CONTEXTS: person.contexts } })
+    expect(ran.stderr).toContain(`muster context add shop-12 192.0.2.10:7948 --key ${keyFile}`)
+  })
+
   it('has the same key next month, with or without a context', async () => {
     const first = await admitted(MUSTER)
     expect((await admitted(`${MUSTER}  address: 192.0.2.10\n`)).operator).toBe(first.operator)
@@ -118,9 +124,10 @@ describe('the cloud-config', () => {
     ['image: {file: ours}', /image\.file: unknown key\n.*files, arch/],
     ['image: {arch: x86_64}', /image\.arch: must be amd64 or arm64/],
     ['image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
-    ['image: {files: .}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
+    ['image: {files: .}', /image\.files: has this file in it, whose token/],
+    ['image: {files: ours}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
   ])('is refused before any work with %s', async (line, said) => {
-    mkdirSync(join(directory, 'usr/local'), { recursive: true })
+    mkdirSync(join(directory, 'ours/usr/local'), { recursive: true })
     const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {
       env: { MUSTER_CONTEXTS: person.contexts },
     })

@@ -4,8 +4,9 @@
  */
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
+import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
-import { UsageError } from '../framework/errors.ts'
+import { UsageError, VerbError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 import { contextsPath } from './contexts-path.ts'
 
@@ -72,6 +73,15 @@ export async function chooseCluster(
           ? '`muster context add NAME ADDRESS --key FILE` adds it'
           : nearest(name, [...all.keys()], 'clusters'),
       )
+    )
+  }
+  // As `muster image build` leaves it. Whoever answered would be called a stranger.
+  if (Object.keys(site.members).length === 0) {
+    const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
+    throw new VerbError(
+      'MUSTER_E_NOT_REACHED',
+      `this computer knows no machine of ${name} yet`,
+      `\`muster image serve\` adds those that it installs; if they run already: \`${add.join(' ')}\``,
     )
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')
