@@ -2,14 +2,15 @@
 import { defineConfig } from 'vitest/config'
 
 const scale = process.env.MUSTER_BOOT
-const isNamed = process.argv.some((word) => /from-(zero|blank)/.test(word))
+const isNamed = process.argv.some((word) => /from-(zero|blank)|built-/.test(word))
 
 export default defineConfig({
   test: {
     root: '.',
     include: ['test/boot/**/*.test.ts'],
-    // They take an hour each.
-    exclude: scale === 'all' || isNamed ? [] : ['test/boot/from-{zero,blank}.test.ts'],
+    // They take up to an hour each.
+    exclude:
+      scale === 'all' || isNamed ? [] : ['test/boot/from-{zero,blank}.test.ts', 'test/boot/built-*.test.ts'],
     globalSetup: 'test/boot/packages.ts',
     fileParallelism: false,
     testTimeout: 900_000,

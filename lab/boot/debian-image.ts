@@ -11,20 +11,12 @@ const SUITE = 'trixie'
 /** As in the Dockerfile's base image. */
 const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '/usr/share/locale/*']
 
-/**
- * systemd-resolved replaces /etc/resolv.conf by a symlink to this file, and later steps need DNS. Under
- * Docker that path is a mount, which stays.
- */
-const KEEP_NAMES =
-  'mkdir -p "$1/run/systemd/resolve"; cp /etc/resolv.conf "$1/run/systemd/resolve/stub-resolv.conf"'
-
 /** @param deb muster's package from `npm run build` @param to the tar archive to create */
 export async function makeDebianRoot(deb: string, to: string): Promise<void> {
   const steps = stepsOf(readFileSync(DOCKERFILE, 'utf8'), dirname(deb))
   const options = [
     '--variant=minbase',
     ...LEFT_OUT.map((path) => `--dpkgopt=path-exclude=${path}`),
-    `--customize-hook=${KEEP_NAMES}`,
     ...steps.map((step) => `--customize-hook=${step}`),
   ]
   await execa('mmdebstrap', [...options, SUITE, to], { env: { VIRTUAL: 'yes' } })

@@ -23,8 +23,9 @@ export class RemoteOperator {
     this.#directory = directory
   }
 
+  /** Also where `muster image build` puts the key that it makes. */
   get #key(): string {
-    return join(this.#directory, 'me.pem')
+    return join(this.#directory, `${CLUSTER}.pem`)
   }
 
   /** @returns what `muster` prints */

@@ -1,0 +1,54 @@
+/** A disk image of the real `muster image build`, and a look into its system. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { stringify } from 'yaml'
+import { debugfs } from '../../src/host/os/images/debugfs.ts'
+import { readDiskImage } from '../../src/tools/pxe/disk-image.ts'
+import type { RemoteOperator } from './remote-operator.ts'
+
+const ROOT = join(import.meta.dirname, '../..')
+/** This checkout's command. */
+export const SOURCES = [process.execPath, join(ROOT, 'src/main.ts')] as const
+/** A build from the sources leaves it there. It starts much sooner. */
+export const BUNDLED = [process.execPath, join(ROOT, 'dist/muster.mjs')] as const
+
+export interface BuiltDisk {
+  readonly file: string
+  readonly system: { readonly version: string }
+  readonly remarks: readonly string[]
+}
+
+/** Writes a cloud-config for a cluster of one, which names no operator. @returns its path */
+export async function writeCloudConfig(
+  person: RemoteOperator,
+  directory: string,
+  top: object,
+  muster: object = { distribution: { kind: 'none' } },
+): Promise<string> {
+  const token = await person.muster('token', 'new', '--expect', '1', '--network', 'lab')
+  const path = join(directory, 'lab.yaml')
+  writeFileSync(path, `#cloud-config\n${stringify({ ...top, muster: { token, ...muster } })}`, {
+    mode: 0o600,
+  })
+  return path
+}
+
+export async function buildDisk(
+  person: RemoteOperator,
+  cloudConfig: string,
+  ...more: readonly string[]
+): Promise<BuiltDisk> {
+  const output = ['--output', cloudConfig.replace(/yaml$/, 'img'), '--one-machine', '--json']
+  return JSON.parse(await person.muster('image', 'build', cloudConfig, ...output, ...more)) as BuiltDisk
+}
+
+/** @returns the path of the slot's file system, beside the disk image */
+export async function systemOf({ file }: BuiltDisk): Promise<string> {
+  const { begins } = await readDiskImage(file)
+  const system = `${file}.system`
+  await execa('debugfs', ['-R', `dump /cOS/active.img ${system}`, `${file}?offset=${begins.get('state')}`])
+  return system
+}
+
+export const textIn = (system: string, path: string): Promise<string> => debugfs(system, `cat "${path}"`)

@@ -1,0 +1,35 @@
+/** `muster image build --arch arm64` on a computer with amd64, and one machine that boots that disk. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { afterAll, expect, it, onTestFailed } from 'vitest'
+import { startArm64Programs } from '../../lab/boot/arm64-programs.ts'
+import { BUNDLED, buildDisk, SOURCES, writeCloudConfig } from '../../lab/boot/built-disk.ts'
+import { Rack } from '../../lab/boot/rack.ts'
+import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+
+const SLOW_MS = 3 * 3_600_000
+
+let rack: Rack
+const directory = mkdtempSync('/var/tmp/muster-built-arm64-')
+afterAll(async () => {
+  await rack?.[Symbol.asyncDispose]()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+it(
+  'an arm64 machine boots a disk that was built here, and founds a cluster of one',
+  async () => {
+    await using programs = await startArm64Programs(directory)
+    const builder = new RemoteOperator([...programs.inside, ...SOURCES], directory)
+    const cloudConfig = await writeCloudConfig(builder, directory, { image: { virtual: true } })
+    const { file, system } = await buildDisk(builder, cloudConfig, '--arch', 'arm64')
+
+    const person = new RemoteOperator(BUNDLED, directory)
+    const hardware = { memoryMiB: 1_024, diskGiB: 12, arch: 'arm64' } as const
+    rack = await Rack.of(directory, file, person, { ...hardware, machines: 1, registryPort: null })
+    onTestFailed(() => void process.stderr.write(rack.screens))
+    await rack.powerOn()
+    const { nodes } = await rack.ready()
+    expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version: system.version } }])
+  },
+  SLOW_MS,
+)

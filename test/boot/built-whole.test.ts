@@ -1,0 +1,89 @@
+/**
+ * The system for real machines, built by an installed muster for a person behind sudo, with a stand-in for k3s from a
+ * mirror on loopback. Nothing boots here.
+ */
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createServer, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { type BuiltDisk, buildDisk, systemOf, textIn, writeCloudConfig } from '../../lab/boot/built-disk.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+import { debugfs, findInode } from '../../src/host/os/images/debugfs.ts'
+
+const K3S = '#!/bin/sh\necho "k3s version v1.36.3+k3s1"\n'
+const NOBODY = 65_534
+const SLOW_MS = 3_600_000
+
+let directory: string
+let mirror: Server
+let person: RemoteOperator
+let cloudConfig: string
+let built: BuiltDisk
+let system: string
+
+beforeAll(async () => {
+  directory = mkdtempSync('/var/tmp/muster-built-whole-')
+  mirror = createServer((_, response) => void response.end(K3S)).listen(0, '127.0.0.1')
+  await once(mirror, 'listening')
+  await execa('dpkg-deb', ['--extract', (await buildMuster()).deb, join(directory, 'installed')])
+  mkdirSync(join(directory, 'work'))
+  const variables = [
+    'SUDO_USER=nobody',
+    `TMPDIR=${join(directory, 'work')}`,
+    `MUSTER_K3S_MIRROR=http://127.0.0.1:${(mirror.address() as AddressInfo).port}`,
+    `MUSTER_K3S_TESTED=v1.36.3+k3s1 amd64=${createHash('sha256').update(K3S).digest('hex')}`,
+  ]
+  person = new RemoteOperator(['env', ...variables, join(directory, 'installed/usr/bin/muster')], directory)
+  mkdirSync(join(directory, 'our files/etc'), { recursive: true, mode: 0o700 })
+  writeFileSync(join(directory, 'our files/etc/password'), 'secret', { mode: 0o600 })
+  const ours = { packages: ['jq'], image: { files: 'our files' } }
+  cloudConfig = await writeCloudConfig(person, directory, ours, { address: '192.0.2.10' })
+  built = await buildDisk(person, cloudConfig)
+  system = await systemOf(built)
+}, SLOW_MS)
+afterAll(() => {
+  mirror?.close()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+it('has k3s, firmware, microcode, what volumes need, and the person’s packages', async () => {
+  expect(await textIn(system, '/usr/bin/k3s')).toBe(K3S)
+  const firmware = ['rtl_nic', 'i915', 'intel-ucode', 'amd-ucode'].map((name) => `/usr/lib/firmware/${name}`)
+  for (const path of [...firmware, '/usr/sbin/iscsiadm', '/usr/sbin/mount.nfs', '/usr/bin/jq'])
+    expect(await findInode(system, path), path).not.toBeNull()
+})
+
+it('has the person’s files with their modes, and the folders above them with their own', async () => {
+  expect(await debugfs(system, 'stat /etc/password')).toMatch(/Mode: +0600.*User: +0 /s)
+  expect(await debugfs(system, 'stat /etc')).toMatch(/Mode: +0755/)
+  expect(await debugfs(system, 'stat /')).toMatch(/Mode: +0755/)
+})
+
+it('leaves disk image, key and context to the person, and nothing of the work', () => {
+  const theirs = ['lab.img', 'lab.pem', 'contexts.yaml'].map((name) => statSync(join(directory, name)))
+  expect(theirs.map(({ uid, mode }) => [uid, mode & 0o777])).toEqual(Array(3).fill([NOBODY, 0o600]))
+  expect(readdirSync(join(directory, 'work'))).toEqual([])
+})
+
+it(
+  'keeps that disk image if the next build fails, and replaces it with the same key if it does not',
+  async () => {
+    const [text, key] = [cloudConfig, join(directory, 'lab.pem')].map((path) => readFileSync(path, 'utf8'))
+    const { ino } = statSync(built.file)
+    writeFileSync(cloudConfig, text?.replace('jq', 'jqq') ?? '')
+    await expect(buildDisk(person, cloudConfig)).rejects.toThrow('Debian 13 has no package jqq')
+    expect(statSync(built.file).ino).toBe(ino)
+
+    writeFileSync(cloudConfig, text ?? '')
+    const next = await buildDisk(person, cloudConfig)
+    expect(next.system.version > built.system.version).toBe(true)
+    expect(statSync(built.file).ino).not.toBe(ino)
+    expect(readFileSync(join(directory, 'lab.pem'), 'utf8')).toBe(key)
+  },
+  SLOW_MS,
+)

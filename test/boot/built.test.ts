@@ -1,0 +1,64 @@
+/**
+ * The real `muster image build` in this checkout, and one machine as PCs are sold, with Secure Boot and Microsoft's keys.
+ * The system is that for virtual machines and has no Kubernetes, which saves minutes. built-whole.test.ts builds the rest.
+ */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { afterAll, beforeAll, expect, it, onTestFailed } from 'vitest'
+import {
+  BUNDLED,
+  type BuiltDisk,
+  buildDisk,
+  SOURCES,
+  systemOf,
+  textIn,
+  writeCloudConfig,
+} from '../../lab/boot/built-disk.ts'
+import { Rack } from '../../lab/boot/rack.ts'
+import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+import { hasName } from '../../src/host/os/images/debugfs.ts'
+
+const SLOW_MS = 3_600_000
+
+let directory: string
+let built: BuiltDisk
+let rack: Rack
+
+beforeAll(async () => {
+  directory = mkdtempSync('/var/tmp/muster-built-')
+  const person = new RemoteOperator(SOURCES, directory)
+  built = await buildDisk(person, await writeCloudConfig(person, directory, { image: { virtual: true } }))
+}, SLOW_MS)
+afterAll(async () => {
+  await rack?.[Symbol.asyncDispose]()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+it('the system has nothing of the computer that built it, and nothing that machines must not share', async () => {
+  const system = await systemOf(built)
+  const paths = [
+    ...['hostname', 'resolv.conf', '.resolv.conf.systemd-resolved.bak'],
+    ...['ssh/ssh_host_ed25519_key', 'iscsi/initiatorname.iscsi'],
+  ]
+  for (const path of paths) expect(await hasName(system, `/etc/${path}`), path).toBe(false)
+  expect(await textIn(system, '/etc/machine-id')).toBe('')
+})
+
+it(
+  'a machine boots it with Secure Boot, founds a cluster of one, and obeys the key that the build made',
+  async () => {
+    const hardware = { memoryMiB: 1_024, diskGiB: 12, firmware: 'Secure Boot' } as const
+    rack = await Rack.of(directory, built.file, new RemoteOperator(BUNDLED, directory), {
+      ...hardware,
+      machines: 1,
+      registryPort: null,
+    })
+    onTestFailed(() => void process.stderr.write(rack.screens))
+    await rack.powerOn()
+    const { nodes } = await rack.ready()
+    expect(built.system.version).toMatch(/^20\d\d\.\d\d\.\d\d-\d{4}$/)
+    expect(nodes).toMatchObject([{ role: 'server', os: { slot: 'active', version: built.system.version } }])
+    expect(rack.consoles[0]).toContain('Secure boot enabled')
+    expect(rack.consoles[0]).not.toMatch(/FAILED|ordering cycle/)
+  },
+  SLOW_MS,
+)
