@@ -3,11 +3,12 @@
  * them over HTTPS, or find them in an external datastore, encrypted with the token. On disk they are below
  * `server/tls`.
  */
-import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
+import { createCipheriv, createDecipheriv, createHash, randomBytes, X509Certificate } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { isIP } from 'node:net'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
-import { createAuthority, type Pair } from '../kubernetes/pki.ts'
+import { createAuthority, type Pair, type Subject, sign } from '../kubernetes/pki.ts'
 
 export const Authorities = z.record(z.string(), z.string())
 export type Authorities = Readonly<Record<string, string>>
@@ -39,6 +40,30 @@ export function writePrivately(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   writeFileSync(path, text, { mode: 0o600 })
   chmodSync(path, 0o600)
+}
+
+const RENEWED_MS = 120 * 24 * 3_600_000
+
+/**
+ * A start keeps a certificate, unless it is in its last 120 days, lacks a name, or is of another CA.
+ * @param path without `.crt` and `.key`
+ */
+export async function keptCertificate(path: string, authority: Pair, subject: Subject): Promise<Pair> {
+  try {
+    const kept = { crt: readFileSync(`${path}.crt`, 'utf8'), key: readFileSync(`${path}.key`, 'utf8') }
+    const old = new X509Certificate(kept.crt)
+    const hasNames = (subject.hosts ?? []).every((host) =>
+      isIP(host) ? old.checkIP(host) : old.checkHost(host),
+    )
+    const isOwn = old.verify(new X509Certificate(authority.crt).publicKey)
+    if (hasNames && isOwn && Date.parse(old.validTo) - Date.now() > RENEWED_MS) return kept
+  } catch {
+    // This is the first start, or the power went while it wrote.
+  }
+  const made = await sign(authority, subject)
+  writePrivately(`${path}.key`, made.key)
+  writePrivately(`${path}.crt`, made.crt)
+  return made
 }
 
 export function saveAuthorities(directory: string, authorities: Authorities): void {

@@ -17,12 +17,13 @@ import { EtcdGatewayClient } from '../kubernetes/etcd-gateway.ts'
 import { type ApiState, serveKubernetes } from '../kubernetes/kube-api.ts'
 import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
 import { Objects } from '../kubernetes/objects.ts'
-import { type Pair, sign } from '../kubernetes/pki.ts'
+import type { Pair, Subject } from '../kubernetes/pki.ts'
 import { callerOf } from './access.ts'
 import {
   type Authorities,
   authorityOf,
   bootstrapKey,
+  keptCertificate,
   makeAuthorities,
   saveAuthorities,
   savedAuthorities,
@@ -211,26 +212,21 @@ async function writeCertificates(settings: ServerSettings, authorities: Authorit
   const etcd = authorityOf(authorities, 'etcd/server-ca')
   const peer = authorityOf(authorities, 'etcd/peer-ca')
   const both = ['server', 'client'] as const
-  const certificates = {
-    'etcd/client': await sign(etcd, { commonName: 'etcd-client', uses: ['client'] }),
-    'etcd/server-client': await sign(etcd, { commonName: 'etcd-server', hosts, uses: both }),
-    'etcd/peer-server-client': await sign(peer, { commonName: 'etcd-peer', hosts, uses: both }),
-    'serving-kube-apiserver': await sign(authorityOf(authorities, 'server-ca'), {
-      commonName: 'kube-apiserver',
-      hosts,
-      uses: ['server'],
-    }),
-    'client-admin': await sign(authorityOf(authorities, 'client-ca'), {
-      commonName: 'system:admin',
-      organization: 'system:masters',
-      uses: ['client'],
-    }),
-  }
-  for (const [name, { crt, key }] of Object.entries(certificates)) {
-    writePrivately(join(settings.directory, `tls/${name}.crt`), crt)
-    writePrivately(join(settings.directory, `tls/${name}.key`), key)
-  }
-  return certificates['etcd/client']
+  const keep = (name: string, authority: Pair, subject: Subject): Promise<Pair> =>
+    keptCertificate(join(settings.directory, 'tls', name), authority, subject)
+  await keep('etcd/server-client', etcd, { commonName: 'etcd-server', hosts, uses: both })
+  await keep('etcd/peer-server-client', peer, { commonName: 'etcd-peer', hosts, uses: both })
+  await keep('serving-kube-apiserver', authorityOf(authorities, 'server-ca'), {
+    commonName: 'kube-apiserver',
+    hosts,
+    uses: ['server'],
+  })
+  await keep('client-admin', authorityOf(authorities, 'client-ca'), {
+    commonName: 'system:admin',
+    organization: 'system:masters',
+    uses: ['client'],
+  })
+  return keep('etcd/client', etcd, { commonName: 'etcd-client', uses: ['client'] })
 }
 
 function assemble(

@@ -17,6 +17,7 @@ import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
 import { FAILURES_SHOWN } from '../timing.ts'
 import { checkClock } from './certificates/expiry.ts'
+import { VoidCertificateWatch } from './certificates/void-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
 import { kubeconfig } from './kubeconfig.ts'
 import { checkCgroups } from './machine/cgroups.ts'
@@ -91,6 +92,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #target: ServerToJoin
   readonly #tokens = new TokenChoice()
   readonly #outputErrors = new OutputErrors()
+  readonly #certificates: VoidCertificateWatch
   readonly #shared: SharedFiles
   readonly #checksums = new ChecksumCache()
   /** Revision whose files are all here. */
@@ -112,6 +114,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#paths = paths
     this.kind = paths.program.kind
     this.data = { path: paths.server, markerPath: paths.marker }
+    this.#certificates = new VoidCertificateWatch(paths.data)
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
@@ -261,6 +264,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
     await makeDirectoryDurably(state)
     await noteStart(state, order, { ...started, ...ran, k3s: program.version })
+    await this.#certificates.noteStart(order)
     this.#isEnabled = false
     this.#isRenewed = false
     this.#outputErrors.forget()
@@ -292,6 +296,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     observed: ClusterObservation,
   ): Promise<string | null> {
     const isAgent = order.role === 'agent'
+    if (order.action === 'run' && (await this.#certificates.mustRestart(order)))
+      return 'its certificates are not valid by this machine’s clock, and a start renews them'
     if (wanted.program !== null) await this.#follow(order, wanted, wanted.program)
     if (!this.#isRenewed && (isAgent || isHealthy(order, observed))) {
       this.#isRenewed = isAgent || (await this.#distro.renewToken(order))

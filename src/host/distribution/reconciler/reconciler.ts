@@ -6,7 +6,7 @@
  *
  * It never creates a datastore beside another's data, never writes "create" into a file that survives a
  * reboot, never starts anything without an order, and never deletes (rules 4 and 8). It restarts a program
- * only for another role or revision, because the plan counts its servers (rule 6).
+ * only for another role or revision, or if it is of no use as it runs: the plan counts its servers (rule 6).
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'

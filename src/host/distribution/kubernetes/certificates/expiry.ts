@@ -3,15 +3,17 @@
  * one day.
  */
 import { X509Certificate } from 'node:crypto'
+import { join } from 'node:path'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { DatastoreError } from '../../datastore-problems.ts'
 import { readIfExists } from '../managed-files.ts'
-import type { KubernetesPaths } from '../paths.ts'
+import type { KubernetesPaths, NodeRole } from '../paths.ts'
 import { certificatesEnd } from '../problems/warnings.ts'
 
-const DAY_MS = 24 * 60 * 60 * 1_000
+const HOUR_MS = 60 * 60_000
+const DAY_MS = 24 * HOUR_MS
 /** k3s renews only in the last 120 days, older releases in the last 90. */
 const WARNED_MS = 60 * DAY_MS
 
@@ -33,6 +35,28 @@ export function checkClock(kind: KubernetesKind, now = Date.now()): void {
     message: `this machine’s clock says ${new Date(now).toISOString()}: certificates made now would expire as soon as the clock is set`,
     hint: 'allow outgoing 123/udp, so that a time server can set the clock, or set it with `date -s`; muster then continues by itself',
   })
+}
+
+/** A start renews these along with all others. k0s workers renew theirs while they run. */
+const CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, string | null>>>> = {
+  k3s: { server: 'server/tls/client-admin.crt', agent: 'agent/client-kubelet.crt' },
+  k0s: { server: 'pki/admin.crt', agent: null },
+}
+
+/** The one that stands for all of this machine. Null if there is none to watch. */
+export async function readCertificate(
+  data: string,
+  kind: KubernetesKind,
+  role: NodeRole,
+): Promise<string | null> {
+  const file = CERTIFICATES[kind][role]
+  return file === null ? null : await readIfExists(join(data, file))
+}
+
+/** Expired, or made while the clock was ahead. False for a file that is being written. */
+export function isVoid(pem: string, now: number): boolean {
+  const end = endOf(pem)
+  return end !== null && (end <= now || Date.parse(new X509Certificate(pem).validFrom) - now > HOUR_MS)
 }
 
 /** @param path a certificate that each start renews */

@@ -1,12 +1,10 @@
 /**
  * Restarts k3s or k0s before its certificates expire, which would end an unattended cluster.
  *
- * A server waits for its turn, like `muster act run`. An agent need not: its pods run on. Invalid
- * certificates are renewed at once: a machine without a clock battery makes such ones when it boots in
- * another year.
+ * A server waits for its turn, like `muster act run`. An agent need not: its pods run on. Certificates that are
+ * invalid already are the business of void-watch.ts.
  */
 import { X509Certificate } from 'node:crypto'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
@@ -16,8 +14,7 @@ import { ownCommandLine } from '../../../base/own-command-line.ts'
 import { K0S } from '../../k0s/program.ts'
 import { K3S } from '../../k3s/program.ts'
 import type { ServiceManager } from '../../service/service.ts'
-import { readIfExists } from '../managed-files.ts'
-import type { NodeRole } from '../paths.ts'
+import { isVoid, readCertificate } from './expiry.ts'
 
 const HOUR_MS = 60 * 60_000
 const DAY_MS = 24 * HOUR_MS
@@ -27,11 +24,6 @@ const RENEWED_MS = 45 * DAY_MS
 const URGENT_MS = 30 * DAY_MS
 
 const PROGRAMS = { k3s: K3S, k0s: K0S } as const
-/** Each start renews these. k0s workers renew theirs while they run. */
-const CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, string | null>>>> = {
-  k3s: { server: 'server/tls/client-admin.crt', agent: 'agent/client-kubelet.crt' },
-  k0s: { server: 'pki/admin.crt', agent: null },
-}
 
 export interface RenewalOptions {
   readonly manager: ServiceManager
@@ -69,24 +61,16 @@ export class CertificateRenewal {
     if (order === null || manager === 'own') return
     if ((order.kind !== 'k3s' && order.kind !== 'k0s') || order.action !== 'run') return
     const { kind, role } = order
-    const file = CERTIFICATES[kind][role]
-    const pem = file === null ? null : await readIfExists(join(dataOf(kind), file))
-    if (pem === null) return
-    const { validFrom, validTo } = new X509Certificate(pem)
+    const pem = await readCertificate(dataOf(kind), kind, role)
+    if (pem === null || pem === this.#before || isVoid(pem, now)) return
+    const { validTo } = new X509Certificate(pem)
     const restMs = Date.parse(validTo) - now
-    const isVoid = restMs <= 0 || Date.parse(validFrom) - now > HOUR_MS
-    if (!isVoid && restMs > RENEWED_MS) {
-      // That restart was useless, because the clock was wrong. The certificate will still expire.
-      this.#before = null
-      return
-    }
-    if (pem === this.#before) return
+    if (restMs > RENEWED_MS) return
     const service = PROGRAMS[kind].services[role]
     const restart =
       manager === 'systemd' ? ['systemctl', 'restart', service] : ['rc-service', service, 'restart']
-    const isFree = isVoid || role === 'agent'
     log('info', 'certificates.ending', { service, validTo })
-    const isDone = await run(isFree ? restart : this.#inTurn(restart, restMs <= URGENT_MS))
+    const isDone = await run(role === 'agent' ? restart : this.#inTurn(restart, restMs <= URGENT_MS))
     if (isDone) this.#before = pem
     log(isDone ? 'info' : 'warn', `certificates.${isDone ? 'renewed' : 'not-renewed'}`, { service })
   }

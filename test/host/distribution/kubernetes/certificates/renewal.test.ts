@@ -5,6 +5,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import type { DistributionOrder } from '../../../../../src/core/plan/orders.ts'
 import { CertificateRenewal } from '../../../../../src/host/distribution/kubernetes/certificates/renewal.ts'
+import { VoidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
 import type { ServiceManager } from '../../../../../src/host/distribution/service/service.ts'
 import { k3sOrder } from '../../k3s/fixtures.ts'
 
@@ -69,33 +70,61 @@ describe('certificates that end while k3s runs on', () => {
     expect(await askedAfter(332)).toBeDefined()
   })
 
-  it('are made anew in time also where a start was in vain, because the clock was in a year before them', async () => {
-    await start()
-    const askedAfter = renewalOf(k3sOrder())
-    expect(await askedAfter(-400)).toBe('systemctl restart k3s')
-    expect(await askedAfter(-400)).toBeUndefined()
-    expect(await askedAfter(0)).toBeUndefined()
-    expect(await askedAfter(325)).toContain(' act run ')
-  })
-
   it('need no turn on an agent, whose pods run on', async () => {
     await start('agent/client-kubelet.crt')
     expect(await renewalOf(k3sOrder({ role: 'agent' }))(330)).toBe('systemctl restart k3s-agent')
     expect(await renewalOf(k3sOrder({ role: 'agent' }), 'openrc')(330)).toBe('rc-service k3s-agent restart')
   })
 
-  it('need none where they are void: nothing gets in there, whoever else is well', async () => {
-    await start('pki/admin.crt')
-    const order = { ...k3sOrder(), kind: 'k0s' } as const
-    expect(await renewalOf(order)(400)).toBe('systemctl restart k0scontroller')
-    // k0s started while the clock was a year ahead.
-    expect(await renewalOf(order)(-400)).toBe('systemctl restart k0scontroller')
-  })
-
-  it('are left alone where k3s is not to run, or whoever started muster keeps it', async () => {
+  it('are left alone where they are void, k3s is not to run, or whoever started muster keeps it', async () => {
     await start()
+    expect(await renewalOf(k3sOrder())(400)).toBeUndefined()
     expect(await renewalOf(null)(330)).toBeUndefined()
     expect(await renewalOf(k3sOrder({ action: 'stop' }))(330)).toBeUndefined()
     expect(await renewalOf(k3sOrder(), 'own')(330)).toBeUndefined()
+  })
+})
+
+describe('certificates that the clock makes void', () => {
+  const SERVER = { kind: 'k3s', role: 'server' } as const
+  const inDays = (days: number): number => Date.now() + days * DAY_MS
+
+  it.each([
+    ['ahead', 400],
+    ['back', -400],
+  ])('restart the program at once when the clock jumps %s', async (_, days) => {
+    await start('pki/admin.crt')
+    const k0s = { kind: 'k0s', role: 'server' } as const
+    const watch = new VoidCertificateWatch(data)
+    await watch.noteStart(k0s)
+    expect(await watch.mustRestart(k0s, inDays(360))).toBe(false)
+    expect(await watch.mustRestart(k0s, inDays(days))).toBe(true)
+  })
+
+  it('do not interrupt the start that is about to renew them', async () => {
+    await start()
+    const watch = new VoidCertificateWatch(data)
+    await watch.noteStart(SERVER, inDays(400))
+    expect(await watch.mustRestart(SERVER, inDays(400))).toBe(false)
+  })
+
+  it('still restart it at their end, if the clock was before their time at the start', async () => {
+    await start()
+    const watch = new VoidCertificateWatch(data)
+    await watch.noteStart(SERVER, inDays(-400))
+    expect(await watch.mustRestart(SERVER, inDays(0))).toBe(false)
+    expect(await watch.mustRestart(SERVER, inDays(400))).toBe(true)
+  })
+
+  it('restart an agent that keeps getting void ones only every ten minutes', async () => {
+    const agent = { kind: 'k3s', role: 'agent' } as const
+    const watch = new VoidCertificateWatch(data)
+    const restarts: boolean[] = []
+    for (const minutes of [0, 1, 9, 10]) {
+      await watch.noteStart(agent, inDays(400))
+      await start('agent/client-kubelet.crt')
+      restarts.push(await watch.mustRestart(agent, inDays(400), minutes * 60_000))
+    }
+    expect(restarts).toEqual([true, false, false, true])
   })
 })
