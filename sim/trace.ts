@@ -113,6 +113,8 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
       return `is asked by ${event.who} what is left`
     case 'recover':
       return `is told to begin the era ${event.era.slice(0, 6)}`
+    case 'shutdown':
+      return `is held by a shutdown: ${event.hold}`
     case 'leave':
       return 'is reset, and asks to leave'
     case 'clone':

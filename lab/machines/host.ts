@@ -67,6 +67,8 @@ interface RunningDaemon {
 const ENVIRONMENT: Readonly<Record<string, string>> = {
   PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
   HOME: '/root',
+  // A host on loopback would power off this computer.
+  MUSTER_POWEROFF: '/bin/false',
   // Saves a quarter of each start.
   ...(process.env.NODE_COMPILE_CACHE === undefined
     ? {}

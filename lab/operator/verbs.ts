@@ -15,6 +15,7 @@ export const NOT_DRAWN: Readonly<Record<string, string>> = {
   'node revoke': 'it shuts a machine out for good',
   'cloud-config': 'only the boot of muster’s own Debian calls it',
   screen: 'only muster’s own Debian calls it, and it talks to that machine’s agetty',
+  shutdown: 'it stops all apps, and powers off all machines',
   'kairos-provider': 'only kairos-agent calls it, and it installs a service',
 }
 

@@ -36,6 +36,7 @@ const VERBS: Verbs = {
   adopt: async () => (await import('./adopt.ts')).addAdopt,
   reset: async () => (await import('./reset.ts')).addReset,
   recover: async () => (await import('./recover.ts')).addRecover,
+  shutdown: async () => (await import('./shutdown.ts')).addShutdown,
   version: async () => (await import('./version.ts')).addVersion,
   'kairos-provider': async () => (await import('./kairos-provider.ts')).addKairosProvider,
   'cloud-config': async () => (await import('./cloud-config.ts')).addCloudConfig,

@@ -23,6 +23,7 @@ import type {
 } from './plan/orders.ts'
 import type { OsFacts, OsOrder } from './plan/os.ts'
 import type { Message } from './protocol.ts'
+import type { ShutdownHold } from './shutdown/order.ts'
 import type { Durable } from './state.ts'
 
 export interface NodeStart {
@@ -39,6 +40,7 @@ export interface NodeStart {
   /** Of other members, when the last run ended. */
   readonly silence?: KeptSilence | null
   readonly boot: string | null
+  readonly shutdown?: ShutdownHold
   /** Why the state directory does not survive a reboot. */
   readonly ephemeral: string | null
   /** What was done with an unreadable state; null if there was none. */
@@ -131,6 +133,8 @@ export type Event =
       readonly era: Digest
       readonly operator: Era['operator']
     }
+  /** A shutdown of the cluster has begun, has failed here, or is over. */
+  | { readonly kind: 'shutdown'; readonly hold: ShutdownHold }
   /** The cluster need not wait for this machine. */
   | { readonly kind: 'leave' }
   /** Another machine proved that it has this node's key: a copied disk. */

@@ -130,6 +130,7 @@ export function start(
     genesisId: durable.genesis === null ? null : genesisIdOf(crypto, durable.genesis.genesis),
     ...startOfEra(now, rootOnDisk(crypto, durable)),
     blocked: null,
+    shutdown: given.shutdown ?? null,
     links: new Map(),
     latencies: new Map(),
     heard: new Map(),
@@ -291,6 +292,9 @@ function handleEvent(step: Step, event: Event): void {
       return
     case 'recover':
       takeRecover(step, event)
+      return
+    case 'shutdown':
+      state.shutdown = event.hold
       return
     case 'leave':
       askToLeave(step)

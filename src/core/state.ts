@@ -42,6 +42,7 @@ import { proposalSchema } from './protocol.ts'
 import type { AppsWait } from './rollouts/apps-wait.ts'
 import type { TurnTimes } from './rollouts/turns.ts'
 import type { AddressState } from './shared-address/lease.ts'
+import type { ShutdownHold } from './shutdown/order.ts'
 import type { SharedProblemsState } from './status/shared-problems.ts'
 import type { SinceClock } from './status/since.ts'
 
@@ -186,6 +187,7 @@ export interface NodeState extends StateOfEra {
   durable: Durable
   genesisId: Digest | null
   blocked: Blocked | null
+  shutdown: ShutdownHold
   /** Connected peers, and since when. */
   readonly links: Map<NodeId, Millis>
   latencies: ReadonlyMap<NodeId, number | null>

@@ -29,6 +29,10 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'muster snapshot import',
   ],
   'it needs two of three servers gone for good: test/k3s/recover.test.ts': ['muster recover'],
+  'it powers off all machines: test/k3s/shutdown.test.ts, test/cli/shutdown.test.ts': [
+    'muster shutdown',
+    'muster --cluster shop-12 shutdown',
+  ],
   'it restarts k3s everywhere once more: test/lab/rotation.slow.test.ts, test/k3s/changes.test.ts': [
     'muster token rotate',
   ],

@@ -50,6 +50,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/host/observe/preflight/neighbours.test.ts': ['clock.differs.NAME'],
   'test/host/observe/preflight/preflight.test.ts': ['mesh.range-taken'],
   'test/host/api/remote/https-server.test.ts': ['remote.address'],
+  'test/host/shutdown/shutdown.test.ts': ['shutdown.failed', 'shutdown.returning'],
   'test/k3s/app-checks.ts': ['app.refused.NAME'],
   'test/k3s/changes.test.ts': ['KIND.not-fetched', 'KIND.unknown-flag'],
   'test/lab/address.slow.test.ts': [
@@ -76,6 +77,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
 /** By the reason why no test plays them. */
 const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
   'it ends by itself, or tells what is so, and nothing need be done': [
+    'shutdown.under-way',
     'KIND.file-aside',
     'KIND.interface-missing',
     'KIND.learner-waits',

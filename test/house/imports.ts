@@ -116,6 +116,7 @@ const FLOORS: readonly (readonly string[])[] = [
   ['rollouts', 'shared-address', 'failover'],
   ['eras'],
   ['status'],
+  ['shutdown'],
 ]
 
 /** @returns null for what is not of the core; -1 for a folder without a floor */
@@ -148,7 +149,18 @@ export function floorFaults(source: SourceFile): RuleFault[] {
 }
 
 /** The lowest first. Each imports only those before it, types included (docs/developing.md). */
-const LAYERS = ['base', 'state', 'net', 'downloads', 'distribution', 'os', 'observe', 'api', 'daemon']
+const LAYERS = [
+  'base',
+  'state',
+  'net',
+  'downloads',
+  'distribution',
+  'os',
+  'observe',
+  'shutdown',
+  'api',
+  'daemon',
+]
 
 /** @returns null for what is not of the host; -1 for a folder that is no layer */
 function layerOf(path: string): number | null {

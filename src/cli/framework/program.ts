@@ -24,7 +24,7 @@ From your own computer: \`muster context add\` a cluster, then \`muster --cluste
 but up, doctor, adopt, reset, image, bundle, and act run without --all: those act on the machine where you type them.
 
 Environment: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SOCKET, MUSTER_CLUSTER, MUSTER_CONTEXTS, MUSTER_LOG,
-MUSTER_K3S_MIRROR, NO_COLOR.
+MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
 
 The configuration is /etc/muster/muster.yaml, the same on all machines. It only needs the token:
   muster: {token: muster1…}

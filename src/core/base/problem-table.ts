@@ -263,6 +263,10 @@ export const PROBLEMS = {
   'servers.one': 'There is only one server, and the cluster stops without it.',
   'servers.two': 'There are only two servers, and the cluster stops if one fails.',
 
+  'shutdown.failed': 'This machine did not power off when the cluster was shut down.',
+  'shutdown.returning': 'The cluster is starting after a shutdown, and not all machines are back yet.',
+  'shutdown.under-way': 'Somebody is shutting the cluster down.',
+
   'spares.far': 'Machines that could replace a server are far from the servers.',
 
   'state.damaged': 'muster’s state on this disk is damaged.',

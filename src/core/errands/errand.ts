@@ -208,7 +208,7 @@ export function rememberBoot(step: Step): void {
   const act = certified?.plan.act ?? null
   const isGuarded =
     act?.node === state.id && (act.kind === 'run' || act.kind === 'reboot' || act.kind === 'upgrade')
-  const isUnguarded = boot !== null && certified !== null && !isGuarded
+  const isUnguarded = boot !== null && certified !== null && !isGuarded && state.shutdown === null
   persist(step, {
     boot: { id: state.boot, unguarded: isUnguarded ? certified.index : (boot?.unguarded ?? null) },
   })

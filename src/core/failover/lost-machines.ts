@@ -63,7 +63,7 @@ export const startFailover = (): FailoverState => ({
 
 /** 0 unless this node watches. */
 function waitMs(state: NodeState): number {
-  if (!isLeader(state) || state.blocked !== null) return 0
+  if (!isLeader(state) || state.blocked !== null || state.shutdown !== null) return 0
   return failoverAfterMs(planOf(state)?.settings.k3s ?? null) ?? 0
 }
 

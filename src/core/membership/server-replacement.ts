@@ -94,7 +94,7 @@ export function tickMembership(step: Step): void {
   if (handsOver(step, plan)) return
   if (plan.act === null) {
     membership.removal = null
-    keepServers(step, plan)
+    if (state.shutdown === null) keepServers(step, plan)
   } else if (plan.act.kind === 'remove') {
     driveRemoval(step, plan, plan.act)
   }

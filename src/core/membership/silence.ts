@@ -61,7 +61,8 @@ export function watchSilence(step: Step, plan: Plan): void {
   if (missedMs >= SILENT_MS) leaveOut(members, missedMs + MEMBERSHIP_MS)
   silence.lookAt = after(step, MEMBERSHIP_MS)
   for (const { id } of plan.members) {
-    if (isAlive(state, id, now)) {
+    // Around a shutdown machines are meant to be off.
+    if (isAlive(state, id, now) || state.shutdown !== null) {
       members.delete(id)
       continue
     }

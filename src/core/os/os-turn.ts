@@ -116,6 +116,7 @@ function isOther(
 /** Nobody can permit an isolated server's rollback (isolated.ts). */
 function mayGiveUp(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
+  if (state.shutdown === 'going') return false
   if (!isIsolated(state, plan) || stepToPermit(state, plan, now) !== 'rollback') return false
   state.os.selfRollbackAt = now
   return true
@@ -123,6 +124,7 @@ function mayGiveUp(state: NodeState, plan: Plan, now: Millis): boolean {
 
 /** An agent needs a leader, except to give up an image: that may be what isolates it. */
 function isGranted(state: NodeState, step: ActStep): boolean {
+  if (state.shutdown === 'going') return false
   const act = ownAct(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
   // A permit for another step is void already (permits.ts).

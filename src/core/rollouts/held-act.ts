@@ -39,6 +39,8 @@ export function tickHeldAct(step: Step): void {
 }
 
 function stepWanted(state: NodeState, plan: Plan, act: OwnAct, now: Millis): ActStep | null {
+  // A machine that is to power off must not reboot instead.
+  if (state.shutdown === 'going') return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)
   if (act.kind === 'run') return wantsErrandPermit(state, act) ? 'begin' : null
   return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null

@@ -60,6 +60,12 @@ const isChanging = (state: NodeState): boolean =>
 
 function proceed(step: Step, plan: Plan): void {
   if (takeActResult(step, plan)) return
+  if (step.state.shutdown !== null) {
+    // No turn begins, and one that has begun gets its whole time again afterwards.
+    for (const kind of ROLLOUT_KINDS) forgetTurns(step.state.rollouts[kind])
+    step.state.acts.heldSince = null
+    return
+  }
   watchHolder(step, plan)
   if (isChanging(step.state) || ROLLOUT_KINDS.some((kind) => watchRollout(step, plan, kind))) return
   const ahead = plan.act === null ? firstDue(step, plan) : null

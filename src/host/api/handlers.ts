@@ -121,6 +121,12 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
             missing: [],
           })),
     recover: ({ era, operator }) => view.recover(era, operator),
+    shutdown(request) {
+      const begun = view.beginShutdown(request)
+      return 'ok' in begun
+        ? errorResponse(409, { code: 'MUSTER_E_REFUSED', message: begun.message, hint: begun.hint ?? '' })
+        : Readable.from(lineByLine(begun))
+    },
     cancelErrand({ attempt }) {
       view.cancelErrand(attempt)
       return yes('heard')

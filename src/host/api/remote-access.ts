@@ -52,6 +52,7 @@ export const PERMISSIONS = {
     ['yes', 'yes', 'yes', 'no', 'no', 'no'],
   ),
   datastore: may('get the kubeconfig, make and list backups', ['yes', 'no', 'yes', 'no', 'no', 'no']),
+  power: may('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
   token: may('get the token, and with it let a machine join as an agent', [
     'yes',
     'yes',

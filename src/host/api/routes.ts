@@ -10,6 +10,8 @@ import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/eras/survey.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
+import { timeoutSchema } from '../../core/shutdown/order.ts'
+import { shutdownProgressSchema } from '../../core/shutdown/stages.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { healthSchema } from '../../core/status/health.ts'
 import { noticeSchema } from '../../core/status/notices.ts'
@@ -185,6 +187,13 @@ export const ROUTES = {
   recover: post('/v1/recover', 'command', {
     request: z.strictObject({ era: digestSchema, operator: eraSignatureSchema.nullable().default(null) }),
     answer: commandAnswerSchema,
+    needsServer: true,
+  }),
+
+  /** Powers off all machines. The lines end when this one has been told to; a client that leaves stops nothing. */
+  shutdown: post('/v1/shutdown', 'power', {
+    request: issuerSchema.extend({ timeoutMs: timeoutSchema }),
+    lines: shutdownProgressSchema,
     needsServer: true,
   }),
 

@@ -3,6 +3,7 @@ import type { Digest } from '../../core/base/ids.ts'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { ShutdownProgress } from '../../core/shutdown/stages.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { LogEvent } from '../base/log/log.ts'
@@ -35,6 +36,8 @@ export interface DaemonParts {
   readonly backups: Pick<Backups, 'list' | 'save' | 'open'>
   /** Resolves in bounded time, when it is in the plan or will not be. */
   order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
+  /** An answer is a refusal. */
+  beginShutdown(request: RequestOf<'shutdown'>): CommandAnswer | AsyncIterable<ShutdownProgress>
   cancelErrand(attempt: number): void
   endErrand(process: string, code: number): void
   readonly inquire: InquiryRouter['ask']

@@ -106,6 +106,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     endErrand: errands.ended,
     survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
+    beginShutdown: (request) => parts.shutdown.begin(request),
     adopt: () => adoptDisk(driver),
     reset: () =>
       resetMachine(driver, config.stateDirectory, async () => {

@@ -4,6 +4,7 @@ import type { Crypto } from '../../core/base/crypto.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { NodeStart } from '../../core/events.ts'
+import type { ShutdownRecord } from '../../core/shutdown/order.ts'
 import type { Durable } from '../../core/state.ts'
 import { type Bugs, createBugs } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'
@@ -15,6 +16,7 @@ import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
+import { readShutdown } from '../shutdown/record-file.ts'
 import { CoreHandle } from '../state/core-handle.ts'
 import { createCrypto } from '../state/identity/crypto.ts'
 import { type Identity, loadOrCreateIdentity } from '../state/identity/identity.ts'
@@ -36,6 +38,8 @@ export interface DaemonContext extends DaemonOptions {
   /** Null on a new machine, or if unreadable. */
   readonly durable: Durable | null
   readonly damaged: NodeStart['damaged']
+  /** The last one, as the daemon found it. */
+  readonly shutdown: ShutdownRecord | null
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
@@ -82,6 +86,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       store,
       durable,
       damaged: loaded.kind === 'damaged' ? { message: loaded.what, hint: loaded.hint } : null,
+      shutdown: readShutdown(stateDirectory),
       identity,
       crypto: createCrypto(identity),
       token,

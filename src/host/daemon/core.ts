@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto'
 import type { NodeStart } from '../../core/events.ts'
 import { withFoundingDefaults } from '../../core/kubernetes/settings.ts'
 import { meshNames } from '../../core/mesh-order.ts'
+import { holdOf } from '../../core/shutdown/order.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
@@ -53,6 +54,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
     knownSigns: readKnownSigns(stateDirectory),
     silence: readSilence(stateDirectory),
     boot: bootId(),
+    shutdown: holdOf(base.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
     damaged: base.damaged,
     entropy: randomBytes(32),

@@ -8,6 +8,7 @@ import { startRolloutController } from '../api/rollout-resource/controller.ts'
 import type { DaemonView } from '../api/view.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import { prepareRestore } from '../distribution/backups/node-backups.ts'
+import { withOwnApi } from '../distribution/control-plane.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { forgetUnansweredConnections } from '../distribution/failover/unanswered-connections.ts'
 import { startSpreading } from '../distribution/k3s/spread-add-ons.ts'
@@ -17,6 +18,9 @@ import { startApps } from '../observe/apps/apps.ts'
 import { localHealth } from '../observe/health/local-health.ts'
 import { type Inquiry, startInquiry } from '../observe/inquiry/start-inquiry.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
+import { powerSwitch } from '../shutdown/power-off.ts'
+import { keepShutdown, uptimeNow } from '../shutdown/record-file.ts'
+import { Shutdown } from '../shutdown/shutdown.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
@@ -29,6 +33,7 @@ interface Served extends MeshParts, FileParts, SystemParts {
 
 export interface Services extends Pick<DaemonView, 'order' | 'image' | 'apps' | 'hasLeftovers'> {
   readonly inquiry: Inquiry
+  readonly shutdown: Shutdown
 }
 
 export function startServices(base: DaemonContext, parts: Served): Services {
@@ -76,6 +81,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   opened.defer(apps.stop)
   base.problems.push(apps.problems)
 
+  const shutdown = startShutdown(base, parts, (...question) => inquiry.ask(...question))
   const inquiry: Inquiry = startInquiry({
     config,
     version: base.version,
@@ -90,6 +96,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     holding: (request) => distribution.holding(request),
     manifests: apps.answer,
     hasLeftovers: apps.answerLeftovers,
+    shutdown,
     paths: () => Object.fromEntries(mesh.routes()),
     health: localHealth({
       ...own,
@@ -102,5 +109,26 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   members.ask = inquiry.ask
   base.problems.push(inquiry.problems)
   network.onOpen(inquiry.join)
-  return { order, image, inquiry, apps: apps.list, hasLeftovers: apps.hasLeftovers }
+  return { order, image, inquiry, shutdown, apps: apps.list, hasLeftovers: apps.hasLeftovers }
+}
+
+function startShutdown(base: DaemonContext, parts: Served, ask: Inquiry['ask']): Shutdown {
+  const { driver, distribution, backups } = parts
+  const shutdown = new Shutdown(
+    {
+      status: driver.status,
+      uptime: uptimeNow,
+      ask,
+      withApi: (use) => withOwnApi(controlPlaneOf(base, distribution), use),
+      backUp: async () => (await backups.beforeShutdown()).about.name,
+      keep: (record) => keepShutdown(base.config.stateDirectory, record),
+      power: powerSwitch(process.env),
+      onHold: (hold) => driver.handle({ kind: 'shutdown', hold }),
+      log: base.log.write,
+    },
+    base.shutdown,
+  )
+  base.opened.defer(() => shutdown.stop())
+  base.problems.push(() => shutdown.problems())
+  return shutdown
 }

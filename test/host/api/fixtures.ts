@@ -1,9 +1,11 @@
 /** Documents and a fake daemon for tests of API and command. */
 
+import { Readable } from 'node:stream'
 import type { Digest } from '../../../src/core/base/ids.ts'
 import type { Era } from '../../../src/core/eras/era.ts'
 import type { RecoverySurvey } from '../../../src/core/eras/survey.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
+import type { ShutdownProgress } from '../../../src/core/shutdown/stages.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
@@ -308,6 +310,14 @@ export class FakeDaemon implements DaemonView {
     const answer = this.answers.get(node ?? 'rack-1')
     if (answer !== undefined) return Promise.resolve(answer(question, signal))
     return Promise.reject(new InquiryError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
+  }
+
+  readonly shutdowns: RequestOf<'shutdown'>[] = []
+  shutdownProgress: readonly ShutdownProgress[] = []
+
+  beginShutdown(request: RequestOf<'shutdown'>): CommandAnswer | AsyncIterable<ShutdownProgress> {
+    this.shutdowns.push(request)
+    return this.answer.ok ? Readable.from(this.shutdownProgress) : this.answer
   }
 
   adopt(): CommandAnswer {

@@ -105,6 +105,8 @@ export interface Backups {
    * may be the cure. @param rollout each gets one backup
    */
   beforeChange(rollout: string): Promise<void>
+  /** It counts as a scheduled one, so it pushes out none that a person made. */
+  beforeShutdown(): Promise<SavedBackup>
   /** Null on machines that keep no backups; `at` is null before the first. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -146,6 +148,7 @@ export function startBackups(options: BackupOptions): Backups {
     open: (from, token) => places.inTurn(() => openForRestore(from, token, places, options)),
     hold: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
+    beforeShutdown: () => saver.save(null, true),
     newest: () => scheduled.newest(),
     problems: () => scheduled.problems(),
     async stop() {

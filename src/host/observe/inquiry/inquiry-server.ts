@@ -38,6 +38,7 @@ const OF_MACHINES: readonly InquiryQuestion['about'][] = [
   'outages',
   'manifests',
   'holding',
+  'shutdown',
 ]
 const COMPLAINTS_MS = 60_000
 const LOOK_MS = 1_000

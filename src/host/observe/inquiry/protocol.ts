@@ -8,6 +8,7 @@ import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { artefactSchema } from '../../../core/file-sources.ts'
 import { fileNameSchema } from '../../../core/kubernetes/settings.ts'
+import { shutdownOrderSchema } from '../../../core/shutdown/order.ts'
 import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
 import { holdingRequestSchema } from '../../distribution/kubernetes/program/holdings.ts'
 import type { RequestType } from '../../net/p2p/streams/request-response.ts'
@@ -65,6 +66,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('file'), ...artefactSchema.pick({ sha256: true }).shape }),
   /** What the last command of `muster act run --all` printed. Only servers may ask. */
   z.object({ about: z.literal('errand-output') }),
+  /** One item: how far the machine is with a shutdown. A server may give it the order with the question. */
+  z.object({ about: z.literal('shutdown'), order: shutdownOrderSchema.nullable() }),
   z.object({ about: z.literal('support') }),
 ])
 export type InquiryQuestion = z.infer<typeof questionSchema>

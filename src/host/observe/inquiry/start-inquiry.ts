@@ -4,6 +4,8 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { Token } from '../../../core/base/token.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
+import type { ShutdownOrder } from '../../../core/shutdown/order.ts'
+import type { ShutdownReport } from '../../../core/shutdown/stages.ts'
 import type { Outage } from '../../../core/status/apps/outages.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import { forRelease14, type Notice } from '../../../core/status/notices.ts'
@@ -55,6 +57,10 @@ export interface InquiryOptions {
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
   readonly holding: (request: HoldingRequest) => Promise<Holding>
   readonly settings: () => Readonly<Record<string, string>>
+  readonly shutdown: {
+    answer(order: ShutdownOrder | null, from: string | undefined): ShutdownReport
+    isQuiet(about: 'machines' | 'apps'): boolean
+  }
 }
 
 export interface Inquiry extends InquiryRouter {
@@ -89,6 +95,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
     },
     outages: (): readonly Outage[] => watch.outages(),
+    isQuiet: () => parts.shutdown.isQuiet('machines'),
     deliveredByOthers: (ids, signal) => deliveredByOthers(inquiries, status(), ids, signal),
     log: log.write,
     onBug: parts.onBug,
@@ -156,6 +163,8 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
           censor.redactLine('output', line),
         )
       }
+      case 'shutdown':
+        return yield parts.shutdown.answer(question.order, from)
       case 'support': {
         const censor = new Redactor(await secrets())
         const events = notices.recent()
@@ -179,6 +188,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     status,
     ask: inquiries.ask,
     stored: notices.storedOutages,
+    isQuiet: () => parts.shutdown.isQuiet('apps'),
     onBug: parts.onBug,
   })
   return {

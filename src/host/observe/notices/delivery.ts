@@ -51,6 +51,8 @@ export interface NoticesOptions {
   readonly status: () => StatusDocument
   readonly history: () => readonly HistoryEntry[]
   readonly outages: () => readonly Outage[]
+  /** Around a shutdown. What is still wrong afterwards is told then. */
+  readonly isQuiet?: () => boolean
   readonly webhook: Webhook | null
   readonly deliveredByOthers: (ids: readonly string[], signal: AbortSignal) => Promise<ReadonlySet<string>>
   readonly log: WriteLog
@@ -84,6 +86,7 @@ export function startNotices(options: NoticesOptions): Notices {
   const turnMs = Math.random() * patience.othersMs
 
   const checkStatus = async (): Promise<void> => {
+    if (options.isQuiet?.() === true) return
     const news = noticesOf(book.told, status(), history(), Date.now())
     const outages = options.outages()
     const recorded = new Set(book.entries.map(({ notice }) => notice.id))

@@ -22,6 +22,8 @@ import { APPS_MAX, appsAsked } from '../health/health-poller.ts'
 export interface OutageWatchOptions extends Members {
   /** From before this daemon started. */
   readonly stored: readonly Outage[]
+  /** Around a shutdown, when apps are meant to be down. */
+  readonly isQuiet?: () => boolean
   readonly onBug: OnBug
   readonly lookMs?: number
   readonly now?: () => number
@@ -59,7 +61,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       state = outageStateOf(mergeOutages([...state.outages, ...theirs.flatMap((each) => each ?? [])]))
       ledTerm = seen.cluster.term
     }
-    const apps = await itemsFromAnyServer(options, appsAsked(true), ending)
+    const apps = options.isQuiet?.() ? null : await itemsFromAnyServer(options, appsAsked(true), ending)
     state =
       apps === null
         ? outageStateOf(state.outages)

@@ -1,0 +1,45 @@
+/** Lets the machines of a lab power themselves off. A double of `poweroff` leaves a file, and the lab cuts the power. */
+import { chmodSync, existsSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { LabHost } from './host.ts'
+import type { Lab } from './lab.ts'
+import { DISK_PATH } from './lab-machine.ts'
+
+/** A real system takes longer to stop its services. */
+const STOPPING_MS = 1_000
+
+export interface PowerButtons {
+  /** For the daemons. */
+  readonly env: Readonly<Record<string, string>>
+  /** Those that have powered themselves off, in that order. Tests may empty it. */
+  readonly off: { readonly host: LabHost; readonly at: number }[]
+  stop(): Promise<void>
+}
+
+export function powerButtons(lab: Lab): PowerButtons {
+  const program = lab.share('poweroff', `#!/bin/sh\n: >${DISK_PATH}/poweroff\n`)
+  chmodSync(join(lab.directory, 'shared/poweroff'), 0o755)
+  const off: PowerButtons['off'] = []
+  let isStopped = false
+  const obey = async (host: LabHost): Promise<void> => {
+    const order = join(lab.directory, `host-${host.index}/disk/poweroff`)
+    for (; !isStopped; await sleep(50)) {
+      if (!existsSync(order)) continue
+      const at = Date.now()
+      await sleep(STOPPING_MS)
+      await lab.powerOff(host)
+      rmSync(order)
+      off.push({ host, at })
+    }
+  }
+  const watches = lab.hosts.map(obey)
+  return {
+    env: { MUSTER_POWEROFF: program },
+    off,
+    async stop() {
+      isStopped = true
+      await Promise.all(watches)
+    },
+  }
+}

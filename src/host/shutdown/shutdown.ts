@@ -1,0 +1,200 @@
+/** This machine's part in `muster shutdown`: it keeps the record (core/shutdown/order.ts), and acts on its phase. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { type CommandAnswer, no } from '../../core/plan/commands.ts'
+import {
+  holdOf,
+  recordAt,
+  type ShutdownOrder,
+  type ShutdownRecord,
+  takeOrder,
+} from '../../core/shutdown/order.ts'
+import { areAllBack, shutdownProblems } from '../../core/shutdown/return.ts'
+import type { ShutdownProgress, ShutdownReport } from '../../core/shutdown/stages.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import { ControllerLoop } from '../base/controller-loop.ts'
+import { ComingBack } from './coming-back.ts'
+import { GoingDown, isServing } from './going-down.ts'
+import type { ShutdownMachine } from './machine.ts'
+
+export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
+
+const GOING_LOOK_MS = 250
+const RETURNING_LOOK_MS = 2_000
+/** For the cordons in a restored backup. */
+const IDLE_LOOK_MS = 60_000
+/** After a shutdown all apps start at once. */
+const APPS_START_MS = 5 * 60_000
+
+export class Shutdown {
+  readonly #machine: ShutdownMachine
+  readonly #back: ComingBack
+  readonly #loop: ControllerLoop
+  #record: ShutdownRecord | null
+  #going: GoingDown | null = null
+  #kept: Promise<void> = Promise.resolve()
+  /** The status contains this part's problems, which therefore cannot ask for it. */
+  #seen: StatusDocument | null = null
+  #heldAt = Number.NEGATIVE_INFINITY
+  /** Resolves at the record's next change: the machine may be off a moment later. */
+  #changed = Promise.withResolvers<void>()
+
+  constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
+    this.#machine = machine
+    this.#record = record
+    this.#back = new ComingBack(machine)
+    if (record?.phase === 'returning') this.#keep(record)
+    this.#loop = new ControllerLoop({
+      reconcile: (woken) => this.#pass(woken),
+      onError: (error) => {
+        machine.log('warn', 'shutdown.retry', { message: errorText(error) })
+        return this.#restMs()
+      },
+    })
+  }
+
+  /** A person's order, which goes on whether or not anybody reads its progress. */
+  begin(request: ShutdownRequest): CommandAnswer | AsyncIterable<ShutdownProgress> {
+    const { self, nodes } = this.#machine.status()
+    if (self.role === 'pending')
+      return no('this machine is not in a cluster', '`poweroff` switches off this machine alone')
+    if (self.role !== 'server') {
+      const servers = nodes.flatMap(({ name, role }) => (role === 'server' ? name : []))
+      return no(
+        'only a server can shut the cluster down',
+        `run it on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
+      )
+    }
+    const { boot, now } = this.#machine.uptime()
+    const until = now + request.timeoutMs
+    const remarks = { apps: null, backup: null }
+    this.#take({ ...request, ids: [crypto.randomUUID()], boot, until, stage: 'announce', remarks })
+    return this.#follow(this.#goingDown())
+  }
+
+  /** Another member's question. Only a server's order counts (rule 9). */
+  answer(order: ShutdownOrder | null, from: string | undefined): ShutdownReport {
+    const status = this.#machine.status()
+    const isLawful = status.nodes.some(({ id, role }) => id === from && role === 'server')
+    if (order !== null && from !== undefined && isLawful) {
+      this.#take(order)
+      this.#going?.calls.heardFrom(from, order)
+    }
+    const record = this.#record
+    const stage = record?.phase === 'going' ? record.stage : null
+    const why = isLawful ? (record?.failure ?? 'the order is over for it') : 'it does not know that server'
+    const stays = order === null || stage !== null ? null : why
+    return { ...this.#machine.uptime(), stage, isServing: isServing(status), stays }
+  }
+
+  isQuiet(about: 'machines' | 'apps'): boolean {
+    if (holdOf(this.#record) !== null) return true
+    return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_MS
+  }
+
+  problems(): HostProblem[] {
+    return shutdownProblems(this.#record, this.#seen)
+  }
+
+  stop(): void {
+    this.#going?.stop()
+    void this.#loop.stop()
+  }
+
+  #take(order: ShutdownOrder): void {
+    const { status, uptime } = this.#machine
+    const alive = status().nodes.flatMap(({ id, role, alive }) => (alive && role !== 'pending' ? id : []))
+    const record = takeOrder(this.#record, order, uptime(), alive)
+    if (record !== null) this.#change(record)
+    // The answer then tells of the next stage already.
+    if (record?.phase === 'going') this.#goingDown().step()
+  }
+
+  async *#follow(going: GoingDown): AsyncGenerator<ShutdownProgress> {
+    let last: ShutdownProgress | null = null
+    for (;;) {
+      const isOver = going.isTold || going !== this.#going || this.#loop.stopped.aborted
+      const progress = going.progress()
+      if (!isDeepStrictEqual(progress, last)) yield progress
+      if (isOver) return
+      last = progress
+      await Promise.race([sleep(GOING_LOOK_MS), this.#changed.promise])
+    }
+  }
+
+  #change(record: ShutdownRecord): void {
+    const before = this.#record
+    if (isDeepStrictEqual(record, before)) return
+    const { log, onHold, power } = this.#machine
+    this.#record = record
+    this.#keep(record)
+    this.#changed.resolve()
+    this.#changed = Promise.withResolvers()
+    this.#going?.calls.callAgain()
+    this.#loop.wake()
+    const { phase, stage, who, why, remarks, failure } = record
+    if (phase === 'going' && before?.phase !== 'going') log('info', 'shutdown.begun', { who, why })
+    if (phase === 'going' && stage !== before?.stage) log('info', 'shutdown.stage', { stage, ...remarks })
+    if (phase === before?.phase) return
+    onHold(holdOf(record))
+    if (phase === 'over') log('info', 'shutdown.over', {})
+    if (before?.phase !== 'going') return
+    log('error', 'shutdown.failed', { message: failure })
+    this.#going?.stop()
+    this.#going = null
+    void power.undo().catch(() => undefined)
+  }
+
+  /** A disk that refuses is reported elsewhere, and must not keep the machine on. */
+  #keep(record: ShutdownRecord): void {
+    this.#kept = this.#kept
+      .then(() => (record === this.#record ? this.#machine.keep(record) : undefined))
+      .catch(() => undefined)
+  }
+
+  #goingDown(): GoingDown {
+    this.#going ??= new GoingDown(this.#machine, {
+      current: () => {
+        if (this.#record === null) throw new Error('there is no shutdown')
+        return this.#record
+      },
+      change: (record) => this.#change(record),
+      kept: () => this.#kept,
+      wake: () => this.#loop.wake(),
+    })
+    return this.#going
+  }
+
+  async #pass(woken: AbortSignal): Promise<number> {
+    const { status, uptime } = this.#machine
+    if (this.#record !== null) this.#change(recordAt(this.#record, uptime()))
+    const record = this.#record
+    if (record?.phase === 'going') {
+      this.#goingDown().step()
+      return GOING_LOOK_MS
+    }
+    if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
+    // An API that hangs must not delay a new order.
+    await unlessAborted(this.#back.startAppsIfDue(woken), woken)
+    if (record?.phase !== 'returning') return this.#restMs()
+    this.#seen = status()
+    const isOver =
+      !this.#back.areAppsStopped && areAllBack(record, this.#seen) && (await this.#back.isShutdownOver(woken))
+    if (isOver && !woken.aborted) this.#change({ ...record, phase: 'over' })
+    return RETURNING_LOOK_MS
+  }
+
+  #restMs(): number {
+    const hold = holdOf(this.#record)
+    if (hold === 'going') return GOING_LOOK_MS
+    return hold === 'returning' || this.#back.areAppsStopped ? RETURNING_LOOK_MS : IDLE_LOOK_MS
+  }
+}
+
+const unlessAborted = (work: Promise<void>, signal: AbortSignal): Promise<void> =>
+  new Promise((resolve, reject) => {
+    signal.addEventListener('abort', () => resolve(), { once: true })
+    work.then(resolve, reject)
+  })

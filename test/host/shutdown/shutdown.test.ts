@@ -1,0 +1,284 @@
+/** Rule 15, on machines that call each other in memory. Their clocks move only when a test says so. */
+import { Readable } from 'node:stream'
+import { afterEach, describe, expect, it } from 'vitest'
+import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/order.ts'
+import type { ShutdownProgress } from '../../../src/core/shutdown/stages.ts'
+import type { StatusDocument } from '../../../src/core/status/status.ts'
+import { InquiryError, questionSchema } from '../../../src/host/observe/inquiry/protocol.ts'
+import { Shutdown } from '../../../src/host/shutdown/shutdown.ts'
+import { node, readyStatus } from '../api/fixtures.ts'
+
+const TIMEOUT_MS = 100_000
+
+interface Machine {
+  readonly index: number
+  daemon: Shutdown | null
+  disk: ShutdownRecord | null
+  boots: number
+  uptimeMs: number
+  isOlder: boolean
+  /** What `poweroff` says. `ignored`: it succeeds, and nothing happens. */
+  fault: string | null
+  backUp(): Promise<string>
+}
+
+let machines: Machine[] = []
+let happened: string[] = []
+afterEach(() => {
+  for (const each of machines) cut(each)
+})
+
+const at = (index: number): Machine => machines[index] ?? expect.fail('there are four')
+const nameOf = ({ index }: Machine): string => node(index).name
+const codesOf = ({ daemon }: Machine): string[] => daemon?.problems().map(({ code }) => code) ?? []
+const isAllOff = (): boolean => machines.every(({ daemon }) => daemon === null)
+const pass = (ms: number): void => {
+  for (const each of machines) each.uptimeMs += ms
+}
+
+function cut(machine: Machine): void {
+  machine.daemon?.stop()
+  machine.daemon = null
+}
+
+function statusOf({ index }: Machine): StatusDocument {
+  const nodes = machines.map((each) =>
+    node(each.index, {
+      role: each.index < 3 ? 'server' : 'agent',
+      alive: each.daemon !== null || each.index === index,
+    }),
+  )
+  const { id, name, role, address } = nodes[index] ?? node(index)
+  return { ...readyStatus(), self: { id, name, role, address, stage: 'ready' }, nodes }
+}
+
+function startDaemon(machine: Machine): void {
+  const uptime = () => ({ boot: `boot ${machine.boots}`, now: machine.uptimeMs })
+  machine.daemon = new Shutdown(
+    {
+      status: () => statusOf(machine),
+      uptime,
+      async ask(id, sent) {
+        await new Promise(setImmediate)
+        const { daemon, isOlder } = machines.find(({ index }) => node(index).id === id) ?? {}
+        const question = questionSchema.parse(JSON.parse(JSON.stringify(sent)))
+        if (!daemon || machine.daemon === null || question.about !== 'shutdown') throw new Error('silent')
+        if (isOlder) throw new InquiryError('MUSTER_E_OLDER', 'it is older', 'update it')
+        return Readable.from([daemon.answer(question.order, node(machine.index).id)])
+      },
+      withApi: () => Promise.reject(new Error('etcd has no apps')),
+      backUp: () => machine.backUp(),
+      async keep(record) {
+        machine.disk = record
+      },
+      power: {
+        async off() {
+          if (machine.fault !== null) return machine.fault === 'ignored' ? null : machine.fault
+          happened.push(nameOf(machine))
+          setImmediate(() => cut(machine))
+          return null
+        },
+        undo: async () => undefined,
+      },
+      onHold: () => undefined,
+      log: () => undefined,
+    },
+    machine.disk && recordAt(machine.disk, uptime()),
+  )
+}
+
+function boot(...those: Machine[]): void {
+  for (const each of those) {
+    cut(each)
+    each.boots += 1
+    each.uptimeMs = 1_000 * each.index
+    startDaemon(each)
+  }
+}
+
+/** Three servers, and an agent. */
+function cluster(): void {
+  happened = []
+  const backUp = async (): Promise<string> => {
+    happened.push('backup')
+    return 'shop-12-today'
+  }
+  const blank = { daemon: null, disk: null, boots: 0, uptimeMs: 0, isOlder: false, fault: null, backUp }
+  machines = [0, 1, 2, 3].map((index) => ({ ...blank, index }))
+  boot(...machines)
+}
+
+async function shutDown(server: Machine, timeoutMs = TIMEOUT_MS): Promise<ShutdownProgress | undefined> {
+  const begun = server.daemon?.begin({ who: 'root', why: 'UPS', timeoutMs })
+  if (begun === undefined || 'ok' in begun) throw new Error(begun?.message)
+  return (await Array.fromAsync(begun)).at(-1)
+}
+
+/** The shutdown stands at its backup from then on. */
+async function untilBackupHangs(): Promise<void> {
+  const begun = Promise.withResolvers<void>()
+  for (const each of machines)
+    each.backUp = () => {
+      begun.resolve()
+      return new Promise(() => undefined)
+    }
+  void shutDown(at(0))
+  await begun.promise
+}
+
+describe('a shutdown', () => {
+  it('powers off the agents, makes one backup, and powers off the servers', async () => {
+    cluster()
+    expect(await shutDown(at(1))).toMatchObject({
+      stage: 'off',
+      remarks: { backup: 'the backup is shop-12-today' },
+    })
+    await expect.poll(isAllOff).toBe(true)
+    expect(happened.slice(0, 2)).toEqual(['rack-4', 'backup'])
+    expect(happened).toHaveLength(5)
+  })
+
+  it('is one, if each server’s UPS orders it', async () => {
+    cluster()
+    await Promise.all([0, 1, 2].map((index) => shutDown(at(index))))
+    await expect.poll(isAllOff).toBe(true)
+    expect(happened.toSorted()).toEqual(['backup', 'rack-1', 'rack-2', 'rack-3', 'rack-4'])
+  })
+
+  it('needs no quorum', async () => {
+    cluster()
+    for (const index of [1, 2]) cut(at(index))
+    const last = await shutDown(at(0))
+    expect(last?.machines.map(({ state }) => state)).toEqual(['going', 'silent', 'silent', 'off'])
+    expect(happened).toEqual(['rack-4', 'rack-1'])
+  })
+
+  it('leaves the servers the last quarter of the time, whatever hangs', async () => {
+    cluster()
+    await untilBackupHangs()
+    pass(0.75 * TIMEOUT_MS)
+    await expect.poll(isAllOff).toBe(true)
+    expect(at(0).disk?.remarks.backup).toBe('no backup was complete in time')
+  })
+
+  it('is hurried by a second order with less time', async () => {
+    cluster()
+    await untilBackupHangs()
+    void shutDown(at(2), 10_000)
+    await expect.poll(() => at(0).disk?.timeoutMs).toBe(10_000)
+    pass(7_500)
+    await expect.poll(isAllOff).toBe(true)
+  })
+
+  it('goes on without the server that began it, and after a restart of a daemon', async () => {
+    cluster()
+    await untilBackupHangs()
+    for (const each of machines) each.backUp = async () => 'the-second'
+    for (const index of [0, 1]) cut(at(index))
+    startDaemon(at(1))
+    await expect.poll(isAllOff).toBe(true)
+    expect(at(2).disk?.remarks.backup).toBe('the backup is the-second')
+  })
+
+  it('names machines with an older muster, and those that refuse to power off', async () => {
+    cluster()
+    at(3).isOlder = true
+    at(0).fault = 'Access denied'
+    expect((await shutDown(at(0)))?.machines).toMatchObject([
+      { state: 'stays', why: 'Access denied' },
+      {},
+      {},
+      { state: 'older' },
+    ])
+    expect(codesOf(at(0))).toEqual(['shutdown.failed'])
+  })
+
+  it('is not for an agent to order, here or by a call', () => {
+    cluster()
+    expect(at(3).daemon?.begin({ who: 'root', why: null, timeoutMs: TIMEOUT_MS })).toMatchObject({
+      ok: false,
+    })
+    expect(at(0).daemon?.answer(ORDER, node(3).id).stage).toBeNull()
+    expect(at(0).daemon?.answer(ORDER, node(1).id).stage).not.toBeNull()
+  })
+})
+
+const ORDER = {
+  ids: ['old'],
+  who: 'root',
+  why: null,
+  boot: 'boot 1',
+  until: TIMEOUT_MS,
+  timeoutMs: TIMEOUT_MS,
+  stage: 'announce',
+  remarks: { apps: null, backup: null },
+} as const
+
+describe('an old order', () => {
+  it('means nothing to another boot, or after its end', () => {
+    cluster()
+    boot(at(3))
+    expect(at(3).daemon?.answer(ORDER, node(0).id).stage).toBeNull()
+    pass(TIMEOUT_MS)
+    expect(at(2).daemon?.answer(ORDER, node(0).id).stage).toBeNull()
+  })
+
+  it('leaves a machine on that is back before the others are off, and that stays quiet', async () => {
+    cluster()
+    await untilBackupHangs()
+    boot(at(3))
+    await expect.poll(() => at(3).daemon?.problems()[0]?.code).toBe('shutdown.returning')
+    const again = { ...ORDER, ids: at(0).disk?.ids ?? [], boot: 'boot 2' }
+    expect(at(3).daemon?.answer(again, node(0).id).stage).toBeNull()
+    pass(0.75 * TIMEOUT_MS)
+    await expect
+      .poll(() => machines.map(({ daemon }) => daemon !== null))
+      .toEqual([false, false, false, true])
+    expect(at(3).daemon?.isQuiet('machines')).toBe(true)
+  })
+
+  it('is dropped by a server that stood still until long after it', async () => {
+    cluster()
+    await untilBackupHangs()
+    pass(TIMEOUT_MS + OVERDUE_MS)
+    await expect.poll(() => at(0).disk?.failure).toContain('too late')
+    expect(happened).toEqual(['rack-4'])
+  })
+})
+
+describe('the quiet after a shutdown', () => {
+  const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
+
+  it('ends when all are back, and later for the apps, which have to start', async () => {
+    cluster()
+    await shutDown(at(0))
+    await expect.poll(isAllOff).toBe(true)
+    boot(...machines)
+    await expect.poll(areQuiet).toEqual([false, false, false, false])
+    expect(at(0).daemon?.isQuiet('apps')).toBe(true)
+    pass(RETURN_MS)
+    expect(at(0).daemon?.isQuiet('apps')).toBe(false)
+  })
+
+  it('ends after ten minutes if some stay away', async () => {
+    cluster()
+    await shutDown(at(0))
+    await expect.poll(isAllOff).toBe(true)
+    boot(at(0), at(1))
+    await expect.poll(() => at(0).daemon?.problems()[0]?.message).toContain('waits for rack-3, rack-4')
+    expect(areQuiet()).toEqual([true, true])
+    pass(RETURN_MS)
+    await expect.poll(areQuiet).toEqual([false, false])
+  })
+
+  it('ends if no machine went off at all', async () => {
+    cluster()
+    for (const each of machines) each.fault = 'ignored'
+    void shutDown(at(0))
+    await expect.poll(() => at(3).disk?.stage).toBe('off')
+    pass(0.75 * TIMEOUT_MS)
+    await expect.poll(() => machines.every(({ disk }) => disk?.stage === 'off')).toBe(true)
+    pass(TIMEOUT_MS + OVERDUE_MS)
+    await expect.poll(areQuiet).toEqual([false, false, false, false])
+  })
+})
