@@ -3,17 +3,15 @@
  * all in their own network namespaces.
  */
 import { copyFileSync, mkdtempSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { createSwitch, inNetworkOf, type Switch } from '../machines/switch.ts'
-import { until } from '../machines/until.ts'
+import { beginSession, type Session } from './session.ts'
 
 const MAIN = join(import.meta.dirname, '../../src/main.ts')
 /** The laptop uses the switch's own interface. */
 const CARD = 'br0'
 const OVMF = '/usr/share/OVMF'
-/** Emulated machines take their time on a busy computer. */
-const PATIENCE_MS = 600_000
 
 /** QEMU's arguments for a machine with UEFI. @param directory where its variables go */
 export function uefi(directory: string): readonly string[] {
@@ -21,15 +19,6 @@ export function uefi(directory: string): readonly string[] {
   copyFileSync(`${OVMF}/OVMF_VARS_4M.fd`, variables)
   const flash = (more: string): readonly string[] => ['-drive', `if=pflash,format=raw,${more}`]
   return [...flash(`readonly=on,file=${OVMF}/OVMF_CODE_4M.fd`), ...flash(`file=${variables}`)]
-}
-
-interface Serving extends AsyncDisposable {
-  /** Its output so far. */
-  readonly text: string
-  /** Waits until it has printed this. */
-  until(text: string): Promise<unknown>
-  /** Like Ctrl-C. @returns the exit code */
-  end(): Promise<number | undefined>
 }
 
 export class InstallLan implements AsyncDisposable {
@@ -73,12 +62,16 @@ export class InstallLan implements AsyncDisposable {
 
   /** QEMU's arguments for a machine that boots from the network; `number` starts at 1. */
   machine(number: number, firmware: 'BIOS' | 'UEFI'): readonly string[] {
+    if (firmware === 'BIOS') return this.card(number, 'bootindex=0')
+    return [...this.card(number), ...uefi(this.#directory)]
+  }
+
+  /** QEMU's arguments for its network card alone; by default for UEFI. */
+  card(number: number, option = 'romfile='): readonly string[] {
     const lan = ['-netdev', `tap,id=lan,ifname=tap${number},script=no,downscript=no`]
-    const card = `virtio-net-pci,netdev=lan,mac=${InstallLan.cardOf(number)}`
-    if (firmware === 'BIOS') return [...lan, '-device', `${card},bootindex=0`]
     // OVMF has its own network stack, so the card needs none. A blank disk it passes over by itself. Given a bootindex, it
     // deletes all boot entries but QEMU's, and so the one that the installer writes.
-    return [...lan, '-device', `${card},romfile=`, ...uefi(this.#directory)]
+    return [...lan, '-device', `virtio-net-pci,netdev=lan,mac=${InstallLan.cardOf(number)},${option}`]
   }
 
   /** The process whose network namespace machines and laptop share. */
@@ -91,11 +84,19 @@ export class InstallLan implements AsyncDisposable {
     this.#dhcp.kill()
   }
 
-  /** Runs `muster image serve` on the laptop, until machines can be switched on. */
-  async serve(image: string, ...more: readonly string[]): Promise<Serving> {
-    const serving = beginToServe(this.pid, image, '--interface', CARD, ...more)
-    await serving.until('switch the machines on')
-    return serving
+  /** Runs `muster image serve` on the laptop as a script does, until machines can be switched on. */
+  serve(image: string, ...more: readonly string[]): Promise<Session> {
+    return this.#ready(beginToServe(this.pid, image, '--interface', CARD, ...more))
+  }
+
+  /** The same at a terminal. */
+  serveAtTerminal(image: string): Promise<Session> {
+    return this.#ready(beginSession(serving(this.pid, image, '--interface', CARD), 'terminal'))
+  }
+
+  async #ready(session: Session): Promise<Session> {
+    await session.until('switch the machines on')
+    return session
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -109,27 +110,12 @@ export class InstallLan implements AsyncDisposable {
  * Runs `muster image serve`.
  * @param pid a process in the network of the laptop
  */
-export function beginToServe(pid: number, ...args: readonly string[]): Serving {
-  const command = [process.execPath, MAIN, 'image', 'serve', ...args]
-  const child = execa('nsenter', ['--target', String(pid), '--net', '--', ...command], {
-    reject: false,
-    all: true,
-  })
-  let text = ''
-  child.all.on('data', (bytes: Buffer) => {
-    text += String(bytes)
-  })
-  const end = async (): Promise<number | undefined> => {
-    child.kill('SIGINT')
-    return (await child).exitCode
-  }
-  return {
-    get text() {
-      return text
-    },
-    until: (wanted) =>
-      until(wanted, () => text.includes(wanted), { timeoutMs: PATIENCE_MS, describe: () => text }),
-    end,
-    [Symbol.asyncDispose]: async () => void (await end()),
-  }
-}
+export const beginToServe = (pid: number, ...args: readonly string[]): Session =>
+  beginSession(serving(pid, ...args), 'pipe')
+
+/** Its list of clusters lies beside the image, and is not that of whoever runs the tests. */
+const serving = (pid: number, ...args: readonly string[]): readonly string[] => [
+  ...['nsenter', '--target', String(pid), '--net', '--'],
+  ...['env', '-u', 'SUDO_USER', `MUSTER_CONTEXTS=${join(dirname(args[0] ?? ''), 'contexts.yaml')}`],
+  ...[process.execPath, MAIN, 'image', 'serve', ...args],
+]

@@ -11,6 +11,7 @@ import { gatherParts } from '../../lab/boot/disk.ts'
 import { InstallLan, uefi } from '../../lab/boot/install-lan.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { makeSmallSystem } from '../../lab/boot/small-system.ts'
+import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type CommandResult, run } from '../cli/run.ts'
 
@@ -63,6 +64,7 @@ const machineWith = (disk: string, stick: string, more: readonly string[] = []):
   QemuMachine.on(directory, disk, {
     memoryMiB: 512,
     diskGiB: null,
+    hasScreen: true,
     devices: [
       ...['-drive', `if=none,id=stick,file=${stick},format=raw,readonly=on`],
       ...['-device', 'virtio-blk-pci,drive=stick,bootindex=0'],
@@ -103,6 +105,32 @@ it('leaves a disk alone on which there is something, says what, and takes it whe
   await using machine = await machineWith(photos, await stickFor('named', '--wipe', CARD))
   await machine.powerOn()
   await onScreen(machine, IS_UP)
+})
+
+it('asks at the machine’s own screen, and deletes Windows only after a yes', async () => {
+  const windows = await makeWindowsDisk(join(directory, 'windows.img'), 2e9)
+  await using machine = await machineWith(windows, await stickFor('asking'))
+  await machine.powerOn()
+  /** Each screen gets its prompt when it is ready to read. */
+  const answers = async (prompt: string, keys: string, then: string): Promise<void> => {
+    await machine.shows(prompt, Math.max(0, machine.console.length - 2 * prompt.length))
+    const from = machine.console.length
+    await machine.type(keys)
+    await machine.shows(then, from)
+  }
+  await answers('(2 GB). Delete it? [y/N]', 'z\n', 'Type y or n')
+  await answers('(2 GB). Delete it? [y/N]', '\n', 'the answer was no')
+  expect(machine.console).toMatch(/Windows on vd. \(2 GB\)/)
+  expect(machine.console).not.toContain('Installing')
+  await answers('look at its disks again.', '\n', 'Microsoft reserved partition')
+  await answers('(2 GB). Delete it? [y/N]', 'y\n', IS_UP)
+})
+
+it('installs the same image anew for --wipe, once, although the stick stays in and comes first', async () => {
+  await using machine = await machineWith(image, await stickFor('anew', '--wipe', CARD))
+  await machine.powerOn()
+  await onScreen(machine, IS_UP)
+  expect(machine.console.match(/Installed\./g)).toHaveLength(1)
 })
 
 it('leaves a disk alone that is too small, and says so', async () => {
@@ -166,16 +194,48 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
   expect(saidOf(3)).toContain('is not the kind of machine')
 })
 
-it('on a switch of their own too, where a named machine is wiped, and another one boots what it has', async () => {
+it('the terminal asks for each machine in turn, and only the one with a yes loses its disk', async () => {
+  await using lan = await InstallLan.of(directory, 2)
+  await using laptop = await lan.serveAtTerminal(image)
+  const windows = await makeWindowsDisk(join(directory, 'sold.img'), 2e9)
+  const machines = new Map<string, QemuMachine>()
+  await using running = new AsyncDisposableStack()
+  for (const [i, nvmeSerial] of ['FIRST', 'SECOND'].entries()) {
+    const hardware = { memoryMiB: 512, diskGiB: null, networkOf: lan.pid, nvmeSerial }
+    const machine = await QemuMachine.on(directory, windows, {
+      ...hardware,
+      devices: lan.machine(i + 1, 'BIOS'),
+    })
+    machines.set(nvmeSerial, running.use(machine))
+    await machine.powerOn()
+  }
+  for (const machine of machines.values()) await machine.shows('where `muster image serve` runs')
+  const order = laptop.text.includes('FIRST). Delete it?') ? ['FIRST', 'SECOND'] : ['SECOND', 'FIRST']
+  const [wiped = expect.unreachable(), kept = expect.unreachable()] = order.map((serial) =>
+    machines.get(serial),
+  )
+  await laptop.answer(`Windows on nvme0n1 (2 GB, ${order[0]}). Delete it?`, 'y')
+  await laptop.until(' %')
+  await laptop.answer(`Windows on nvme0n1 (2 GB, ${order[1]}). Delete it?`, 'n')
+  await laptop.until('the answer was no')
+  await kept.cutPower()
+  expect(await kept.isUntouched(windows)).toBe(true)
+  await wiped.shows(IS_UP)
+  expect(await laptop.end()).toBe(0)
+  console.log(laptop.text)
+  expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
+})
+
+it('on a switch of their own too, where a named machine gets the same image anew, and another one boots what it has', async () => {
   await using lan = await InstallLan.of(directory, 3)
   lan.endDhcp()
   await using laptop = await lan.serve(image, '--dhcp', '--wipe', InstallLan.cardOf(1).replaceAll(':', '-'))
   const earlier = await makeImage('earlier')
-  await using named = await switchedOn(lan, earlier, lan.machine(1, 'BIOS'))
+  await using named = await switchedOn(lan, image, lan.machine(1, 'BIOS'))
   await using blank = await switchedOn(lan, await zeros('new', '2G'), lan.machine(2, 'UEFI'))
   await using member = await switchedOn(lan, earlier, lan.machine(3, 'BIOS'))
   await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
-  for (const machine of [named, blank]) expect(machine.console).toContain('Installed.')
+  for (const machine of [named, blank]) expect(machine.console.match(/Installed\./g)).toHaveLength(1)
   expect(member.console).not.toContain('Installing')
   expect(laptop.text).toContain(`--wipe ${InstallLan.cardOf(3)}`)
 })

@@ -1,11 +1,14 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, readConfig } from '../../config.ts'
+import { authorizedKeysIn } from '../../core/base/settings.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
-import { type ClusterOnDisk, serveImage } from '../../tools/pxe/serve.ts'
+import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
+import { personOf } from '../sites/person.ts'
 import { jsonText, plain, plainly } from '../terminal/plain.ts'
 import { QuestionLine } from '../terminal/question-line.ts'
+import { type ClusterAccess, FirstContext } from './first-context.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface Options {
@@ -48,7 +51,7 @@ export function addImageServe(image: Command, context: Context): void {
     .description(
       'Serves a disk image to machines that boot from the network, and shows each until it is in the cluster.',
     )
-    .option('--interface <name>', 'the network interface to the machines (default: the only one)')
+    .option('--interface <name>', 'the network interface to the machines (default: the only wired one)')
     .option('--dhcp', 'also act as DHCP server, on a switch without one')
     .option('--unsigned', 'offer a GRUB that needs Secure Boot off, for networks where the signed one hangs')
     .option('--wipe <machine>', WIPE_HELP, addWipeTarget, [])
@@ -64,6 +67,11 @@ async function serve(path: string, options: Options, context: Context): Promise<
     questions === null ? write(text) : questions.above(() => write(text))
   const [print, remark] = [above(context.print), above(context.remark)]
   const signal = io.leaving()
+  const person = await personOf(io)
+  let access: FirstContext | null = null
+  const advise = async (): Promise<void> => {
+    for (const line of (await access?.advice()) ?? []) remark(line)
+  }
   const begun = new Set<string>()
   const show = options.json
     ? ({ card, address, state, text, percent }: Machine) =>
@@ -75,7 +83,11 @@ async function serve(path: string, options: Options, context: Context): Promise<
     isUnsigned: options.unsigned === true,
     wipe: options.wipe,
     signal,
-    readCluster: (cloudConfig) => clusterIn(cloudConfig, remark),
+    readCluster: (cloudConfig) => {
+      const cluster = clusterIn(cloudConfig, remark)
+      access = cluster && new FirstContext(person, cluster)
+      return cluster
+    },
     onStep: remark,
     onReady: ({ name, address }) =>
       remark(`serving on ${name} (${address}): switch the machines on, and let them boot from the network`),
@@ -88,8 +100,8 @@ async function serve(path: string, options: Options, context: Context): Promise<
       questions &&
       (({ card, address, text }, withdrawn, answer) =>
         questions.ask(lineOf(card, address, text), withdrawn, answer)),
-    onMember: () => undefined,
-    onWhole: () => undefined,
+    onMember: (member) => access?.hear(member),
+    onWhole: () => void advise().then(() => remark('Press Ctrl-C unless more machines are to come.')),
   })
     .catch((error: unknown) => {
       if (!signal.aborted) throw error
@@ -98,19 +110,26 @@ async function serve(path: string, options: Options, context: Context): Promise<
   remark('ended')
   if (begun.size > 0)
     remark(`not installed yet: ${[...begun].join(', ')}. Run the command again, and they start over`)
+  await advise()
 }
 
 /** Reads it as the machines will. Theirs may be a later release, with keys that this one refuses. */
-export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterOnDisk | null {
+export function clusterIn(cloudConfig: string, remark: (text: string) => void): ClusterAccess | null {
   try {
-    const { token, settings } = readConfig({
+    const { token, settings, remote } = readConfig({
       files: [cloudConfig],
       env: {},
       flags: {},
       isForOthers: true,
       inImage: new Map(),
     })
-    return { token, address: settings.cluster.address ?? null }
+    const { operators, readers } = authorizedKeysIn(settings.cluster)
+    return {
+      token,
+      address: settings.cluster.address ?? null,
+      keys: [...operators, ...readers],
+      port: remote.port,
+    }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
     const why = error.faults.map(({ key, message }) => `${key ?? 'it'} ${message}`).join('; ')

@@ -12,7 +12,7 @@ export interface Card {
   readonly netmask: string
 }
 
-/** @param name null: the only one @throws ServeError */
+/** @param name null: the only one with a cable @throws ServeError */
 export function chooseCard(name: string | null): Card {
   const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     addresses
@@ -20,8 +20,11 @@ export function chooseCard(name: string | null): Card {
       .slice(0, 1)
       .map(({ address, netmask }) => ({ name, address, netmask })),
   )
-  // Virtual ones, such as containers' bridges, have no device.
-  const cards = all.filter((card) => existsSync(`/sys/class/net/${card.name}/device`))
+  const has = (card: Card, what: string): boolean => existsSync(`/sys/class/net/${card.name}/${what}`)
+  // Virtual ones, such as containers' bridges, have no device. A laptop's Wi-Fi is usually on beside its cable.
+  const real = all.filter((card) => has(card, 'device'))
+  const wired = real.filter((card) => !has(card, 'wireless'))
+  const cards = [wired, real].find(({ length }) => length > 0) ?? all
   const fitting = name === null ? cards : all.filter((card) => card.name === name)
   const [chosen, ...others] = fitting
   if (chosen !== undefined && others.length === 0) return chosen

@@ -1,0 +1,83 @@
+/** Whom `image serve` trusts for the person who runs it. The real machines are in test/boot/story.test.ts. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { type ClusterAccess, FirstContext } from '../../src/cli/image/first-context.ts'
+import { makeOperatorKey } from '../../src/cli/operator/operator-key.ts'
+import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
+import { makeToken } from '../../src/core/base/token.ts'
+import type { HeardMember } from '../../src/tools/pxe/serve.ts'
+
+let directory: string
+let contexts: string
+let key: string
+let cluster: ClusterAccess
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-first-context-'))
+  contexts = join(directory, 'contexts.yaml')
+  key = join(directory, 'shop-12.pem')
+  const token = makeToken(new Uint8Array(32), 3, 'shop-12', null)
+  cluster = { token, address: null, keys: [makeOperatorKey(key).operator], port: 7948 }
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+const member = (number: number, isInstalledHere = true): HeardMember => ({
+  id: makeOperatorKey(join(directory, 'machines', `${number}.pem`)).operator,
+  ...{ name: `node-${number}`, role: 'server', address: `10.86.0.${number}`, ip: `192.0.2.${number}` },
+  isInstalledHere,
+})
+
+async function adviceAfter(...members: readonly HeardMember[]): Promise<string> {
+  const first = new FirstContext({ behindSudo: null, contexts }, cluster)
+  for (const each of members) first.hear(each)
+  return (await first.advice()).join('\n')
+}
+
+const site = () => readContexts(contexts).all.get('shop-12')
+
+it('the machines that were installed are trusted, and no stranger who has the token', async () => {
+  await changeContexts(contexts, () => ({
+    sites: new Map([['shop-12', { addresses: ['192.0.2.10:7948'], key }]]),
+  }))
+  const [one, two] = [member(1), member(2)]
+  expect(await adviceAfter(member(66, false), one, two, one)).toContain('muster --cluster shop-12 status')
+  expect(Object.keys(site()?.members ?? {})).toEqual([one.id, two.id])
+  expect(site()).toMatchObject({ key, addresses: ['192.0.2.10:7948', '192.0.2.1:7948', '192.0.2.2:7948'] })
+})
+
+it('machines that were installed otherwise are left to the person, with the whole command', async () => {
+  const one = member(1, false)
+  expect(await adviceAfter(one)).toContain(
+    `\nmuster context add shop-12 192.0.2.1:7948 --key ${key} --member ${one.id}`,
+  )
+  expect(site()).toBeUndefined()
+})
+
+it('a context that trusts other machines stays as it is', async () => {
+  await adviceAfter(member(1))
+  const before = site()
+  expect(await adviceAfter(member(2))).toMatch(
+    /trusts other machines[\s\S]*muster context add shop-12 192.0.2.2/,
+  )
+  expect(site()).toEqual(before)
+})
+
+it('operators whose keys are elsewhere get the command', async () => {
+  cluster = { ...cluster, keys: [makeOperatorKey(join(directory, 'far', 'boss.pem')).operator], port: 443 }
+  writeFileSync(join(directory, 'certificate.pem'), 'no key')
+  const one = member(1)
+  expect(await adviceAfter(one)).toContain(`shop-12 192.0.2.1:443 --key YOUR-KEY.pem --member ${one.id}`)
+  expect(site()).toBeUndefined()
+})
+
+it('a mistake in contexts.yaml is named, and stops nothing', async () => {
+  writeFileSync(contexts, 'contexts: [', { mode: 0o600 })
+  expect(await adviceAfter(member(1))).toMatch(/could not be added.*contexts\.yaml[\s\S]*muster context add/)
+})
+
+it('an image that lets nobody in is called so, and nothing is said before a member is heard', async () => {
+  cluster = { ...cluster, port: 0 }
+  expect(await adviceAfter()).toBe('')
+  expect(await adviceAfter(member(1))).toContain('lacks `remote` or `operators`')
+})
