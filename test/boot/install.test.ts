@@ -222,7 +222,6 @@ it('the terminal asks for each machine in turn, and only the one with a yes lose
   expect(await kept.isUntouched(windows)).toBe(true)
   await wiped.shows(IS_UP)
   expect(await laptop.end()).toBe(0)
-  console.log(laptop.text)
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 

@@ -27,7 +27,7 @@ import { INSTALLER } from './texts.ts'
 export interface Installer {
   readonly kernel: string
   readonly initrd: string
-  /** The volume ID that it gives to the EFI partition of each disk that it writes, as GRUB reads it: 1a2b-3c4d. */
+  /** The volume ID that it gives to the EFI partition of each disk that it writes, as GRUB’s probe gives it: 1A2B-3C4D. */
   readonly mark: string
   readonly programs: BootPrograms
 }
@@ -79,7 +79,12 @@ export async function makeInstaller(
   const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
   await execa('sh', ['-c', pack, initrd], { cwd: root, cancelSignal: signal })
   await rm(root, { recursive: true })
-  return { kernel, initrd, programs, mark: mark.reverse().toString('hex').replace(/^.{4}/, '$&-') }
+  return {
+    kernel,
+    initrd,
+    programs,
+    mark: mark.reverse().toString('hex').toUpperCase().replace(/^.{4}/, '$&-'),
+  }
 }
 
 /** Where, how much, SHA-256 or 0 for zeros, and where on a stick, which has all but the zeros in a row. */
