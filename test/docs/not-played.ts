@@ -52,8 +52,6 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   // No test runs these.
   'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
     'docker ',
-    'k3s=https://',
-    "printf 'FROM os",
   ],
   'the doubles run no pods; test/lab/volume-backup.slow.test.ts plays what restic does in them': [
     'muster app apply volume-backup.yaml',
