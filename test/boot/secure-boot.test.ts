@@ -1,0 +1,114 @@
+/** Machines as they are sold, with Secure Boot on and Microsoft's keys, install themselves in each of the ways. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { Board } from '../../lab/boot/board.ts'
+import { InstallLan } from '../../lab/boot/install-lan.ts'
+import { QemuMachine } from '../../lab/boot/qemu.ts'
+import { IS_SECURE, IS_UP, makeSignedSystem } from '../../lab/boot/signed-system.ts'
+
+const MAIN = join(import.meta.dirname, '../../src/main.ts')
+const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
+const AS_SOLD: Board = { firmware: 'Secure Boot', nvmeSerial: 'S5GXNF0R' }
+
+let directory: string
+let blank: string
+let image: string
+
+beforeAll(async () => {
+  directory = mkdtempSync('/var/tmp/muster-secure-boot-')
+  blank = join(directory, 'blank.img')
+  await execa('truncate', ['-s', '4G', blank])
+  image = await makeImage('x64')
+})
+afterAll(() => rmSync(directory, { recursive: true, force: true }))
+
+/** Runs `muster image` on a laptop that has none of GRUB's modules. */
+async function onBareLaptop(...args: readonly string[]): Promise<void> {
+  const bare = ['--mount', 'sh', '-c', 'mount -t tmpfs none /usr/lib/grub && exec "$@"', '-']
+  const { stderr } = await execa('unshare', [...bare, process.execPath, MAIN, 'image', ...args])
+  expect(stderr).not.toContain('Secure Boot off')
+}
+
+async function makeImage(arch: 'x64' | 'arm64'): Promise<string> {
+  const [config, path] = [join(directory, 'shop.yaml'), join(directory, `${arch}.img`)]
+  writeFileSync(config, `#cloud-config\nmuster: {token: ${TOKEN}, distribution: {kind: none}}\n`, {
+    mode: 0o600,
+  })
+  await onBareLaptop('make', await makeSignedSystem(directory, arch), config, '--output', path)
+  return path
+}
+
+async function switchedOn(board: Board, devices: readonly string[], lan?: InstallLan): Promise<QemuMachine> {
+  const hardware = { ...board, memoryMiB: 512, diskGiB: null, devices }
+  const machine = await QemuMachine.on(directory, blank, lan ? { ...hardware, networkOf: lan.pid } : hardware)
+  await machine.powerOn()
+  return machine
+}
+
+/** @returns QEMU's arguments */
+async function stickOf(from: string): Promise<readonly string[]> {
+  const stick = join(mkdtempSync(join(directory, 'stick-')), 'stick.img')
+  await onBareLaptop('stick', from, stick)
+  return [
+    '-drive',
+    `if=none,id=stick,file=${stick},format=raw,readonly=on`,
+    '-device',
+    'virtio-blk-pci,drive=stick,bootindex=0',
+  ]
+}
+
+async function expectInstalled(machine: QemuMachine, said = IS_SECURE): Promise<void> {
+  await machine.shows('Installed.')
+  await machine.shows(IS_UP)
+  await machine.shows(said)
+  expect(machine.console).not.toMatch(/error: /)
+  expect(machine.console.match(/Loading muster's installer/g)).toHaveLength(1)
+}
+
+it('beside the site’s DHCP server', async () => {
+  await using lan = await InstallLan.of(directory, 1)
+  await using laptop = await lan.serve(image)
+  await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
+  await expectInstalled(machine)
+  expect(laptop.text).toMatch(/is loading the signed GRUB[\s\S]*Installed\./)
+  expect(laptop.text).not.toContain('Secure Boot off')
+})
+
+it('on a switch of their own', async () => {
+  await using lan = await InstallLan.of(directory, 1)
+  lan.endDhcp()
+  await using _ = await lan.serve(image, '--dhcp')
+  await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
+  await expectInstalled(machine)
+})
+
+it('from a stick, which also serves a machine with a BIOS', async () => {
+  const stick = await stickOf(image)
+  await using machine = await switchedOn(AS_SOLD, stick)
+  await expectInstalled(machine)
+  await using older = await switchedOn({ firmware: 'BIOS' }, stick)
+  await expectInstalled(older, IS_UP)
+})
+
+it('but refuse a GRUB that is not signed, and the laptop says so', async () => {
+  await using lan = await InstallLan.of(directory, 1)
+  await using laptop = await lan.serve(image, '--unsigned')
+  expect(laptop.text).toContain('machines need Secure Boot off')
+  await using machine = await switchedOn(AS_SOLD, lan.card(1), lan)
+  await machine.shows('Access Denied')
+  await machine.cutPower()
+  await laptop.until('That program is not signed')
+})
+
+it('with arm64 too, from this computer’s stick and network', async () => {
+  const board: Board = { ...AS_SOLD, arch: 'arm64' }
+  const arm = await makeImage('arm64')
+  await using first = await switchedOn(board, await stickOf(arm))
+  await expectInstalled(first)
+  await using lan = await InstallLan.of(directory, 1)
+  await using _ = await lan.serve(arm)
+  await using second = await switchedOn(board, lan.card(1), lan)
+  await expectInstalled(second)
+})

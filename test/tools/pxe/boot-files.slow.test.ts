@@ -1,0 +1,68 @@
+/** Which boot programs a system gives its machines. test/boot/secure-boot.test.ts boots the real ones. */
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
+import { type BootPrograms, bootProgramsOf } from '../../../src/tools/disk-images/boot-programs.ts'
+import { writeBootPrograms } from '../../../src/tools/pxe/boot-files.ts'
+
+const KERNEL = 'boot/vmlinuz'
+const SHIM = 'usr/lib/shim/shimx64.efi.signed'
+const NETWORK_GRUB = 'usr/lib/grub/x86_64-efi-signed/grubnetx64.efi.signed'
+const CARD = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.0' }
+
+/** The headers of a UEFI program for x86-64, and this text. */
+function program(text: string, certificateBytes = 1_472): Buffer {
+  const head = Buffer.alloc(512)
+  head.write('MZ')
+  head.writeUInt32LE(0x80, 0x3c)
+  head.write('PE\0\0\x64\x86', 0x80, 'latin1')
+  head.writeUInt32LE(certificateBytes, 0x12c)
+  return Buffer.concat([head, Buffer.from(text)])
+}
+type Files = Readonly<Record<string, Buffer | null>>
+const DEBIAN_13: Files = {
+  [KERNEL]: program('kernel'),
+  [SHIM]: program('shim'),
+  'usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed': program('grub'),
+  [NETWORK_GRUB]: program('setting values from proxy offer'),
+}
+const DEBIAN_12: Files = { ...DEBIAN_13, [NETWORK_GRUB]: program('grub') }
+
+let directory: string
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-boot-files-'))
+})
+afterEach(() => rmSync(directory, { recursive: true }))
+
+async function programsOf(files: Files): Promise<BootPrograms> {
+  const [tree, image] = [join(directory, 'tree'), join(directory, 'system.img')]
+  for (const [path, bytes] of Object.entries(files)) {
+    mkdirSync(dirname(join(tree, path)), { recursive: true })
+    if (bytes !== null) writeFileSync(join(tree, path), bytes)
+  }
+  await makeFileSystem(tree, image)
+  return bootProgramsOf(image, directory)
+}
+
+it.each([
+  ['Debian 13 beside a DHCP server', DEBIAN_13, false, null],
+  ['Debian 12 with --dhcp', DEBIAN_12, true, null],
+  ['Debian 12 beside a DHCP server', DEBIAN_12, false, /beside a DHCP server.*next-server 192\.0\.2\.1/],
+  ['a system without shim', { ...DEBIAN_13, [SHIM]: null }, true, /switch Secure Boot off/],
+  ['a kernel that is not signed', { ...DEBIAN_13, [KERNEL]: program('', 0) }, true, /switch Secure Boot off/],
+])('firmware is offered shim, or the person hears why not: %s', async (_, files, isDhcp, why) => {
+  const [tftp, any] = [join(directory, 'tftp'), join(directory, 'tree', KERNEL)]
+  const installer = { kernel: any, initrd: any, mark: '', programs: await programsOf(files) }
+  const offer = await writeBootPrograms(tftp, installer, { card: CARD, isDhcp, isUnsigned: false })
+  const offered = readFileSync(join(tftp, offer.files.get(7) ?? ''))
+  expect(offer.unsignedBecause).toEqual(why === null ? null : expect.stringMatching(why))
+  expect(offered.equals(program('shim'))).toBe(why === null)
+  expect(offered.includes('set root=(tftp,192.0.2.1)')).toBe(why !== null)
+})
+
+it('a system for another kind of processor is refused', async () => {
+  const riscv = program('kernel').fill(Buffer.from([0x64, 0x50]), 0x84, 0x86)
+  await expect(programsOf({ [KERNEL]: riscv })).rejects.toThrow('for machines of riscv64')
+})
