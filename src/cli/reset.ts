@@ -33,7 +33,7 @@ interface Options extends ConfigOption, JsonOption, SocketOption {
 const HELP = `
 The daemon stops the datastore, moves everything aside within its state directory, and exits. If no daemon runs, this command
 does the same to the directory of --state, or of the configuration, after stopping what a former daemon left running. Nothing
-is deleted.
+is deleted: \`muster node reset\` is the factory reset, which erases.
 
 Exit codes: 0 done, 1 it failed or you said no, 2 wrong usage or configuration, or no terminal and no --yes, 3 no daemon
 answers at --socket. With --json {"ok": true, "message"}.

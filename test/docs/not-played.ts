@@ -20,6 +20,13 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
     'muster upgrade',
   ],
+  'it needs a laptop and an image: test/cli/upgrade-file.test.ts': ['muster --cluster shop-12 upgrade'],
+  'it needs a rollout of an image: test/lab/rollout.slow.test.ts': ['muster --cluster shop-12 rollout'],
+  'test/lab/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 act '],
+  'it erases a machine: test/boot/reset.test.ts, test/lab/laptop.slow.test.ts': [
+    'muster node reset',
+    'muster --cluster shop-12 node reset',
+  ],
   'it needs an origin with releases: test/k3s/offline.test.ts': ['muster bundle'],
   'it needs an origin with releases: test/k3s/changes.test.ts sets such a version': [
     'muster k3s upgrade v1.',

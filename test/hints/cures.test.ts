@@ -224,6 +224,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
       'node.removed',
       'node.revoked',
       'plan.conflict',
+      'reset.failed',
       'state.damaged',
       'state.restored',
     ],

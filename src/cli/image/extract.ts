@@ -5,9 +5,10 @@ import { pipeline } from 'node:stream/promises'
 import type { Command } from 'commander'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { sha256Of } from '../../host/base/files/checksum.ts'
+import { DiskError } from '../../tools/disk-images/errors.ts'
+import { openImageFile } from '../../tools/disk-images/image-file.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
-import { openImageFile } from '../rollout/image-file.ts'
 import { plain } from '../terminal/plain.ts'
 
 const HELP = `
@@ -39,7 +40,7 @@ async function extract(disk: string, file: string, options: JsonOption, context:
     if (errorCode(error) === 'EEXIST')
       throw new UsageError(`${file} already exists`, 'move it away, or name another file')
     await rm(file, { force: true })
-    if (error instanceof UsageError) throw error
+    if (error instanceof DiskError) throw error
     throw new VerbError('MUSTER_E_FILE', `cannot write ${file}: ${errorText(error)}`, 'name another place')
   }
   const sha256 = await sha256Of(file)

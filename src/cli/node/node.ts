@@ -3,6 +3,7 @@ import { addCommandVerb } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { addNodeList } from './list.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
+import { addNodeReset } from './reset.ts'
 
 export function addNode(program: Verb, context: Context): Verb {
   const node = program
@@ -10,9 +11,10 @@ export function addNode(program: Verb, context: Context): Verb {
     .usage('<verb> [options]')
     .commandsGroup('Verbs:')
     .helpCommand(false)
-    .summary('list, approve, promote, demote, remove, revoke and replace machines')
+    .summary('list, approve, promote, demote, remove, revoke, replace and reset machines')
     .description('The machines of the cluster, and their roles.')
   addNodeList(node, context)
   for (const [verb, offer] of Object.entries(NODE_COMMANDS)) addCommandVerb(node, verb, offer, context)
+  addNodeReset(node, context)
   return node
 }

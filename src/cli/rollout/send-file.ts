@@ -6,18 +6,19 @@ import { zstdCompress } from 'node:zlib'
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import type { AnswerOf } from '../../host/api/routes.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_PIECE_BYTES, type UploadRequest } from '../../host/os/sources/upload-requests.ts'
+import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
 import { isDaemonAway, isUnknownRoute } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
-import { type ImageFile, measure, piecesOf } from './image-file.ts'
 
 /** Longer than a router or the member takes to restart. */
 const PATIENCE_MS = 5 * 60_000
 const RETRY_MS = 2_000
+
+type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
 /** @returns the source by which the member knows the file */
 export async function sendFile(
@@ -58,11 +59,7 @@ export async function sendFile(
 }
 
 /** @until 14: its daemons take no files. */
-async function begin(
-  wanted: UploadRequest,
-  file: ImageFile,
-  client: DaemonClient,
-): Promise<AnswerOf<'upload'>> {
+async function begin(wanted: UploadRequest, file: ImageFile, client: DaemonClient): Promise<UploadAnswer> {
   try {
     return await client.upload(wanted)
   } catch (error) {
@@ -79,7 +76,7 @@ async function begin(
   }
 }
 
-function arrived(answer: AnswerOf<'upload'>, { name, isInDisk }: ImageFile): number {
+function arrived(answer: UploadAnswer, { name, isInDisk }: ImageFile): number {
   if (answer.ok) return answer.bytes
   const isToSign = isInDisk && answer.hint.includes('minisign')
   const before = isToSign ? `get the system by \`muster image extract ${shellWord(name)} FILE\`, then ` : ''

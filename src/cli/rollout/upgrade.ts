@@ -12,6 +12,7 @@ import {
   VERSION_MAX,
 } from '../../core/plan/os.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
+import { type ImageFile, openImageFile } from '../../tools/disk-images/image-file.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -25,7 +26,6 @@ import { UsageError, VerbError } from '../framework/errors.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plain } from '../terminal/plain.ts'
-import { type ImageFile, openImageFile } from './image-file.ts'
 import { DOWNTIME_HELP } from './rollout-commands.ts'
 import { sendFile } from './send-file.ts'
 

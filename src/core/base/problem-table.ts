@@ -247,6 +247,8 @@ export const PROBLEMS = {
   'rendezvous.unmet': 'The rendezvous servers know other machines, but this one reaches none of them.',
   'rendezvous.unreached': 'No rendezvous server answers.',
 
+  'reset.failed': 'This machine has left the cluster for a factory reset, but its data was not erased.',
+
   'rollout.apps':
     'A rollout waits, because apps have not got their replicas back since the last machine’s turn.',
   'rollout.few-servers': 'A rollout waits, because the datastore has too few servers to spare one.',

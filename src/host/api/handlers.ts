@@ -12,11 +12,12 @@ import { yes } from '../../core/plan/commands.ts'
 import { askVolumes } from '../observe/health/ask-servers.ts'
 import { InquiryError, type InquiryQuestion } from '../observe/inquiry/protocol.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
+import { WITHOUT_ERASING } from '../os/factory-reset/errors.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { backupAnswer, backupDocumentOf } from './backup-answers.ts'
 import { logStream } from './log-stream.ts'
 import { FILES_OF_MACHINE, type KeyHolder, whyRemoteDenied } from './remote-access.ts'
-import { ORDER_ROUTES, ROUTES, type RouteName } from './routes.ts'
+import { type AnswerOf, ORDER_ROUTES, type RequestOf, ROUTES, type RouteName } from './routes.ts'
 import {
   errorResponse,
   type Handlers,
@@ -86,6 +87,7 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
       inquire(view, node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal),
     support: ({ node }, signal) => inquire(view, node, { about: 'support' }, signal),
     errandOutput: ({ node }, signal) => inquire(view, node, { about: 'errand-output' }, signal),
+    prepareReset: (wanted, signal) => preparedReset(view, wanted, signal),
     events: () => logStream(view),
     traffic: async () => ({ apiVersion, traffic: await view.traffic() }),
     health: () => view.health(),
@@ -149,6 +151,28 @@ async function inquire(
     if (error instanceof InquiryError) return errorResponse(409, error)
     throw error
   }
+}
+
+async function preparedReset(
+  view: DaemonParts,
+  { node, mark }: RequestOf<'prepareReset'>,
+  signal: AbortSignal,
+): Promise<AnswerOf<'prepareReset'>> {
+  const name = view.status().nodes.find(({ id }) => id === node)?.name ?? node
+  try {
+    for await (const way of await view.inquire(node, { about: 'factory-reset', mark }, signal))
+      if (way === 'muster' || way === 'kairos') return { ok: true, way }
+    return { ok: false, message: `${name} gave no answer`, hint: 'try again' }
+  } catch (error) {
+    if (!(error instanceof InquiryError)) throw error
+    const message = error.message.startsWith(name) ? error.message : `${name}: ${error.message}`
+    return { ok: false, message, hint: RESET_HINTS[error.code] ?? error.hint }
+  }
+}
+
+const RESET_HINTS: Readonly<Record<string, string>> = {
+  MUSTER_E_OLDER: `upgrade it first; or ${WITHOUT_ERASING}`,
+  MUSTER_E_SILENT: 'bring it back; or run `muster node remove NAME`, and choose the reset in its boot menu',
 }
 
 async function* lineByLine(items: AsyncIterable<unknown>): AsyncGenerator<Buffer> {

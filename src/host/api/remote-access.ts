@@ -39,7 +39,7 @@ export const PERMISSIONS = {
     'no',
   ]),
   command: may('command the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
-  output: may('read what `muster act run --all` printed on other machines', [
+  others: may('read what `muster act run --all` printed on other machines, and prepare their factory reset', [
     'yes',
     'no',
     'yes',

@@ -8,6 +8,7 @@ import * as z from 'zod'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/eras/survey.ts'
+import { resetMarkSchema } from '../../core/membership/factory-reset.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
 import { timeoutSchema } from '../../core/shutdown/order.ts'
@@ -113,9 +114,15 @@ export const ROUTES = {
   notices: get('/v1/notices', 'read', { request: noticesQuerySchema, lines: noticeSchema }),
   support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
 
-  errandOutput: get('/v1/errand/output', 'output', {
+  errandOutput: get('/v1/errand/output', 'others', {
     request: nodeQuerySchema,
     lines: errandOutputSchema,
+    needsServer: true,
+  }),
+  /** Has the machine erase itself once it is removed with this mark. Without one it only says whether it could. */
+  prepareReset: post('/v1/factory-reset', 'others', {
+    request: z.strictObject({ node: text(128), mark: resetMarkSchema.nullable() }),
+    answer: outcomeOf(z.object({ way: z.enum(['muster', 'kairos']) })),
     needsServer: true,
   }),
 

@@ -3,6 +3,7 @@ import { asFounded, ConfigError, type NodeConfig } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import { deriveKeys, type Token } from '../../core/base/token.ts'
 import type { NodeStart } from '../../core/events.ts'
 import type { ShutdownRecord } from '../../core/shutdown/order.ts'
 import type { Durable } from '../../core/state.ts'
@@ -16,6 +17,7 @@ import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
+import { rejoinToken } from '../os/factory-reset/rejoin.ts'
 import { readShutdown } from '../shutdown/record-file.ts'
 import { CoreHandle } from '../state/core-handle.ts'
 import { createCrypto } from '../state/identity/crypto.ts'
@@ -43,6 +45,8 @@ export interface DaemonContext extends DaemonOptions {
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
+  /** As the files have it. After a factory reset `config` has the one that the machine kept. */
+  readonly configuredToken: Token
   readonly redactor: FactRedactor
   readonly bugs: Bugs
   readonly core: CoreHandle
@@ -60,6 +64,12 @@ export interface DaemonContext extends DaemonOptions {
   readonly keep: { isOn: boolean }
 }
 
+const withToken = (config: NodeConfig, token: Token): NodeConfig => ({
+  ...config,
+  token,
+  settings: { ...config.settings, pin: token.pin, networkId: deriveKeys(token).networkId },
+})
+
 export async function openContext(given: DaemonOptions): Promise<DaemonContext> {
   const { log, metrics } = given
   const { stateDirectory } = given.config
@@ -69,7 +79,15 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
     opened.defer(() => store.close())
     const loaded = store.load()
     const durable = loaded.kind === 'state' ? loaded.value : null
-    const config = asFounded(given.config, durable?.genesis?.genesis.networkId ?? null)
+    const rejoin = await rejoinToken(given.config.token, {
+      root: '/',
+      stateDirectory,
+      isNew: loaded.kind !== 'damaged' && durable === null,
+    })
+    const config =
+      rejoin === null
+        ? asFounded(given.config, durable?.genesis?.genesis.networkId ?? null)
+        : withToken(given.config, rejoin)
     const isNew = (durable?.genesis ?? null) === null
     if (isNew && config.newcomerFaults.length > 0) throw new ConfigError(config.newcomerFaults)
     const identity = await loadOrCreateIdentity(store)
@@ -82,6 +100,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
     return {
       ...given,
       config,
+      configuredToken: given.config.token,
       report: { log: log.write, count: (name, labels) => metrics.count(name, labels) },
       store,
       durable,

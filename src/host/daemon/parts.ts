@@ -25,10 +25,14 @@ import { type ErrandDrain, startErrandDrain } from '../os/errands/errand-drain.t
 import { errandDirectory } from '../os/errands/errand-output.ts'
 import { type ErrandRunner, startErrandRunner } from '../os/errands/errand-runner.ts'
 import { type ErrandWatch, startErrandWatch } from '../os/errands/errand-watch.ts'
+import { type FactoryReset, startFactoryReset } from '../os/factory-reset/factory-reset.ts'
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
 import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts'
 import { systemShell } from '../os/shell.ts'
 import { startHealthChecks } from '../os/turn/health-checks.ts'
+import { rebootMachine } from '../os/turn/reboot.ts'
+import type { CoreDriver } from '../state/core-driver.ts'
+import { bootId } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
 
 export interface MeshParts {
@@ -173,6 +177,33 @@ export function startFailoverPart(base: DaemonContext, distribution: Distributio
   return failover
 }
 
+export function startResetPart(base: DaemonContext, driver: CoreDriver): FactoryReset {
+  const { config, token, core } = base
+  const shell = systemShell({ env: process.env, notes: notesOf(config) })
+  let id: string | null = null
+  const reset = startFactoryReset({
+    root: '/',
+    stateDirectory: config.stateDirectory,
+    shell,
+    bootId: bootId() ?? '',
+    status: driver.status,
+    removalReason: driver.removalReason,
+    configured: base.configuredToken,
+    cluster: () => {
+      if (core.planned() !== null) id ??= driver.status().cluster.id
+      const newest = token.newest()
+      return id === null || newest === null ? null : { id, token: newest }
+    },
+    reboot: () => rebootMachine({}, shell, '/'),
+    log: base.report.log,
+  })
+  base.opened.defer(reset.stop)
+  base.problems.push(reset.problems)
+  return reset
+}
+
+const notesOf = ({ socketPath }: DaemonContext['config']): string => socketPath.replace(/\.sock$/, '.notes')
+
 export interface SystemParts {
   /** Not awaited: detection runs one program after another. */
   readonly slots: Promise<OsUpdater>
@@ -188,7 +219,7 @@ export function startSystemParts(
   { drainer }: Distribution,
 ): SystemParts {
   const env = config.origin.proxies.reveal()
-  const notes = config.socketPath.replace(/\.sock$/, '.notes')
+  const notes = notesOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
     root: '/',

@@ -23,7 +23,7 @@ import { keepShutdown, uptimeNow } from '../shutdown/record-file.ts'
 import { Shutdown } from '../shutdown/shutdown.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
-import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
+import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts, startResetPart } from './parts.ts'
 
 interface Served extends MeshParts, FileParts, SystemParts {
   readonly distribution: Distribution
@@ -82,7 +82,10 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   base.problems.push(apps.problems)
 
   const shutdown = startShutdown(base, parts, (...question) => inquiry.ask(...question))
+  const factoryReset = startResetPart(base, driver)
+
   const inquiry: Inquiry = startInquiry({
+    prepareReset: factoryReset.prepare,
     config,
     version: base.version,
     log,

@@ -24,6 +24,7 @@ import { recordOf } from '../../core/gossip/gossip.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
+import { removalReason } from '../../core/membership/factory-reset.ts'
 import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
 import type { KeptSilence } from '../../core/membership/silence.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
@@ -122,6 +123,8 @@ export interface CoreDriver {
   recover(era: Digest, operator: Era['operator']): Promise<CommandAnswer>
   /** Resolves once out of the plan, or after a timeout. */
   leaveCluster(): Promise<void>
+  /** Null unless a person has removed this node. */
+  removalReason(): string | null
   era(): EraRoot | null
   stop(): Promise<void>
 }
@@ -466,6 +469,10 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       while (running && departureOf(state) === undefined && clock() < until)
         await new Promise((resolve) => setTimeout(resolve, LEAVE_LOOK_MS))
     },
+    removalReason: () => {
+      const plan = planOf(state)
+      return plan && removalReason(plan, state.id)
+    },
     era: () => state.root,
     stop: async () => {
       running = false
@@ -499,6 +506,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     survey: async () => ({ ...UNSURVEYED, refused }),
     recover: async () => answer,
     leaveCluster: async () => undefined,
+    removalReason: () => null,
     era: () => null,
     stop: async () => undefined,
   }

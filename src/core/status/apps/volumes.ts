@@ -17,12 +17,13 @@ export type Volume = Inferred<typeof volumeSchema>
 export const VOLUMES_MAX = 10_000
 const LISTED_MAX = 20
 
-export type Departure = 'remove' | 'replace' | 'reset'
+export type Departure = 'remove' | 'replace' | 'reset' | 'erase'
 
 const FATES: Readonly<Record<Departure, string>> = {
   remove: 'Their apps are down until you restore them on another machine (docs/volumes.md)',
   replace: 'Their apps expect them on the new machine, which has them only if it has the old disk',
   reset: 'Their apps are down until it has joined again under this name',
+  erase: 'They are erased with it',
 }
 
 /** Returns no lines if the machine has no volumes. */

@@ -49,6 +49,12 @@ export async function moveDurably(part: string, path: string): Promise<void> {
   await syncDirectory(dirname(path))
 }
 
+/** The file need not exist, but its directory must. */
+export async function removeDurably(path: string): Promise<void> {
+  await rm(path, { force: true })
+  await syncDirectory(dirname(path))
+}
+
 /** Renames, creations and removals are durable only after this. */
 export async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, 'r')

@@ -8,6 +8,7 @@ import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { artefactSchema } from '../../../core/file-sources.ts'
 import { fileNameSchema } from '../../../core/kubernetes/settings.ts'
+import { resetMarkSchema } from '../../../core/membership/factory-reset.ts'
 import { shutdownOrderSchema } from '../../../core/shutdown/order.ts'
 import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
 import { holdingRequestSchema } from '../../distribution/kubernetes/program/holdings.ts'
@@ -68,6 +69,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('errand-output') }),
   /** One item: how far the machine is with a shutdown. A server may give it the order with the question. */
   z.object({ about: z.literal('shutdown'), order: shutdownOrderSchema.nullable() }),
+  /** Prepares a factory reset, or without a mark only checks. One item names the way. Only servers may ask. */
+  z.object({ about: z.literal('factory-reset'), mark: resetMarkSchema.nullable() }),
   z.object({ about: z.literal('support') }),
 ])
 export type InquiryQuestion = z.infer<typeof questionSchema>

@@ -14,6 +14,8 @@ import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes
 import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
 import type { Content } from '../../downloads/content.ts'
 import { errandDirectory, readErrandOutput } from '../../os/errands/errand-output.ts'
+import { NoResetError } from '../../os/factory-reset/errors.ts'
+import type { FactoryReset } from '../../os/factory-reset/factory-reset.ts'
 import type { CoreDriver } from '../../state/core-driver.ts'
 import type { Identity } from '../../state/identity/identity.ts'
 import type { LocalHealth } from '../health/local-health.ts'
@@ -52,6 +54,7 @@ export interface InquiryOptions {
   /** How the mesh's datagrams reached each peer lately. */
   readonly paths: () => object
   readonly health: LocalHealth
+  readonly prepareReset: FactoryReset['prepare']
   readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
   readonly content: Pick<Content, 'adoptFromPeer' | 'isShared'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
@@ -112,6 +115,16 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
   const isServer = (node: string | undefined): boolean =>
     status().nodes.some(({ id, role }) => id === node && role === 'server')
 
+  /** For what only root may do here: the token is enough to become an agent. */
+  const requireServer = (from: string | undefined): void => {
+    if (from === undefined || isServer(from)) return
+    throw new InquiryError(
+      'MUSTER_E_NOT_SERVER',
+      'only a server may ask for this',
+      'run the command on a server',
+    )
+  }
+
   const answer: AnswerInquiry = async function* (question, signal, from) {
     switch (question.about) {
       case 'logs':
@@ -151,13 +164,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
         if (await parts.content.isShared(question.sha256)) yield question.sha256
         return
       case 'errand-output': {
-        // The token is enough to become an agent, and the command ran as root.
-        if (from !== undefined && !isServer(from))
-          throw new InquiryError(
-            'MUSTER_E_NOT_SERVER',
-            'only a server may read this',
-            'run the command on a server',
-          )
+        requireServer(from)
         const censor = new Redactor(await secrets())
         return yield* await readErrandOutput(errandDirectory(config.stateDirectory), (line) =>
           censor.redactLine('output', line),
@@ -165,6 +172,13 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       }
       case 'shutdown':
         return yield parts.shutdown.answer(question.order, from)
+      case 'factory-reset':
+        requireServer(from)
+        return yield await parts.prepareReset(question.mark).catch((error: unknown) => {
+          throw error instanceof NoResetError
+            ? new InquiryError(error.code, error.message, error.hint)
+            : error
+        })
       case 'support': {
         const censor = new Redactor(await secrets())
         const events = notices.recent()

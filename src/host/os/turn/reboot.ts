@@ -5,7 +5,11 @@ import { runOrThrow, type Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 
 /** Resolves before the machine goes down. */
-export async function rebootMachine(engine: SlotEngine, shell: Shell, root: string): Promise<void> {
+export async function rebootMachine(
+  engine: Pick<SlotEngine, 'reboot'>,
+  shell: Shell,
+  root: string,
+): Promise<void> {
   if (engine.reboot !== undefined) return await engine.reboot()
   // OpenRC, BusyBox and RancherOS have `reboot`.
   const isSystemd = serviceManager(root) === 'systemd'

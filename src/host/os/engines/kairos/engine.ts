@@ -228,7 +228,7 @@ export class KairosEngine implements SlotEngine {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'the passive slot is empty: there is nothing to go back to',
-        'boot recovery and reset the machine, or stage a good image',
+        'give it a good image with `muster upgrade`',
       )
     }
     const { bootId } = booted

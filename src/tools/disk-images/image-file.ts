@@ -18,8 +18,8 @@ import { findInode } from '../../host/os/images/debugfs.ts'
 import { FORM_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
 import { unpackedFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
-import { readDiskImage } from '../../tools/pxe/disk-image.ts'
-import { UsageError } from '../framework/errors.ts'
+import { readDiskImage } from '../pxe/disk-image.ts'
+import { DiskError } from './errors.ts'
 
 export interface ImageFile {
   readonly name: string
@@ -34,11 +34,13 @@ const SYSTEM_IN_STATE = '/cOS/active.img'
 const WHAT_FITS =
   'name the disk image of `muster image build` or `image make`, a file of `docker save`, or a file system with kernel and initrd in it'
 
+const unfit = (message: string, hint: string): DiskError => new DiskError('MUSTER_E_DISK_FILE', message, hint)
+
 export async function openImageFile(name: string): Promise<ImageFile> {
   const path = resolve(name)
   try {
     if (!(await stat(path)).isFile())
-      throw new UsageError(`${name} is not a file`, `${WHAT_FITS}; on a member, dir:PATH takes a directory`)
+      throw unfit(`${name} is not a file`, `${WHAT_FITS}; on a member, dir:PATH takes a directory`)
     const outer = await imageFormAt(path)
     const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
     const read =
@@ -64,10 +66,10 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
   for await (const head of piecesOf(bytes, FORM_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
-    if (form === 'text') throw new UsageError(`${name} is a text, not an operating system`, WHAT_FITS)
-    throw new UsageError(`${name} is a packed disk image, or is packed twice`, 'unpack it first')
+    if (form === 'text') throw unfit(`${name} is a text, not an operating system`, WHAT_FITS)
+    throw unfit(`${name} is a packed disk image, or is packed twice`, 'unpack it first')
   }
-  throw new UsageError(`${name} is empty`, WHAT_FITS)
+  throw unfit(`${name} is empty`, WHAT_FITS)
 }
 
 async function systemInDisk(path: string): Promise<ImageFile['read']> {
@@ -75,13 +77,14 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`
   for (const program of ['sfdisk', 'debugfs'])
     if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
-      throw new UsageError(
+      throw new DiskError(
+        'MUSTER_E_DISK_TOOLS',
         `this computer lacks ${program}, to read a disk image`,
         'on Debian and Ubuntu: `apt install fdisk e2fsprogs`',
       )
   const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
   const system = await findInode(state, SYSTEM_IN_STATE)
-  if (system?.type !== 'regular') throw new UsageError(`the disk image ${path} has no system`, WHAT_FITS)
+  if (system?.type !== 'regular') throw unfit(`the disk image ${path} has no system`, WHAT_FITS)
   return async function* () {
     const options = { buffer: false, reject: false, stdin: 'ignore', stderr: 'ignore' } as const
     const debugfs = execa('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state], options)
@@ -109,13 +112,10 @@ async function* told(name: string, bytes: AsyncIterable<Uint8Array>): AsyncGener
 
 function unreadable(name: string, error: unknown): Error {
   if (error instanceof HintedError) return error
-  if (errorCode(error) === 'ENOENT') return new UsageError(`${name} does not exist`, WHAT_FITS)
+  if (errorCode(error) === 'ENOENT') return unfit(`${name} does not exist`, WHAT_FITS)
   if (errorCode(error) === 'EACCES')
-    return new UsageError(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
-  return new UsageError(
-    `${name} cannot be read: ${errorText(error)}`,
-    'it may be damaged: make or copy it again',
-  )
+    return unfit(`you may not read ${name}`, `if root made it: \`sudo chown "$USER" ${name}\``)
+  return unfit(`${name} cannot be read: ${errorText(error)}`, 'it may be damaged: make or copy it again')
 }
 
 export async function measure({ name, read }: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {

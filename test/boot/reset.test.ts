@@ -1,0 +1,159 @@
+/**
+ * The factory reset of the system of `muster image build`, on a machine that really boots. Its cluster's server is a
+ * namespace. It is one story, for each boot of Debian takes minutes. MUSTER_BOOT_ROOT names the root of a system that is
+ * built already.
+ */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { QemuMachine } from '../../lab/boot/qemu.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { until } from '../../lab/machines/until.ts'
+import type { StatusNode } from '../../src/core/status/status.ts'
+import { type Cluster, createCluster, theProgram, untilReady } from '../lab/cluster.ts'
+
+const SLOW_MS = 3_600_000
+vi.setConfig({ testTimeout: SLOW_MS, hookTimeout: SLOW_MS })
+
+const MAC = '52:54:00:00:00:07'
+const CABLE = 'ip tuntap add cable mode tap; ip address add 198.51.100.1/24 dev cable; ip link set cable up'
+/** Each life of the machine leaves a volume with its name, as local-path would. */
+const configWith = (token: string): string => `#cloud-config
+network:
+  version: 2
+  ethernets: {lan: {match: {macaddress: "${MAC}"}, addresses: [198.51.100.7/24]}}
+bootcmd: ['mkdir -p /var/lib/rancher/k3s/storage/pvc-1_shop_$(hostname) && sync']
+muster:
+  token: ${token}
+  distribution: {kind: none}
+`
+
+let directory: string
+let cluster: Cluster
+let server: LabHost
+let machine: QemuMachine
+/** The nodes that the machine has been. */
+const lives: StatusNode[] = []
+
+async function diskWith(token: string): Promise<string> {
+  const root = process.env.MUSTER_BOOT_ROOT
+  const more = root === undefined ? 'image: {virtual: true}\n' : ''
+  writeFileSync(join(directory, 'shop.yaml'), `${configWith(token)}${more}`, { mode: 0o600 })
+  const [node = '', ...muster] = root === undefined ? (await buildMuster()).muster : (await theProgram()).argv
+  const verb = root === undefined ? ['build'] : ['make', root]
+  const options = { cwd: directory, env: { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') } }
+  await execa(
+    node,
+    [...muster, 'image', ...verb, 'shop.yaml', '--output', 'disk.img', '--one-machine'],
+    options,
+  )
+  return join(directory, 'disk.img')
+}
+
+async function onServer(...words: string[]): Promise<void> {
+  const { exitCode, stderr } = await server.muster(words, { timeoutMs: SLOW_MS })
+  expect(exitCode, stderr).toBe(0)
+}
+
+beforeAll(async () => {
+  directory = mkdtempSync('/var/tmp/muster-reset-')
+  cluster = await createCluster({ name: 'reset', hosts: 1 })
+  server = cluster.host(1)
+  expect(await server.exec(['sh', '-ec', CABLE])).toMatchObject({ exitCode: 0 })
+  await server.startDaemon()
+  await untilReady([server])
+  const card = [
+    '-netdev',
+    'tap,id=lan,ifname=cable,script=no,downscript=no',
+    '-device',
+    `virtio-net-pci,netdev=lan,mac=${MAC}`,
+  ]
+  machine = await QemuMachine.on(directory, await diskWith(cluster.token), {
+    memoryMiB: 1_024,
+    diskGiB: 12,
+    devices: card,
+    hasScreen: true,
+    networkOf: server.daemonPid ?? 0,
+  })
+})
+afterAll(async () => {
+  await machine?.[Symbol.asyncDispose]()
+  await cluster?.lab.destroy()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+/** @returns what the console has shown since this call */
+function watchConsole(): () => string {
+  const from = machine.console.length
+  onTestFailed(() => void process.stderr.write(machine.console.slice(-8_000)))
+  return () => machine.console.slice(from)
+}
+
+const untilShown = (shown: () => string, text: string) =>
+  until(text, () => shown().includes(text), { timeoutMs: SLOW_MS, everyMs: 50 })
+
+async function joinsAsNew(): Promise<StatusNode> {
+  const isNew = ({ id, role, stage }: StatusNode): boolean =>
+    role === 'agent' && stage === 'ready' && lives.every((life) => life.id !== id)
+  const node = await until('a new machine', async () => (await server.status())?.nodes.find(isNew), {
+    timeoutMs: SLOW_MS,
+    everyMs: 2_000,
+  })
+  lives.push(node)
+  return node
+}
+
+/** @returns what the console shows from then on */
+async function chooseReset(): Promise<() => string> {
+  await machine.cutPower()
+  const shown = watchConsole()
+  await machine.powerOn()
+  // The menu waits one second for a key, which goes to its last entry.
+  await until(
+    'the menu',
+    async () => {
+      await machine.press('end')
+      return shown().includes('*factory reset')
+    },
+    { timeoutMs: SLOW_MS, everyMs: 200 },
+  )
+  await machine.press('ret')
+  await untilShown(shown, 'Anything else changes nothing')
+  return shown
+}
+
+it('`muster node reset` erases a machine, which loses power meanwhile, and it joins after a rotation', async () => {
+  const shown = watchConsole()
+  await machine.powerOn()
+  const old = await joinsAsNew()
+  await onServer('token', 'rotate', '--yes')
+  await onServer('node', 'reset', old.name, '--yes')
+  await untilShown(shown, 'factory reset: erasing')
+  await machine.cutPower()
+  expect(shown()).not.toContain('the data is erased')
+
+  await machine.powerOn()
+  const { name } = await joinsAsNew()
+  expect(shown()).toContain('factory reset: the data is erased')
+  expect(name).not.toBe(old.name)
+  expect((await server.status())?.nodes).toHaveLength(2)
+})
+
+it('the boot menu names the volumes, and erases nothing without the word', async () => {
+  const shown = await chooseReset()
+  expect(shown().match(/shop\/\S+/g)).toEqual([`shop/${lives[1]?.name}`])
+  expect(shown()).toContain(`muster node remove ${lives[1]?.name}`)
+  await machine.type('yes\n')
+  await untilShown(shown, 'Nothing was erased')
+})
+
+it('after the word the machine is erased, and joins the same cluster as a new one', async () => {
+  const shown = await chooseReset()
+  expect(shown()).toContain(`shop/${lives[1]?.name}`)
+  await machine.type('erase\n')
+  await untilShown(shown, 'The data is erased')
+  const { name } = await joinsAsNew()
+  await onServer('node', 'replace', lives[1]?.name ?? '', name, '--yes')
+})

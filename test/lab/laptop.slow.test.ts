@@ -1,0 +1,132 @@
+/**
+ * The cluster's side of what a person does from a laptop, on three servers with a real etcd. The machines have the
+ * directories of muster's own image. The test plays their initrd: test/boot/reset.test.ts has the real one.
+ */
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
+import { type Cluster, createCluster, PATIENCE_MS, statusOf, untilReady, untilSeen } from './cluster.ts'
+import { makeImmutable } from './immutable.ts'
+
+vi.setConfig({ testTimeout: 4 * PATIENCE_MS, hookTimeout: 4 * PATIENCE_MS })
+
+const OWN_IMAGE = `
+mkdir -p /run/cos /etc/initramfs-tools/scripts /usr/local/sbin
+touch /run/cos/active_mode /etc/initramfs-tools/scripts/reset
+rm /etc/kairos-release
+mkdir -p /run/dev/disk/by-partlabel
+touch /run/dev/disk/by-partlabel/persistent
+for device in null zero random urandom net; do
+  if [ -d /dev/$device ]; then mkdir /run/dev/$device; else touch /run/dev/$device; fi
+  mount --bind /dev/$device /run/dev/$device
+done
+ln -s /proc/self/fd /run/dev/fd
+mount --rbind /run/dev /dev
+printf '#!/bin/sh\\ntouch ${DISK_PATH}/rebooted\\n' >/usr/local/sbin/reboot
+chmod +x /usr/local/sbin/reboot`
+
+const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
+const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml'), MUSTER_CLUSTER: 'shop' }
+let cluster: Cluster
+let members: readonly LabHost[]
+
+const type = (...words: string[]): Promise<ExecResult> =>
+  cluster.host(4).muster(words, { env, timeoutMs: PATIENCE_MS })
+async function done(running: Promise<ExecResult>): Promise<string> {
+  const { exitCode, stdout, stderr } = await running
+  expect(exitCode, stderr).toBe(0)
+  return stdout.trim()
+}
+const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
+
+async function boot(host: LabHost): Promise<void> {
+  await makeImmutable(host, true)
+  await done(host.exec(['sh', '-ec', OWN_IMAGE]))
+  await host.startDaemon({ upArguments: [] })
+}
+
+beforeAll(async () => {
+  cluster = await createCluster({
+    name: 'laptop',
+    hosts: 4,
+    expect: 3,
+    distribution: 'etcd',
+    more: { remote: {} },
+  })
+  members = cluster.lab.hosts.slice(0, 3)
+  for (const host of members) await boot(host)
+  await untilReady(members)
+  const key = join(directory, 'me.pem')
+  await done(cluster.host(1).muster(['operator', 'add', await done(type('operator', 'new', key)), '--yes']))
+  await done(type('context', 'add', 'shop', ...members.map(({ address }) => address), '--key', key, '--yes'))
+})
+afterAll(async () => {
+  rmSync(directory, { recursive: true })
+  await cluster.lab.destroy()
+})
+
+it('reads what a command printed on each machine, but not the token in it', async () => {
+  await done(
+    type('act', 'run', '--all', '--yes', '--', 'sh', '-c', 'echo I am $(hostname); cat /oem/90_custom.yaml'),
+  )
+  await cluster
+    .host(1)
+    .untilStatus('all have run it', ({ rollout }) => rollout?.state === 'done', PATIENCE_MS)
+  const output = await done(type('act', 'output'))
+  for (const { name } of members)
+    expect(output).toMatch(new RegExp(`${name}: .*exit code 0.*\n  I am ${name}\n`))
+  expect(output).toContain('token')
+  expect(output).not.toContain(cluster.token)
+})
+
+it('learns in a dry run what the leader would refuse', async () => {
+  const [tried, real] = [
+    await type('config', 'set', 'max_nodes', '2', '--dry-run'),
+    await type('config', 'set', 'max_nodes', '2', '--yes'),
+  ]
+  expect([tried.exitCode, tried.stderr]).toEqual([1, real.stderr])
+})
+
+it('resets a server only while the others can do without it, and it joins again after a rotation', async () => {
+  const [witness, away, target] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+  const before = await statusOf(target)
+  await done(type('token', 'rotate', '--yes'))
+  await untilReady(members)
+
+  await away.stop()
+  await witness.untilStatus(
+    'one is silent',
+    ({ nodes, cluster }) => cluster.leader !== null && nodes.some(({ alive }) => !alive),
+    PATIENCE_MS,
+  )
+  expect((await type('node', 'reset', target.name, '--yes')).stderr).toContain(
+    'cannot be taken out of service now',
+  )
+  expect(existsSync(onDisk(target, 'oem/factory-reset'))).toBe(false)
+  await away.startDaemon({ upArguments: [] })
+  await untilReady(members)
+
+  await done(type('node', 'reset', target.name, '--yes'))
+  await untilSeen(members, 'it reboots', () => existsSync(onDisk(target, 'rebooted')))
+  expect(existsSync(onDisk(target, 'oem/factory-reset'))).toBe(true)
+  const without = await witness.untilStatus('it has left', ({ act }) => act === null, PATIENCE_MS)
+  expect(without.distribution.members).toHaveLength(2)
+
+  await cluster.lab.powerOff(target)
+  for (const path of ['local', 'oem/factory-reset']) rmSync(onDisk(target, path), { recursive: true })
+  await cluster.lab.powerOn(target)
+  await boot(target)
+  const after = await target.untilStatus('it has joined', ({ self }) => self.stage === 'ready', PATIENCE_MS)
+  expect(after).toMatchObject({ self: { role: 'agent' }, cluster: { id: before.cluster.id } })
+  expect(after.self.id).not.toBe(before.self.id)
+  expect(readFileSync(onDisk(target, 'oem/90_custom.yaml'), 'utf8')).toContain(cluster.token)
+})
+
+it('lets no agent read the output of others, or prepare their reset', async () => {
+  const agent = cluster.host(3)
+  expect((await agent.muster(['act', 'output', 'node-1'])).stdout).toContain('only a server may ask')
+  expect((await agent.muster(['node', 'reset', 'node-1', '--yes'])).stderr).toContain('only a server may ask')
+})
