@@ -89,7 +89,9 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
     return no('this node is not in a cluster yet', '`muster status` shows what it is waiting for')
   if (commands.waiting.size >= COMMANDS_MAX)
     return no('too many commands are waiting for an answer', 'wait for some of the answers, then try again')
-  if (operator === null && state.blocked !== null) return no(state.blocked.message, state.blocked.hint)
+  // A signed command is passed on, but not from recovery, which sends nothing.
+  if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
+    return no(state.blocked.message, state.blocked.hint)
   // A signed command must not change.
   const command = operator === null ? resolveHostNames(state, certified.plan, given.command) : given.command
   const index = operator?.index ?? given.once?.index ?? certified.index

@@ -24,7 +24,7 @@ import type {
 import type { OsFacts, OsOrder } from './plan/os.ts'
 import type { Message } from './protocol.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
-import type { Durable } from './state.ts'
+import type { Durable, StandIn } from './state.ts'
 
 export interface NodeStart {
   readonly id: NodeId
@@ -43,6 +43,7 @@ export interface NodeStart {
   readonly shutdown?: ShutdownHold
   /** Why the state directory does not survive a reboot. */
   readonly ephemeral: string | null
+  readonly standIn?: StandIn | null
   /** What was done with an unreadable state; null if there was none. */
   readonly damaged: { readonly message: string; readonly hint: string } | null
   /** 32 random bytes, new at every start. */

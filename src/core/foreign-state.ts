@@ -23,7 +23,10 @@ import type { NodeState } from './state.ts'
 export function blockIfForeign(step: Step, given: NodeStart): void {
   const { state } = step
   const known = state.durable.fingerprint
-  if (given.damaged !== null) {
+  if (given.standIn?.code === 'boot.recovery') {
+    // Its state is a copy in memory, whatever `allow_ephemeral` says.
+    state.blocked = { ...given.standIn, code: 'boot.recovery' }
+  } else if (given.damaged !== null) {
     // The node's promises and votes are lost, so it must never promise or vote again (rule 2).
     state.blocked = { code: 'state.damaged', ...given.damaged }
   } else if (given.ephemeral !== null && !state.settings.allowEphemeral) {

@@ -74,6 +74,7 @@ import {
 } from './gossip/gossip.ts'
 import { isCompatibleMessage } from './gossip/release-compatibility.ts'
 import { giveHostOrders } from './host-orders.ts'
+import { isAboutRecovery, meetsRecovery, onlyReports } from './in-recovery.ts'
 import { actResultTold } from './locks/act-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
 import { askToLeave, disconnectRevoked, mayHear, tellRemoved } from './membership/departure.ts'
@@ -131,6 +132,7 @@ export function start(
     ...startOfEra(now, rootOnDisk(crypto, durable)),
     blocked: null,
     shutdown: given.shutdown ?? null,
+    standIn: given.standIn ?? null,
     links: new Map(),
     latencies: new Map(),
     heard: new Map(),
@@ -208,12 +210,14 @@ function handleEvent(step: Step, event: Event): void {
     case 'timer':
       return
     case 'message':
+      if (isAboutRecovery(step, event.from, event.message)) return
       noteAlive(step, event.from)
       if (isCompatibleMessage(state, event.from, event.message) && mayHear(step, event.from, event.message))
         handleMessage(step, event.from, event.message, factsNow)
       return
     case 'connected':
       state.links.set(event.peer, now)
+      if (meetsRecovery(step)) return
       noteAlive(step, event.peer)
       state.heartbeats.sentFacts = ''
       handleConnected(step, event.peer)
@@ -342,7 +346,7 @@ function finish(step: Step): Effect[] {
   tickFailover(step, (request) => handleProbe(step, step.state.id, request))
   showAll(step)
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
-  return step.effects
+  return onlyReports(step.state, step.effects)
 }
 
 function takePart(step: Step): void {

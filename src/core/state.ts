@@ -128,9 +128,17 @@ export const freshDurable = (fingerprint: Digest | null): Durable => ({
   errand: null,
 })
 
+/** Another slot runs in place of the machine's system, and no rollout is the reason. */
+export interface StandIn {
+  readonly code: 'boot.passive' | 'boot.recovery'
+  readonly message: string
+  readonly hint: string
+}
+
 /** Why a node neither founds, votes nor joins. It still reports. */
 export interface Blocked {
   readonly code:
+    | 'boot.recovery'
     | 'state.damaged'
     | 'state.other-machine'
     | 'state.ephemeral'
@@ -188,6 +196,8 @@ export interface NodeState extends StateOfEra {
   genesisId: Digest | null
   blocked: Blocked | null
   shutdown: ShutdownHold
+  /** For the whole boot. */
+  readonly standIn: StandIn | null
   /** Connected peers, and since when. */
   readonly links: Map<NodeId, Millis>
   latencies: ReadonlyMap<NodeId, number | null>

@@ -14,7 +14,7 @@ import { nextDeadline, start, step } from '../../src/core/node.ts'
 import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message, MessageOf } from '../../src/core/protocol.ts'
-import type { Durable, NodeState } from '../../src/core/state.ts'
+import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 
@@ -45,6 +45,8 @@ export interface Casting {
   readonly settings?: (index: number) => Partial<Settings>
   readonly claim?: (index: number) => Partial<Claim>
   readonly ephemeral?: (index: number) => string | null
+  /** Asked at each start. */
+  readonly standIn?: (index: number) => StandIn | null
   readonly distribution?: (index: number) => DistributionFacts
   /** Boot ID at the n-th power-on; by default unknown. */
   readonly boot?: (index: number, boots: number) => string
@@ -92,6 +94,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       version: 'test',
       fingerprint: sha256(new TextEncoder().encode(`machine ${index}`)),
       ephemeral: ephemeral(index),
+      standIn: casting.standIn?.(index) ?? null,
       damaged: null,
       boot: casting.boot?.(index, boots.get(actor) ?? 0) ?? null,
       silence: actor.silence,

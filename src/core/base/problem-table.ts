@@ -72,6 +72,9 @@ export const PROBLEMS = {
   'backup.too-old': 'A backup of the datastore is overdue.',
   'backup.unscheduled': 'The cluster is older than muster’s automatic backups, and has none scheduled.',
 
+  'boot.passive': 'This machine runs its previous system, because the current one does not come up.',
+  'boot.recovery': 'This machine runs its recovery system, and takes no part in the cluster.',
+
   'bug.PART': 'A bug keeps muster from showing a part of its status, page, metrics or events.',
 
   'clock.differs.NAME': 'The clock of the machine NAME differs from this machine’s by more than a minute.',
@@ -214,6 +217,7 @@ export const PROBLEMS = {
   'node.cloned': 'This machine and another one run from copies of one disk, so neither takes part.',
   'node.cloned.NAME': 'Two machines run as NAME, because a disk was copied.',
   'node.pending': 'A machine waits for approval.',
+  'node.recovery.NAME': 'The member NAME runs its recovery system.',
   'node.removed': 'This machine was removed from the cluster.',
   'node.revoked': 'This machine was revoked.',
   'node.silent.NAME': 'The member NAME is silent.',
@@ -282,4 +286,7 @@ export const PROBLEMS = {
   'token.former': 'The token was rotated, and this machine’s configuration still has the old one.',
   'token.former-there': 'Another machine still has an old token, so this one rejects it.',
   'token.refused': 'Other machines reject this one, because it has an old token or was revoked.',
+
+  'watchdog.none': 'This machine has no watchdog in hardware, so a frozen kernel stays frozen.',
+  'watchdog.off': 'This machine has a watchdog, and nothing uses it.',
 } as const satisfies Readonly<Record<string, `${string}.`>>

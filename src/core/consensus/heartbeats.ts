@@ -15,6 +15,7 @@ import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
+import { isInRecovery } from '../status/shared-problems.ts'
 import type { NodeStage } from '../status/status.ts'
 import { followLeader, voterAnswered } from './election.ts'
 import { agentHeartbeatMs, factsStaleAfterMs, silentAfterMs } from './heartbeat-timing.ts'
@@ -93,6 +94,7 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
 }
 
 const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
+  if (isInRecovery(state, id, now)) return false
   if (!isLeader(state) && state.links.has(id)) return true
   const heard = state.heard.get(id)
   if (heard === undefined) return false

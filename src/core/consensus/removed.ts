@@ -13,6 +13,7 @@ import { departureOf, planOf } from './voters.ts'
 export function blockIfRemoved(step: Step): void {
   const { state } = step
   const { admission, root } = state
+  if (state.blocked?.code === 'boot.recovery') return
   const [plan, left] = [planOf(state), departureOf(state)]
   if (left === undefined && admission.returns) {
     admission.returns = false

@@ -100,7 +100,8 @@ const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
 ])
 
 /** Seen by every member. */
-const OF_ALL = /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.cloned\..+|app\.refused\..+)$/
+const OF_ALL =
+  /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+)$/
 
 export interface NoticeUpdate {
   readonly told: ToldNotices

@@ -38,7 +38,7 @@ import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
-import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
+import { isInRecovery, problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
 import { noteSeen, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
@@ -87,6 +87,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
   const { blocked, genesisId, fingerprint } = state
   const problems: HostProblem[] = []
   if (blocked !== null) problems.push({ ...blocked, severity: 'error' })
+  if (state.standIn?.code === 'boot.passive') problems.push({ ...state.standIn, severity: 'error' })
   if (fingerprint === null) {
     problems.push({
       code: 'state.no-fingerprint',
@@ -265,7 +266,8 @@ const ALONE =
 
 function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  if (plan === null) return []
+  // Recovery listens to nobody.
+  if (plan === null || state.blocked?.code === 'boot.recovery') return []
   const problems: HostProblem[] = []
   const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
   const { leader, leaderlessSince } = state.replication
@@ -293,7 +295,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
         : 'power on or reconnect the silent servers: only they can admit this node',
     })
   } else if (isIn && now - state.startedAt >= SILENT_MS) {
-    const silent = plan.members.filter((member) => !isAlive(state, member.id, now))
+    const silent = plan.members.filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
     for (const member of silent) {
       problems.push({
         code: `node.silent.${member.name}`,

@@ -17,6 +17,7 @@ import { guarded, type OnBug, rethrow } from './guard.ts'
 import { problemsOf, waitingFor } from './problems.ts'
 import { restoreOf } from './restore-status.ts'
 import { rolloutsOf } from './rollout-status.ts'
+import { isInRecovery } from './shared-problems.ts'
 import { sinceOf } from './since.ts'
 import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
@@ -169,6 +170,7 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
           ? stageOf(state, now)
           : (state.heartbeats.view.nodes.get(member.id)?.stage ?? null),
       alive: isAlive(state, member.id, now),
+      ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       lastSeenMs: lastSeen(state, member.id, now),
       path: pathTo(state, plan, member.id, now),
       rttMs: rttTo(state.mesh, member.id) ?? undefined,

@@ -1,4 +1,4 @@
-/** Shows what blocks one machine in everyone's status. Nothing is decided by it. */
+/** Shows what blocks one machine in everyone's status. Only in-recovery.ts decides anything by it. */
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
@@ -39,8 +39,9 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const found =
     blocked ??
     [...distribution.problems, ...mesh.problems].find(({ severity }) => severity === 'error') ??
-    (plan === null ? undefined : awaitedReboot(state, plan, now)[0])
-  if (found === undefined) return null
+    (plan === null ? undefined : awaitedReboot(state, plan, now)[0]) ??
+    state.standIn
+  if (found === null) return null
   const { code, message, hint } = found
   return { code: code.slice(0, 64), message: message.slice(0, TEXT_MAX), hint: hint.slice(0, TEXT_MAX) }
 }
@@ -71,17 +72,18 @@ export function handleSharedProblem(
 
 export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  return [...state.sharedProblems.others].flatMap(([id, { problem, at }]) => {
+  return [...state.sharedProblems.others].flatMap(([id, { problem, at }]): HostProblem | [] => {
     const member = plan === null ? undefined : memberOf(plan, id)
     if (now - at >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
     const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
-    return [
-      {
-        code: `node.stopped.${name}`,
-        severity: 'warning' as const,
-        message: `${name} says: ${problem.message}`,
-        hint: `on ${name}: ${problem.hint}`,
-      },
-    ]
+    const said = { message: `${name} says: ${problem.message}`, hint: `on ${name}: ${problem.hint}` }
+    return problem.code === 'boot.recovery'
+      ? { ...said, code: `node.recovery.${name}`, severity: 'error' }
+      : { ...said, code: `node.stopped.${name}`, severity: 'warning' }
   })
+}
+
+export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
+  const told = sharedProblems.others.get(id)
+  return told?.problem.code === 'boot.recovery' && now - told.at < SHARED_PROBLEM_GONE_MS
 }

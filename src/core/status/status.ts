@@ -39,6 +39,8 @@ const nodeSchema = z.object({
   role: roleSchema,
   stage: stageSchema.nullable(),
   alive: z.boolean(),
+  /** Its recovery system reports in its place. Such a machine is not alive. */
+  inRecovery: z.literal(true).optional(),
   /** Null: none since this daemon started. */
   lastSeenMs: z.number().nullable(),
   path: z.enum(['direct', 'relayed', 'none', 'self']),

@@ -1,0 +1,89 @@
+import { expect, test } from 'vitest'
+import type { StandIn } from '../../src/core/state.ts'
+import { noticesOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/notices.ts'
+import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, statusIn } from './cast.ts'
+
+/** A cluster in which one server has just booted another slot. */
+async function withStandIn(code: StandIn['code'], count = 3) {
+  const slots = new Map<number, StandIn>()
+  const stage = await formed({
+    count,
+    cluster: { replaceAfterMs: 120_000 },
+    settings: () => ({ allowEphemeral: true }),
+    standIn: (index) => slots.get(index) ?? null,
+  })
+  stage.pass(10_000)
+  const [machine, other] = followersOf(stage)
+  if (machine === undefined || other === undefined) throw new Error('there are no three servers')
+  const { disk } = machine
+  stage.switchOff(machine)
+  slots.set(stage.actors.indexOf(machine), { code, message: 'it fell', hint: 'mend it' })
+  machine.said.length = 0
+  stage.switchOn(machine)
+  const mend = (): void => {
+    stage.switchOff(machine)
+    slots.clear()
+    // Recovery had only a copy.
+    if (code === 'boot.recovery') machine.disk = disk
+    stage.switchOn(machine)
+    stage.pass(60_000)
+  }
+  return { stage, machine, other, mend }
+}
+
+const codesOn = (stage: Cast, actor: Actor): string[] =>
+  statusIn(stage, actor)
+    .problems.map(({ code }) => code)
+    .filter((code) => /^(node|boot|leader)\./.test(code))
+
+function eventsOn(stage: Cast, actor: Actor): string[] {
+  stage.pass(PROBLEM_PATIENCE_MS + 10_000)
+  const { notices } = noticesOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
+  return notices.map(({ event, message }) => `${event}: ${message}`)
+}
+
+test('the cluster shows a machine in recovery as such, and not as silent, until it is back', async () => {
+  const { stage, machine, other, mend } = await withStandIn('boot.recovery')
+  expect(eventsOn(stage, other)).toEqual([`problem.appeared: ${machine.claim.name} says: it fell`])
+  for (const member of [leaderOf(stage), other]) {
+    expect(codesOn(stage, member)).toEqual([`node.recovery.${machine.claim.name}`])
+    const shown = statusIn(stage, member).nodes.find(({ id }) => id === machine.id)
+    expect(shown).toMatchObject({ alive: false, inRecovery: true })
+  }
+  expect(codesOn(stage, machine)).toEqual(['boot.recovery'])
+  mend()
+  for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
+})
+
+test('a machine in recovery that goes off is silent', async () => {
+  const { stage, machine, other } = await withStandIn('boot.recovery')
+  stage.pass(20_000)
+  stage.switchOff(machine)
+  stage.pass(60_000)
+  expect(codesOn(stage, other)).toEqual([`node.silent.${machine.claim.name}`])
+})
+
+test('a server in recovery never votes, even if the cluster needs it and a lab allows a state in memory', async () => {
+  const { stage, machine, other } = await withStandIn('boot.recovery')
+  stage.switchOff(leaderOf(stage))
+  stage.pass(120_000)
+  expect(other.state.replication.leader).toBeNull()
+  expect(new Set(machine.said.map(({ message }) => message.kind))).toEqual(new Set(['trouble']))
+})
+
+test('a server in recovery is replaced as a silent one is', async () => {
+  const { stage, machine } = await withStandIn('boot.recovery', 4)
+  stage.pass(180_000)
+  const { voters } = planIn(leaderOf(stage)).plan
+  expect([voters.length, voters.includes(machine.id)]).toEqual([3, false])
+})
+
+test('a machine that runs passive takes part, and all can see why it does', async () => {
+  const { stage, machine, other, mend } = await withStandIn('boot.passive')
+  expect(eventsOn(stage, machine)).toEqual([`problem.appeared: ${machine.claim.name}: it fell`])
+  expect(statusIn(stage, machine).self.stage).toBe('ready')
+  expect(codesOn(stage, machine)).toEqual(['boot.passive'])
+  expect(codesOn(stage, other)).toEqual([`node.stopped.${machine.claim.name}`])
+  mend()
+  for (const member of stage.actors) expect(codesOn(stage, member)).toEqual([])
+})
