@@ -104,6 +104,7 @@ export async function makeRootImage(
   const init = kind === 'panics' ? '#!/bin/sh\necho "this init ends"\nexit 1\n' : readGuestInit()
   writeFileSync(join(tree, 'init'), init, { mode: 0o755 })
   writeFileSync(join(tree, 'version'), `${name}\n`)
+  writeFileSync(join(tree, 'boot/counted'), '')
   writeFileSync(join(tree, 'etc/os-release'), 'ID=lab\nPRETTY_NAME="A system for tests"\n')
   writeFileSync(join(tree, 'etc/cos/bootargs.cfg'), BOOTARGS)
   const path = join(parts.directory, `${name}.img`)

@@ -9,6 +9,10 @@ mkdir -p /dev/disk/by-label
 ln -s "$(busybox findfs LABEL=COS_STATE)" /dev/disk/by-label/COS_STATE
 mkdir -p /run/cos/recovery
 mount -t ext4 -o ro "$(busybox findfs LABEL=COS_RECOVERY)" /run/cos/recovery
+# A test can make the system of a slot one that panics.
+for slot in active passive; do
+  if [ -e /oem/panics-$slot ] && busybox grep -q /$slot.img /proc/cmdline; then exit 1; fi
+done
 stty -F /dev/ttyS1 raw -echo
 export PATH=/bin:/sbin LD_LIBRARY_PATH=/lib
 /usr/local/node /usr/local/guest.mjs

@@ -4,7 +4,7 @@
  * The test lets it continue, or cuts the power.
  */
 import { execFileSync } from 'node:child_process'
-import { closeSync, createReadStream, openSync, readFileSync, writeSync } from 'node:fs'
+import { createReadStream, openSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { KairosEngine } from '../../src/host/os/engines/kairos/engine.ts'
 import { installedSlots } from '../../src/host/os/engines/kairos/installed.ts'
@@ -65,24 +65,35 @@ async function carryOut(order: GuestOrder): Promise<void> {
       return engine.confirm(order.attempt)
     case 'rollback':
       return engine.rollback(order.attempt, order.reason)
-    case 'spoil': {
-      // Simulates a person or a failing disk; no step of muster's.
-      execFileSync('mount', ['-o', 'remount,rw', layout.state])
-      const file = openSync(layout[order.slot], 'r+')
-      writeSync(file, new Uint8Array(64 * 1024))
-      closeSync(file)
-      execFileSync('mount', ['-o', 'remount,ro', layout.state])
-      return
-    }
+    case 'spoil':
+      return spoil(order)
     case 'reboot':
-      execFileSync('sync')
-      execFileSync('reboot', ['-f'])
-      return
+      return reboot()
     case 'go':
       throw new Error('there is no step to go on with')
   }
 }
 
+/** Simulates a person or a failing disk; no step of muster's. */
+function spoil({ slot, how }: Extract<GuestOrder, { verb: 'spoil' }>): void {
+  if (how === 'panics') {
+    writeFileSync(`/oem/panics-${slot}`, '')
+    execFileSync('sync')
+    return
+  }
+  execFileSync('mount', ['-o', 'remount,rw', layout.state])
+  if (how === 'rootless') execFileSync('tune2fs', ['-L', 'another', layout[slot]])
+  else writeFileSync(layout[slot], new Uint8Array(64 * 1024), { flag: 'r+' })
+  execFileSync('mount', ['-o', 'remount,ro', layout.state])
+}
+
+function reboot(): void {
+  execFileSync('sync')
+  execFileSync('reboot', ['-f'])
+}
+
+// As muster-boot.service does before the daemon starts.
+if (await engine.cameUp()) reboot()
 await engine.begin()
 say({ kind: 'up', version: readFileSync('/version', 'utf8').trim(), status: await engine.status() })
 for (;;) {

@@ -14,7 +14,12 @@ export const orderSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('arm'), attempt, digest: z.string(), stepwise: z.boolean() }),
   z.strictObject({ verb: z.literal('confirm'), attempt }),
   z.strictObject({ verb: z.literal('rollback'), attempt, reason: z.string() }),
-  z.strictObject({ verb: z.literal('spoil'), slot: z.enum(['active', 'passive']) }),
+  z.strictObject({
+    verb: z.literal('spoil'),
+    slot: z.enum(['active', 'passive']),
+    /** GRUB cannot read it, the initrd finds no root, or its init ends. */
+    how: z.enum(['unreadable', 'rootless', 'panics']),
+  }),
   z.strictObject({ verb: z.literal('reboot') }),
   z.strictObject({ verb: z.literal('go') }),
 ])

@@ -33,6 +33,7 @@ const VERBS: Verbs = {
   events: async () => (await import('./events.ts')).addEvents,
   rendezvous: async () => (await import('./rendezvous.ts')).addRendezvous,
   support: async () => (await import('./support.ts')).addSupport,
+  boot: async () => (await import('./boot.ts')).addBoot,
   adopt: async () => (await import('./adopt.ts')).addAdopt,
   reset: async () => (await import('./reset.ts')).addReset,
   recover: async () => (await import('./recover.ts')).addRecover,

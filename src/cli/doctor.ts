@@ -6,7 +6,7 @@ import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
-import { pathText } from '../host/api/status-text.ts'
+import { pathText, stageText } from '../host/api/status-text.ts'
 import {
   CHECK_NAMES,
   CHECKS_BESIDE_MESH,
@@ -30,7 +30,7 @@ import { plainly } from './terminal/plain.ts'
 import { type Terminal, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
-It checks the configuration, the token, programs, kernel, clock, address ranges, ports and the disk, and whether the
+It checks the configuration, the token, programs, kernel, clock, watchdog, address ranges, ports and the disk, and whether the
 machines of \`discovery.peers\` and \`discovery.rendezvous\` answer. If the daemon runs, it also checks the path to each
 other machine in both directions, their clocks, and the cluster.
 
@@ -160,7 +160,11 @@ function clusterChecks({ nodes, cluster, problems }: StatusDocument): CheckResul
     const { name, path, alive } = node
     const isIts = ({ code, message }: ReportedProblem): boolean =>
       code.endsWith(`.${name}`) || (/^(firewall|mesh)\./.test(code) && wordsOf(message).includes(name))
-    const about = !alive ? 'silent' : node.relay === undefined ? WAYS[path] : pathText(node)
+    const about = !alive
+      ? stageText(node) || 'silent'
+      : node.relay === undefined
+        ? WAYS[path]
+        : pathText(node)
     return { name: `way to ${name}`, about, problems: problems.filter(isIts) }
   })
   const rest = problems.filter((problem) => !ways.some((way) => way.problems.includes(problem)))

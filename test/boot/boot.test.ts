@@ -129,15 +129,42 @@ itUsually('a rollback lasts', async () => {
 
 itUsually('active broken: passive; both broken: recovery, which can bring a new active', async () => {
   await using on = await machine()
-  await on.order({ verb: 'spoil', slot: 'active' })
+  await on.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
   const passive = await on.reboot()
   expect(passive.status.booted.slot).toBe('passive')
-  await on.order({ verb: 'spoil', slot: 'passive' })
+  await on.order({ verb: 'spoil', slot: 'passive', how: 'unreadable' })
   const recovery = await on.reboot()
   expect(recovery.status.booted.slot).toBe('recovery')
   await armed(on, v2)
   const { version, status } = await on.reboot()
   expect({ version, slot: status.booted.slot }).toEqual({ version: 'v2', slot: 'active' })
+})
+
+/** The slots whose kernels started since the machine was saved. */
+const started = (on: QemuMachine): string =>
+  [...on.console.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
+
+itUsually(
+  'a system that panics long after its trial gives way to passive, and one without a root to recovery',
+  async () => {
+    await using on = await machine()
+    await on.order({ verb: 'spoil', slot: 'active', how: 'panics' })
+    const { version, status } = await on.reboot()
+    expect({ version, active: status.slots[0]?.state }).toEqual({ version: 'v0', active: 'bad' })
+    const toPassive = 'active active active passive active passive'
+    expect(started(on)).toBe(toPassive)
+    await on.order({ verb: 'spoil', slot: 'passive', how: 'rootless' })
+    expect((await on.reboot()).status.booted.slot).toBe('recovery')
+    expect(started(on)).toBe(`${toPassive} active passive passive passive recovery active passive recovery`)
+  },
+)
+
+itUsually('three power cuts during the boot end in the active system', async () => {
+  await using on = await machine()
+  await on.cutPower()
+  for (let i = 0; i < 3; i++) await on.bootHalfway()
+  expect((await on.boot()).status.booted.slot).toBe('active')
+  expect(started(on)).toBe('active active active passive active')
 })
 
 /** Steps of stage and arm from a machine that was never upgraded, in their order. */

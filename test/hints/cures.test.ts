@@ -15,6 +15,7 @@ const PLAYS = { ...MACHINE_PLAYS, ...CONFIG_PLAYS }
 /** By the test. */
 const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
+  'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
   'test/core/datastore/manifest-lease.test.ts': ['release.needs-manifests'],
   'test/core/eras/enter-era.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
@@ -162,6 +163,8 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'names.unwritten',
     'state.ephemeral',
     'state.no-fingerprint',
+    'watchdog.none',
+    'watchdog.off',
   ],
   'it takes other machines or networks than a test has: the tests of its part provoke it': [
     'CODE.NAME',

@@ -83,8 +83,8 @@ export function ageText(since: string, now: Date): string {
 }
 
 /** A silent machine's last known stage may be outdated. */
-export const stageText = ({ alive, stage }: StatusNode): string =>
-  stage === null ? '' : alive ? stageWord(stage) : 'silent'
+export const stageText = ({ alive, stage, inRecovery }: StatusNode): string =>
+  inRecovery ? 'in recovery' : stage === null ? '' : alive ? stageWord(stage) : 'silent'
 
 /** Such as `direct, 2 ms` or `via rack-2, 34 ms, UDP blocked`. */
 export function pathText({ alive, path, rttMs, relay }: StatusNode): string {

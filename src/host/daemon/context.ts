@@ -6,7 +6,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { deriveKeys, type Token } from '../../core/base/token.ts'
 import type { NodeStart } from '../../core/events.ts'
 import type { ShutdownRecord } from '../../core/shutdown/order.ts'
-import type { Durable } from '../../core/state.ts'
+import type { Durable, StandIn } from '../../core/state.ts'
 import { type Bugs, createBugs } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -17,6 +17,7 @@ import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
+import { readStandIn } from '../os/boots/stand-in.ts'
 import { rejoinToken } from '../os/factory-reset/rejoin.ts'
 import { readShutdown } from '../shutdown/record-file.ts'
 import { CoreHandle } from '../state/core-handle.ts'
@@ -42,6 +43,7 @@ export interface DaemonContext extends DaemonOptions {
   readonly damaged: NodeStart['damaged']
   /** The last one, as the daemon found it. */
   readonly shutdown: ShutdownRecord | null
+  readonly standIn: StandIn | null
   readonly identity: Identity
   readonly crypto: Crypto
   readonly token: TokenHistory
@@ -106,6 +108,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       durable,
       damaged: loaded.kind === 'damaged' ? { message: loaded.what, hint: loaded.hint } : null,
       shutdown: readShutdown(stateDirectory),
+      standIn: readStandIn('/'),
       identity,
       crypto: createCrypto(identity),
       token,

@@ -56,6 +56,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
     boot: bootId(),
     shutdown: holdOf(base.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
+    standIn: base.standIn,
     damaged: base.damaged,
     entropy: randomBytes(32),
     wallMs: Date.now(),

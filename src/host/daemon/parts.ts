@@ -139,6 +139,7 @@ export function startDatastore(base: DaemonContext, { content, bundles }: FilePa
       content,
       drainTimeoutMs: config.os.drainTimeoutMs,
       clusterName: config.settings.network,
+      isStandIn: base.standIn !== null,
       ask: async (wish, signal) =>
         members.ask && askServers({ status: core.driver.status(), ask: members.ask }, wish, signal),
       releases: {

@@ -33,7 +33,7 @@ import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
 import { type Holding, type HoldingRequest, NO_HOLDING } from './program/holdings.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
-import { unlessOlderMinor } from './program/older-minor.ts'
+import { inPlaceOfOlder, isOlderMinor, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
@@ -62,6 +62,8 @@ export interface KubernetesOptions {
   readonly serviceManager: ServiceManager | null
   readonly drainTimeoutMs: number
   readonly clusterName: string
+  /** An earlier operating system runs in place of the machine's own, and nobody asked for that. */
+  readonly isStandIn?: boolean
   readonly ask?: AskServers | undefined
   /** Without it, muster downloads only what the settings name. */
   readonly releases?: SupplyOptions
@@ -104,6 +106,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #isRemoved = false
   /** SHA-256 of a program that others get from here, though the settings name none. */
   #given: string | null = null
+  /** The system that stands in has turned out to have an older minor version. */
+  #needsWhatRan = false
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
@@ -452,9 +456,16 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { kind, settings, prepare } = order
     const last = readStarted(this.#paths.state)
     if (this.#supply?.mustChooseAgain(order) === true) this.#preparations.forget()
-    return this.#preparations
-      .want([settings, prepare.settings], performance.now())
-      .map((prepared, at) => unlessOlderMinor(kind, prepared, at === 0 ? order : prepare, last))
+    const ranAgain = this.#needsWhatRan && last !== null ? [{ ...settings, version: last.k3s }] : []
+    const all = this.#preparations.want([settings, prepare.settings, ...ranAgain], performance.now())
+    const [, , ran = { program: null, problem: null }] = all
+    return all.slice(0, 2).map((prepared, at) => {
+      const revision = at === 0 ? order : prepare
+      if (this.#options.isStandIn !== true || last === null || !isOlderMinor(prepared, revision, last))
+        return unlessOlderMinor(kind, prepared, revision, last)
+      this.#needsWhatRan = true
+      return inPlaceOfOlder(kind, ran, last)
+    })
   }
 
   #programFor(order: KubernetesOrder): InstalledProgram | null {

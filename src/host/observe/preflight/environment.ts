@@ -1,5 +1,5 @@
 /** Checks of `muster doctor` alone: none delays a founding. */
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -34,6 +34,7 @@ export async function checkEnvironment(
   return [
     { name: 'kernel', about: release(), problems: kernelProblems(cluster, root) },
     { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
+    ...checkWatchdog(root),
     ...(await Promise.all(peers.map(checkPeer))),
   ]
 }
@@ -78,6 +79,36 @@ function clockProblems(root: string, now: number): HostProblem[] {
   if (!existsSync(timesync) || existsSync(join(timesync, 'synchronized'))) return []
   const message = 'no time server has set the clock yet'
   return [{ code: 'clock.unset', severity: 'warning', message, hint }]
+}
+
+// --- watchdog ----------------------------------------------------------------------------------------------
+
+/** The kernel's timer, and Intel's management engine, which only raises an alarm. */
+const NO_HARDWARE = /^(Software Watchdog|iamt_wdt)$/
+
+function checkWatchdog(root: string): CheckResult[] {
+  if (!existsSync(join(root, 'sys/class'))) return []
+  const all = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
+    const read = (name: string): string | null => textOf(join(directory, name))?.trim() ?? null
+    // Some kernels tell neither.
+    return { name: read('identity') ?? 'unknown', isOn: read('state') !== 'inactive' }
+  })
+  const real = all.filter(({ name }) => !NO_HARDWARE.test(name))
+  const used = [...real, ...all].find(({ isOn }) => isOn)
+  const none: HostProblem = {
+    code: 'watchdog.none',
+    severity: 'info',
+    message: `this machine has no watchdog in hardware: if ${used === undefined ? 'it hangs' : 'its kernel freezes'}, somebody has to switch it off and on`,
+    hint: 'look for a watchdog in the firmware’s settings ("TCO", "WDAT"); give a virtual machine one, such as i6300esb',
+  }
+  const off: HostProblem = {
+    code: 'watchdog.off',
+    severity: 'info',
+    message: `nothing uses the watchdog ${real[0]?.name}: if this machine hangs, somebody has to switch it off and on`,
+    hint: 'set `RuntimeWatchdogSec=2min` in /etc/systemd/system.conf, then run `systemctl daemon-reexec`',
+  }
+  const problems = real.length === 0 ? [none] : real.some(({ isOn }) => isOn) ? [] : [off]
+  return [{ name: 'watchdog', about: used?.name ?? '', problems }]
 }
 
 // --- peers -------------------------------------------------------------------------------------------------

@@ -35,7 +35,10 @@ beforeAll(async () => {
 afterAll(() => rm(root, { recursive: true, force: true }))
 
 /** The first start was cut off just after etcd began. */
-function cutOff(name: string): { distribution: Distribution; starts: () => string[]; data: string } {
+function cutOff(
+  name: string,
+  isStandIn = false,
+): { distribution: Distribution; starts: () => string[]; data: string } {
   const directory = join(root, name)
   const data = join(directory, 'data')
   const log = join(data, 'server/db/etcd/member/wal')
@@ -60,6 +63,7 @@ function cutOff(name: string): { distribution: Distribution; starts: () => strin
     serviceManager: 'own' as const,
     drainTimeoutMs: 0,
     clusterName: name,
+    isStandIn,
     onFacts: () => undefined,
     log: () => undefined,
     count: () => undefined,
@@ -133,5 +137,27 @@ it('does not go back to the older minor version that the machine came with, when
   // With the settings of the last start, the binary is one that a rollback of the operating system brought.
   distribution.apply(order({ ...unnamed, revision: 1, prepare: { revision: 1, settings } }))
   await until('it is started', () => starts().length > 0)
+  await distribution.stop()
+})
+
+it('a system that stands in does not start its older minor version, but the one that ran, once it has that', async () => {
+  const { distribution, starts } = cutOff('stand-in', true)
+  const state = join(root, 'stand-in/state')
+  const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
+  mkdirSync(join(state, 'bin'), { recursive: true })
+  await writeStarted(state, { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
+  const settings = plainKubernetes()
+  const same = { revision: 1, settings, prepare: { revision: 1, settings } }
+  distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
+  await until('it says why', () =>
+    distribution
+      .facts()
+      .problems.some(({ message }) => message.includes('fell back to a system with an older')),
+  )
+  const ran = join(root, 'stand-in/newer-starts')
+  const newer = K3S(join(root, 'stand-in/log'), ran).replaceAll('v1.35.1', 'v1.36.4')
+  writeFileSync(join(state, 'bin/k3s-0123456789abcdef'), newer, { mode: 0o755 })
+  await until('the newer one is started', () => existsSync(ran))
+  expect(starts()).toEqual([])
   await distribution.stop()
 })

@@ -56,3 +56,18 @@ it('a clock that is long past, or that no time server has set, is named', async 
 it('a machine of the configuration counts as there when it refuses: the way is open', async () => {
   expect(await codes(TODAY, [`127.0.0.1:${await freePort()}`])).toEqual([])
 })
+
+it('a machine without a watchdog, with only the kernel’s, or with one that nothing uses is told so', async () => {
+  const watchdog = (number: number, identity: string, state: string): void => {
+    write(`sys/class/watchdog/watchdog${number}/identity`, `${identity}\n`)
+    write(`sys/class/watchdog/watchdog${number}/state`, `${state}\n`)
+  }
+  mkdirSync(join(root, 'sys/class'), { recursive: true })
+  expect(await codes()).toEqual(['watchdog.none'])
+  watchdog(0, 'Software Watchdog', 'active')
+  expect(await codes()).toEqual(['watchdog.none'])
+  watchdog(1, 'iTCO_wdt', 'inactive')
+  expect(await codes()).toEqual(['watchdog.off'])
+  watchdog(1, 'iTCO_wdt', 'active')
+  expect(await codes()).toEqual([])
+})

@@ -7,6 +7,16 @@ export interface BootedSlot {
   readonly slot: KairosSlot | null
   readonly isAfterFailure: boolean
   readonly bootId: string
+  /** Absent if this slot is the default, or a person's choice. */
+  readonly fell?: FallCause | undefined
+}
+
+/** Why the system that should run does not, outside of a trial: three boots did not come up, or GRUB cannot load it. */
+export type FallCause = 'boots' | 'unreadable'
+
+export function fallCause(commandLine: string): FallCause | undefined {
+  const words = commandLine.trim().split(/\s+/)
+  return (['boots', 'unreadable'] as const).find((cause) => words.includes(`muster.fell=${cause}`))
 }
 
 const FILES: readonly (readonly [string, KairosSlot])[] = [
@@ -29,6 +39,7 @@ export async function readBooted(root: string): Promise<BootedSlot> {
   const bootId = await readFile(join(root, 'proc/sys/kernel/random/boot_id'), 'utf8')
   return {
     slot: bootedSlot(commandLine),
+    fell: fallCause(commandLine),
     isAfterFailure: commandLine.trim().split(/\s+/).includes('upgrade_failure'),
     bootId: bootId.trim(),
   }

@@ -86,7 +86,11 @@ export class KairosEngine implements SlotEngine {
       }
       const image = imageOf(uuid)
       const isTrial = name === 'active' && trial !== null && uuid === record.armed?.uuid
-      const isBad = name === 'active' && fallback !== null && image?.digest === fallback.from
+      const hasFailed = fallback !== null && image?.digest === fallback.from
+      // Or an upgrade to the same image would take it from there.
+      const hasGivenWay =
+        booted.slot === 'passive' && assessment.fallOf(booted, facts.assessment) !== undefined
+      const isBad = name === 'active' && (hasFailed || hasGivenWay)
       const state = isTrial ? 'trial' : isBad ? 'bad' : 'good'
       return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state }
     }
@@ -258,10 +262,62 @@ export class KairosEngine implements SlotEngine {
         : fallbackOf(facts)?.reason === 'never-armed'
           ? assessment.settled()
           : {}
-    const isSo = Object.entries(changes).every(
-      ([name, value]) => (facts.assessment.get(name) ?? null) === value,
-    )
-    if (isSo) return
+    await this.#assess(facts.assessment, changes)
+  }
+
+  /**
+   * Tells GRUB that this boot came up. Once in each boot, before the daemon starts. It does not read the record, so
+   * that a damaged one does not cost the machine its system.
+   *
+   * @returns whether the machine is to reboot, for one more try of its system
+   */
+  async cameUp(): Promise<boolean> {
+    const { assessment: path, fault } = this.#layout
+    const booted = await this.#booted()
+    const env = await this.#env(path)
+    const { changes, isAgain } = assessment.afterBoot(booted, env)
+    await this.#assess(env, changes)
+    const isWell = booted.slot !== 'recovery' && booted.fell === undefined
+    if (isWell && (await this.#disk.size(fault)) !== null)
+      await this.#disk.writable(() => this.#disk.remove(fault))
+    return isAgain
+  }
+
+  /**
+   * In recovery, for a person: writes this system over the slot that boots next. The copy is complete and labelled
+   * before it takes the name.
+   */
+  async restore(): Promise<'active' | 'passive'> {
+    const facts = await this.#facts()
+    const { recovery, transition, assessment: path } = this.#layout
+    const own = facts.booted.slot === 'recovery' ? await this.#disk.superblock(recovery.image) : null
+    if (own === null)
+      throw new SlotError(
+        'MUSTER_E_SLOT_UNSUPPORTED',
+        'this is not the recovery system of a disk from `muster image make`',
+        'a machine that runs gets its system anew by `muster upgrade`; on Kairos use `kairos-agent upgrade`',
+      )
+    const { slot: next, once } = nextOf(facts)
+    if (once)
+      throw new SlotError(
+        'MUSTER_E_SLOT_TRIAL',
+        'the next boot is a trial of a new image, or was chosen for once',
+        'run `reboot` first: if that does not start, the machine falls back by itself',
+      )
+    const slot = next === 'passive' ? next : 'active'
+    await this.#disk.writable(async () => {
+      await this.#clear(facts.record)
+      await this.#checkRoom((await this.#disk.size(recovery.image)) ?? 0)
+      await this.#disk.copy(recovery.image, transition)
+      await this.#disk.seal(transition, { label: LABELS[slot], uuid: own.uuid })
+      await this.#disk.move(transition, this.#layout[slot])
+      await this.#setEnv(path, assessment.uncounted())
+    })
+    return slot
+  }
+
+  async #assess(env: GrubEnv, changes: Readonly<Record<string, string | null>>): Promise<void> {
+    if (Object.entries(changes).every(([name, value]) => (env.get(name) ?? null) === value)) return
     await this.#disk.writable(() => this.#setEnv(this.#layout.assessment, changes))
   }
 

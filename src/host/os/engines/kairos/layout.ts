@@ -21,6 +21,8 @@ export interface KairosLayout {
   /** Has GRUB's default entry. */
   readonly grubenv: string
   readonly record: string
+  /** Why the initrd last gave up. */
+  readonly fault: string
 }
 
 /** COS_RECOVERY is mounted only while it is updated. */
@@ -45,5 +47,6 @@ export function layoutOf({ state, oem, recovery }: Record<keyof typeof KAIROS_PA
     assessment: join(state, 'boot_assessment'),
     grubenv: join(oem, 'grubenv'),
     record: join(state, 'muster/slots.json'),
+    fault: join(state, 'muster/boot-fault'),
   }
 }

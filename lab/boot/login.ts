@@ -1,0 +1,75 @@
+/** A person at a machine's serial login prompt, on its third port. */
+import { once } from 'node:events'
+import { createServer, type Server, type Socket } from 'node:net'
+import { stripVTControlCharacters } from 'node:util'
+import { until } from '../machines/until.ts'
+
+/** A whole Debian that boots five times, on a busy computer. */
+const PATIENCE_MS = 3_600_000
+
+export class SerialLogin implements Disposable {
+  /** For the system, as /etc/systemd/system/getty.target.d/line.conf. */
+  static readonly UNIT = '[Unit]\nWants=serial-getty@ttyS2.service\n'
+  /** QEMU's arguments. */
+  readonly devices: readonly string[]
+  readonly #server: Server
+  #line: Socket | null = null
+  #unread = ''
+
+  private constructor(path: string) {
+    this.devices = ['-serial', `unix:${path}`]
+    this.#server = createServer((line) => {
+      this.#line = line
+      this.#unread = ''
+      line.on('data', (bytes) => {
+        this.#unread += bytes.toString()
+      })
+      // The power is cut.
+      line.on('error', () => undefined)
+    }).listen(path)
+  }
+
+  static async at(path: string): Promise<SerialLogin> {
+    const login = new SerialLogin(path)
+    await once(login.#server, 'listening')
+    return login
+  }
+
+  [Symbol.dispose](): void {
+    this.#line?.destroy()
+    this.#server.close()
+  }
+
+  /** Logs in, and becomes root by sudo. @returns what was shown above the prompt */
+  async logIn(user: string, password: string): Promise<string> {
+    const shown = await this.#read(/ login: /)
+    this.type(user)
+    await this.#read(/Password: /)
+    this.type(password)
+    await this.#read(/\$ $/)
+    this.type('exec sudo env TERM=dumb PS1=ready: sh')
+    await this.#read(/ready:$/)
+    return shown
+  }
+
+  /** @returns its output */
+  async run(command: string): Promise<string> {
+    this.type(`echo BEG""IN; ${command}; echo "END"ED`)
+    await this.#read(/BEGIN\n/)
+    return (await this.#read(/ENDED\n/)).trim()
+  }
+
+  type(line: string): void {
+    this.#line?.write(`${line}\n`)
+  }
+
+  /** @returns what came before it */
+  async #read(pattern: RegExp): Promise<string> {
+    const text = (): string => stripVTControlCharacters(this.#unread).replaceAll('\r', '')
+    await until(String(pattern), () => pattern.test(text()), { timeoutMs: PATIENCE_MS, describe: text })
+    const { index = 0, 0: found = '' } = text().match(pattern) ?? {}
+    const before = text().slice(0, index)
+    this.#unread = text().slice(index + found.length)
+    return before
+  }
+}

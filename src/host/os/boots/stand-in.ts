@@ -1,0 +1,94 @@
+/** Whether passive or recovery runs in place of this machine's system, and what to tell a person then. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { StandIn } from '../../../core/state.ts'
+import { fallOf } from '../engines/kairos/boot-counting.ts'
+import { bootedSlot, type FallCause, fallCause } from '../engines/kairos/booted-slot.ts'
+import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
+import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
+
+/** Written by config/debian/initramfs-tools/scripts/recovery. Kairos' own recovery has neither. */
+const PARTITIONS = 'run/slots/partitions'
+const FAULT_IN_RECOVERY = 'run/slots/boot-fault'
+/** The message, with this in it, fits into what other machines are told. */
+const FAULT_MAX = 120
+
+const CAUSES: Readonly<Record<FallCause, string>> = {
+  boots: 'did not come up three times in a row',
+  unreadable: 'cannot be loaded from the disk',
+}
+
+/** It does not wait, because the answer decides whether k3s may start. */
+export function readStandIn(root: string): StandIn | null {
+  const read = (path: string): Buffer => {
+    try {
+      return readFileSync(join(root, path))
+    } catch {
+      return Buffer.alloc(0)
+    }
+  }
+  const commandLine = read('proc/cmdline').toString()
+  const slot = bootedSlot(commandLine)
+  if (slot !== 'passive' && slot !== 'recovery') return null
+  const { assessment, fault } = layoutOf(KAIROS_PATHS)
+  const fell = fallOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
+  const said = printable(read(slot === 'passive' ? fault : FAULT_IN_RECOVERY).toString())
+  const why =
+    fell === undefined ? null : `${CAUSES[fell]}${said === '' || fell !== 'boots' ? '' : ` (${said})`}`
+  if (slot === 'passive') return why === null ? null : inPassive(why)
+  const partitions = read(PARTITIONS).toString()
+  return partitions === '' ? null : inRecovery(why, partitionsIn(partitions))
+}
+
+/** The file may be on a damaged disk. */
+const printable = (text: string): string =>
+  text
+    .replace(/[^ -~]+/g, ' ')
+    .trim()
+    .slice(0, FAULT_MAX)
+
+const inPassive = (why: string): StandIn => ({
+  code: 'boot.passive',
+  message: `this machine runs its previous system, because the current one ${why}`,
+  hint: '`muster upgrade` with the same or a newer image writes the system anew; `muster act run --drain -- reboot` on this machine tries it once more as it is',
+})
+
+interface Partition {
+  readonly label: string
+  readonly state: string
+  readonly device: string
+}
+
+const partitionsIn = (text: string): Partition[] =>
+  text.split('\n').flatMap((line) => {
+    const [label = '', state = '', device = ''] = line.split(' ')
+    return state === '' ? [] : [{ label, state, device }]
+  })
+
+/** In ASCII, for the machine's screen. @param why null: a person chose it, or an old GRUB does not say */
+function inRecovery(why: string | null, partitions: readonly Partition[]): StandIn {
+  const found = partitions
+    .filter(({ state }) => state !== 'sound')
+    .map(({ label, state }) => `${label} ${state === 'repaired' ? 'was' : 'is'} ${state}`)
+  const disk = found.length === 0 ? 'its file systems are sound' : found.join(', ')
+  return {
+    code: 'boot.recovery',
+    message: `this machine is in recovery${why === null ? '' : `, because its system ${why}`}; ${disk}`,
+    hint: cureOf(why !== null, partitions),
+  }
+}
+
+function cureOf(hasFallen: boolean, partitions: readonly Partition[]): string {
+  const anew = 'replace the disk, and install the machine again'
+  if (partitions.some(({ state }) => state === 'missing'))
+    return `log in, and look for errors of the disk in \`dmesg\`; then \`reboot\`, or ${anew}`
+  const repairs = partitions
+    .filter(({ state }) => state === 'damaged')
+    .map(({ device }) => `\`e2fsck ${device}\``)
+  if (repairs.length > 0)
+    return `log in, and run ${repairs.join(' and ')}, which asks before it drops damaged files; then \`reboot\`. If that fails, ${anew}`
+  const restore = '`muster boot restore`, which writes the system anew and keeps all data'
+  return hasFallen
+    ? `log in, and run ${restore}; then \`reboot\``
+    : `\`reboot\` starts the system; if it does not start, first run ${restore}`
+}

@@ -1,0 +1,145 @@
+/**
+ * The system of `muster image build` on a machine that hangs, loses its clock and its partitions. It is one story, for
+ * each boot of Debian takes minutes. MUSTER_BOOT_DISK names a disk that was built from the same cloud-config and files.
+ */
+import { globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
+import { SerialLogin } from '../../lab/boot/login.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { QemuMachine } from '../../lab/boot/qemu.ts'
+
+vi.setConfig({ testTimeout: 3_600_000, hookTimeout: 3_600_000 })
+
+const PASSWORD = 'only-a-test'
+const CONFIG = `#cloud-config
+users:
+  - {name: anna, sudo: "ALL=(ALL) NOPASSWD:ALL", plain_text_passwd: ${PASSWORD}, lock_passwd: false}
+image: {virtual: true, files: files}
+muster:
+  token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+  distribution: {kind: none}
+`
+/** A watchdog, no network card, and a clock that is in 2010 after each power cut. */
+const DEVICES = ['-device', 'i6300esb', '-rtc', 'base=2010-01-01']
+
+let directory: string
+let machine: QemuMachine
+let person: SerialLogin
+let begins: ReadonlyMap<string, number>
+
+async function built(): Promise<string> {
+  const units = join(directory, 'files/etc/systemd/system/getty.target.d')
+  mkdirSync(units, { recursive: true })
+  writeFileSync(join(units, 'line.conf'), SerialLogin.UNIT)
+  writeFileSync(join(directory, 'shop.yaml'), CONFIG, { mode: 0o600 })
+  const [node, ...muster] = (await buildMuster()).muster
+  const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
+  await execa(node, [...muster, 'image', 'build', 'shop.yaml', '--output', 'disk.img'], {
+    cwd: directory,
+    env,
+  })
+  return join(directory, 'disk.img')
+}
+
+beforeAll(async () => {
+  directory = mkdtempSync('/var/tmp/muster-recovery-')
+  const disk = process.env.MUSTER_BOOT_DISK ?? (await built())
+  const table: { partitiontable: { partitions: { name: string; start: number }[] } } = JSON.parse(
+    (await execa('sfdisk', ['--json', disk])).stdout,
+  )
+  begins = new Map(table.partitiontable.partitions.map(({ name, start }) => [name, start * 512]))
+  person = await SerialLogin.at(join(directory, 'login'))
+  const devices = [...DEVICES, ...person.devices]
+  machine = await QemuMachine.on(directory, disk, { memoryMiB: 1_024, diskGiB: 12, devices })
+})
+afterAll(async () => {
+  await machine?.[Symbol.asyncDispose]()
+  person?.[Symbol.dispose]()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+/** Overwrites the beginning of a partition, while the machine is off. */
+async function destroy(partition: string, bytes: number): Promise<void> {
+  const [disk = ''] = globSync(join(directory, 'machine-*/disk.qcow2'))
+  await execa('qemu-io', ['-c', `write -P 0 ${begins.get(partition)} ${bytes}`, disk])
+}
+
+/** @returns what the console has shown since this call */
+function watchConsole(): () => string {
+  const from = machine.console.length
+  onTestFailed(() => void process.stderr.write(machine.console.slice(-8_000)))
+  return () => machine.console.slice(from)
+}
+
+const slotsIn = (shown: string): string =>
+  [...shown.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
+
+const COUNTS = 'grep -a muster_ /run/initramfs/cos-state/boot_assessment'
+const STATUS = 'systemctl start muster; muster status'
+let identity: string
+
+it('comes up without a network, and its watchdog is on', async () => {
+  watchConsole()
+  await machine.powerOn()
+  await person.logIn('anna', PASSWORD)
+  expect(await person.run(`systemctl start muster; ${COUNTS}`)).toBe('')
+  expect(await person.run('muster doctor')).toContain('watchdog: i6300ESB timer')
+  identity = await person.run('md5sum </usr/local/muster/identity')
+})
+
+it('is reset by the watchdog when its kernel stands still', async () => {
+  const shown = watchConsole()
+  await person.run('date -s 2031-05-05T12:00Z; systemctl stop muster-boot; sync')
+  person.type('echo 0 >/proc/sys/kernel/panic; echo c >/proc/sysrq-trigger')
+  await expect.poll(() => slotsIn(shown()), { timeout: 1_800_000 }).toBe('active')
+  expect(shown()).toContain('end Kernel panic')
+  await machine.cutPower()
+})
+
+it('loses a superblock: recovery repairs it, and the system runs again, with its data and its time', async () => {
+  const shown = watchConsole()
+  await destroy('persistent', 4_096)
+  await machine.powerOn()
+  await expect.poll(() => slotsIn(shown()), { timeout: 3_000_000 }).toBe('active active recovery active')
+  expect(shown()).toContain('slots: there is no partition COS_PERSISTENT')
+  expect(shown()).toContain('recovery: COS_PERSISTENT is repaired')
+  await machine.shows('slots: the clock was in the past', machine.console.length)
+  await person.logIn('anna', PASSWORD)
+  expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
+  expect(await person.run('date -u +%F')).toBe('2031-05-05')
+  expect(await person.run(`systemctl start muster; ${COUNTS}`)).toBe('')
+})
+
+it('waits for ever in its boot: the deadline ends that, and recovery stays, with the machine’s identity', async () => {
+  const shown = watchConsole()
+  // As after two such boots, the last of which recovery had asked for.
+  const counts = '# GRUB Environment Block\\nmuster_active=2\\nmuster_stood_in=recovery\\n'
+  await person.run('cd /run/initramfs/cos-state; mount -o remount,rw .; echo 3 >/oem/boot-deadline')
+  await person.run(`printf '${counts}' | dd of=boot_assessment conv=notrunc; mount -o remount,ro .; sync`)
+  await machine.cutPower()
+  await machine.powerOn()
+  const screen = await person.logIn('anna', PASSWORD)
+  expect(shown()).toContain('this system did not come up in time')
+  expect(slotsIn(shown())).toBe('active recovery')
+  expect(screen).toMatch(/RECOVERY: this machine is in recovery[\s\S]*muster boot restore/)
+  expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
+  expect(await person.run(STATUS)).toContain('this machine is in recovery')
+  expect(await person.run('muster boot restore --yes')).toContain('the active system is written anew')
+})
+
+it('loses both partitions for good: recovery says so, and the cloud-config’s account logs in', async () => {
+  const shown = watchConsole()
+  const counts = '# GRUB Environment Block\\nmuster_active=3\\nmuster_stood_in=recovery\\n'
+  await person.run('mount /dev/disk/by-label/COS_STATE /mnt')
+  await person.run(`printf '${counts}' | dd of=/mnt/boot_assessment conv=notrunc; umount /mnt`)
+  await machine.cutPower()
+  await destroy('oem', 64 * 1024 ** 2)
+  await destroy('persistent', 200 * 1024 ** 2)
+  await machine.powerOn()
+  const screen = (await person.logIn('anna', PASSWORD)).replace(/\s+/g, ' ')
+  expect(slotsIn(shown())).toBe('recovery')
+  expect(screen).toContain('COS_OEM is damaged, COS_PERSISTENT is damaged')
+  expect(screen).toContain('`e2fsck /dev/vda6`')
+})

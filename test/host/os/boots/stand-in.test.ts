@@ -1,0 +1,62 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { expect, it } from 'vitest'
+import { readStandIn } from '../../../../src/host/os/boots/stand-in.ts'
+import { formatEnvBlock } from '../../../../src/host/os/engines/kairos/grub-env.ts'
+
+const STATE = 'run/initramfs/cos-state'
+
+function standIn(slot: string, words = '', files: Readonly<Record<string, string | Uint8Array>> = {}) {
+  const root = mkdtempSync(join(tmpdir(), 'muster-stand-in-'))
+  const all = { ...files, 'proc/cmdline': `cos-img/filename=/cOS/${slot}.img ro ${words}\n` }
+  for (const [path, content] of Object.entries(all)) {
+    mkdirSync(dirname(join(root, path)), { recursive: true })
+    writeFileSync(join(root, path), content)
+  }
+  const found = readStandIn(root)
+  rmSync(root, { recursive: true })
+  return found
+}
+
+const noted = (env: Record<string, string>) => ({
+  [`${STATE}/boot_assessment`]: formatEnvBlock(new Map(Object.entries(env))),
+})
+
+it('passive stands in only if neither a person nor a trial is the reason', () => {
+  expect([standIn('active'), standIn('passive'), standIn('passive', 'upgrade_failure')]).toEqual([
+    null,
+    null,
+    null,
+  ])
+  expect(
+    standIn('passive', '', noted({ muster_why: 'unreadable', enable_boot_assessment: 'yes' })),
+  ).toBeNull()
+  expect(standIn('passive', '', noted({ muster_why: 'unreadable' }))?.message).toContain('cannot be loaded')
+})
+
+it('quotes what the initrd said, without what a damaged disk made of it', () => {
+  const fault = { [`${STATE}/muster/boot-fault`]: `cannot mount\u001b\n/dev/sda6${'\0'.repeat(4_000)}` }
+  expect(standIn('passive', 'muster.fell=boots', fault)?.message).toMatch(
+    /in a row \(cannot mount \/dev\/sda6\)$/,
+  )
+})
+
+it.each([
+  ['COS_PERSISTENT damaged /dev/sda6', 'COS_PERSISTENT is damaged', '`e2fsck /dev/sda6`'],
+  ['COS_PERSISTENT missing ', 'COS_PERSISTENT is missing', 'replace the disk'],
+  ['COS_OEM repaired /dev/sda3', 'COS_OEM was repaired', '`muster boot restore`'],
+])('recovery that found "%s" says so, and what to do', (line, what, cure) => {
+  const found = standIn('recovery', 'muster.fell=boots', {
+    'run/slots/partitions': `COS_STATE sound /dev/sda5\n${line}\n`,
+  })
+  expect(found).toEqual({
+    code: 'boot.recovery',
+    message: `this machine is in recovery, because its system did not come up three times in a row; ${what}`,
+    hint: expect.stringContaining(cure),
+  })
+})
+
+it('Kairos’ own recovery is left to itself', () => {
+  expect(standIn('recovery')).toBeNull()
+})

@@ -1,0 +1,199 @@
+/** Rule 7 for boots outside of a trial: config/grub.cfg in the real GRUB, and the engine on real files. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { describe, expect, it } from 'vitest'
+import { formatEnvBlock } from '../../../../../src/host/os/engines/kairos/grub-env.ts'
+import { GRUB_CONFIG } from '../../../../../src/tools/disk-images/grub-config.ts'
+import { GrubMachine, RELEASED_GRUB, systemOf } from './real-grub.ts'
+
+const v1 = await systemOf('v1', true)
+const v2 = await systemOf('v2', true)
+const old = await systemOf('old', false)
+
+const upgraded = () => GrubMachine.installed({ active: v2, passive: v1, recovery: v2 })
+const fresh = () => GrubMachine.installed({ active: v1, passive: null, recovery: v1 })
+
+async function cuts(machine: GrubMachine, count: number): Promise<void> {
+  for (let i = 0; i < count; i++) await machine.grub()
+}
+
+async function upgrade(machine: GrubMachine, image: typeof v1, attempt: number): Promise<string> {
+  await machine.engine().stage(image)
+  await machine.engine().arm({ attempt, digest: image.digest })
+  const started = await machine.powerOn()
+  await machine.engine().confirm(attempt)
+  return started
+}
+
+describe('a system that does not come up', () => {
+  it('gives way to passive after three boots, which tries it once more, and once at each later boot', async () => {
+    await using machine = await upgraded()
+    machine.broken.add('active')
+    expect(await machine.powerOn()).toBe('active active active passive active passive')
+    expect(machine.commandLine).toContain('muster.fell=boots')
+    expect(await machine.powerOn()).toBe('active passive')
+    machine.broken.clear()
+    expect(await machine.powerOn()).toBe('active')
+    expect(machine.commandLine).not.toContain('muster.fell')
+  })
+
+  it('is written anew by an upgrade, also to the same image', async () => {
+    await using machine = await fresh()
+    await machine.powerOn()
+    await upgrade(machine, v2, 1)
+    machine.broken.add('active')
+    await machine.powerOn()
+    expect((await machine.engine().status()).slots[0]).toMatchObject({ digest: v2.digest, state: 'bad' })
+    machine.broken.clear()
+    expect(await upgrade(machine, v2, 2)).toBe('active')
+    expect((await machine.engine().status()).slots[0]?.state).toBe('good')
+  })
+
+  it('with a passive that does not either gives way to recovery, which tries once more, not for ever', async () => {
+    await using machine = await upgraded()
+    machine.broken.add('active').add('passive')
+    expect(await machine.powerOn()).toBe(
+      'active active active passive passive passive recovery active passive recovery',
+    )
+    expect(await machine.powerOn()).toBe('active passive recovery')
+  })
+
+  it('reaches recovery without the OEM partition', async () => {
+    await using machine = await fresh()
+    machine.hasOem = false
+    machine.broken.add('active')
+    expect(await machine.powerOn()).toBe('active active active recovery active recovery')
+  })
+
+  it('never gives way to an image that was rolled back', async () => {
+    await using machine = await fresh()
+    await machine.powerOn()
+    await upgrade(machine, v2, 1)
+    await machine.engine().rollback(1, 'it is slow')
+    machine.broken.add('passive')
+    expect(await machine.powerOn()).toBe('passive passive passive recovery passive recovery')
+    expect(await machine.engine().restore()).toBe('passive')
+  })
+})
+
+describe('power cuts during the boot', () => {
+  it.each([2, 3, 4, 6, 7])('%i in a row end in the active system', async (count) => {
+    for (const install of [fresh, upgraded]) {
+      await using machine = await install()
+      await cuts(machine, count)
+      expect(await machine.powerOn()).toMatch(/active$/)
+      await cuts(machine, 2)
+      expect(await machine.powerOn()).toBe('active')
+    }
+  })
+})
+
+describe('a power cut after each write of a boot that came up', () => {
+  it.each([
+    ['active', upgraded, 0],
+    ['passive', upgraded, 3],
+    ['recovery', fresh, 3],
+  ] as const)(
+    'in %s ends in the active system, if that works, and else in the stand-in',
+    async (slot, install, before) => {
+      for (const isBroken of slot === 'active' ? [false] : [false, true]) {
+        for (let step = 0, isCut = true; isCut; step++) {
+          await using machine = await install()
+          await cuts(machine, before)
+          expect(await machine.grub()).toBe(slot)
+          isCut = await machine.files.isCut(step, false, () => machine.engine().cameUp())
+          await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
+          if (step === 0) expect(isCut).toBe(true)
+          if (isBroken) machine.broken.add('active')
+          expect((await machine.powerOn()).split(' ').at(-1)).toBe(isBroken ? slot : 'active')
+        }
+      }
+    },
+  )
+})
+
+describe('`muster boot restore`', () => {
+  it.each([false, true])('can be repeated after a power cut in any step, half done: %s', async (isTorn) => {
+    for (let step = 0, isCut = true; isCut; step++) {
+      await using machine = await fresh()
+      writeFileSync(machine.files.layout.active, Buffer.alloc(4_096))
+      await machine.grub()
+      isCut = await machine.files.isCut(step, isTorn, () => machine.engine().restore())
+      await machine.files.isCut(Number.POSITIVE_INFINITY, false, async () => undefined)
+      if ((await machine.grub()) === 'recovery') await machine.engine().restore()
+      expect(await machine.powerOn()).toBe('active')
+      expect(await machine.files.loads('active')).toEqual({ name: 'v1', behaviour: 'healthy' })
+    }
+  })
+
+  it('is refused outside of recovery', async () => {
+    await using machine = await fresh()
+    await machine.powerOn()
+    await expect(machine.engine().restore()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_UNSUPPORTED' })
+  })
+})
+
+describe('the menu', () => {
+  it.each([
+    ['fallback', 'passive'],
+    ['recovery', 'recovery'],
+    ['reset', 'recovery'],
+  ])('starts %s for one boot, and nothing reboots it', async (entry, slot) => {
+    await using machine = await upgraded()
+    expect(await machine.powerOn(entry)).toBe(slot)
+    expect(machine.commandLine).not.toContain('muster.fell')
+    expect(machine.commandLine.includes('muster.reset=ask')).toBe(entry === 'reset')
+    expect(await machine.powerOn()).toBe('active')
+  })
+
+  it('has Kairos’ reset only for the boot that was ordered', async () => {
+    await using machine = await upgraded()
+    expect(await machine.grub('statereset')).toBe('active')
+    writeFileSync(machine.files.layout.grubenv, formatEnvBlock(new Map([['next_entry', 'statereset']])))
+    expect(await machine.grub()).toBe('recovery')
+    expect(machine.commandLine).toContain('kairos.reset')
+    expect(await machine.grub()).toBe('active')
+  })
+})
+
+describe('beside release 0.1.0', () => {
+  it.each([
+    ['old', RELEASED_GRUB],
+    ['new', GRUB_CONFIG],
+  ])(
+    'with the %s grub.cfg old and new systems follow each other, and each keeps booting',
+    async (_, config) => {
+      await using machine = await GrubMachine.installed({ active: old, passive: null, recovery: old, config })
+      for (const [i, next] of [v1, old, null].entries()) {
+        for (let boot = 0; boot < 4; boot++) expect(await machine.powerOn()).toBe('active')
+        // An old system finds a count that nobody clears.
+        await cuts(machine, 2)
+        if (next !== null) expect(await upgrade(machine, next, i + 1)).toBe('active')
+      }
+    },
+  )
+
+  it('an old passive, whose muster would start any k3s, is passed over for recovery', async () => {
+    await using machine = await GrubMachine.installed({ active: v1, passive: old, recovery: v1 })
+    machine.broken.add('active')
+    expect(await machine.powerOn()).toBe('active active active recovery active recovery')
+  })
+
+  it('an old recovery is left at the next boot', async () => {
+    await using machine = await GrubMachine.installed({ active: v1, passive: null, recovery: old })
+    await cuts(machine, 3)
+    expect([await machine.powerOn(), await machine.powerOn()]).toEqual(['recovery', 'active'])
+  })
+
+  it('with the old grub.cfg a new passive knows that active cannot be loaded', async () => {
+    await using machine = await GrubMachine.installed({
+      active: v2,
+      passive: v1,
+      recovery: v2,
+      config: RELEASED_GRUB,
+    })
+    const { active } = machine.files.layout
+    writeFileSync(active, readFileSync(active).fill(0, 2_048))
+    expect(await machine.powerOn()).toBe('passive')
+    expect((await machine.engine().status()).slots[0]?.state).toBe('bad')
+  })
+})

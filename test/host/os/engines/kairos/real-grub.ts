@@ -1,0 +1,152 @@
+/**
+ * A machine whose boots the real GRUB decides, as a program on this computer (grub-emu), with a real configuration.
+ * Only the kernel is missing: what a system does after GRUB is played here.
+ */
+import { createHash } from 'node:crypto'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll } from 'vitest'
+import {
+  type BootedSlot,
+  bootedSlot,
+  fallCause,
+} from '../../../../../src/host/os/engines/kairos/booted-slot.ts'
+import type { KairosEngine } from '../../../../../src/host/os/engines/kairos/engine.ts'
+import type { KairosSlot } from '../../../../../src/host/os/engines/kairos/layout.ts'
+import { seal } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
+import { GRUB_CONFIG } from '../../../../../src/tools/disk-images/grub-config.ts'
+import { SCRATCH } from '../../scratch.ts'
+import { KairosTestMachine } from './machines.ts'
+
+export const RELEASED_GRUB = readFileSync(
+  join(import.meta.dirname, '../../../../fixtures/grub-0.1.0.cfg'),
+  'utf8',
+)
+
+/** @param isCounted false: a system of release 0.1.0 or of Kairos, which never says that it came up */
+export async function systemOf(name: string, isCounted: boolean): Promise<PreparedImage> {
+  const directory = mkdtempSync(join(SCRATCH, 'muster-system-'))
+  afterAll(() => rmSync(directory, { recursive: true, force: true }))
+  const [root, path] = [join(directory, 'root'), join(directory, 'image')]
+  mkdirSync(join(root, 'boot'), { recursive: true })
+  writeFileSync(join(root, 'version'), `${name} healthy\n`)
+  for (const file of ['vmlinuz', 'initrd', ...(isCounted ? ['counted'] : [])])
+    writeFileSync(join(root, 'boot', file), name)
+  await execa('mke2fs', ['-q', '-t', 'ext2', '-d', root, path, '128k'])
+  const bytes = readFileSync(path)
+  const digest = createHash('sha256').update(bytes).digest('hex')
+  return { path, digest, size: bytes.length, version: name, ref: null }
+}
+
+interface Installation {
+  readonly active: PreparedImage
+  /** Null: as on a new machine. */
+  readonly passive: PreparedImage | null
+  readonly recovery: PreparedImage
+  readonly config?: string
+}
+
+const BOOTS_MAX = 20
+
+export class GrubMachine implements AsyncDisposable {
+  readonly files: KairosTestMachine
+  /** Slots whose system panics or hangs. */
+  readonly broken = new Set<KairosSlot>()
+  hasOem = true
+  commandLine = ''
+  readonly #config: string
+  #isCounted = false
+  #boots = 0
+
+  private constructor(files: KairosTestMachine, config: string) {
+    this.files = files
+    this.#config = config
+  }
+
+  static async installed({
+    active,
+    passive,
+    recovery,
+    config = GRUB_CONFIG,
+  }: Installation): Promise<GrubMachine> {
+    const files = await KairosTestMachine.installed('muster', active, passive ?? active)
+    const { layout } = files
+    if (passive === null) rmSync(layout.passive)
+    rmSync(layout.recovery.squashed)
+    writeFileSync(layout.recovery.image, readFileSync(recovery.path))
+    await seal(layout.recovery.image, { label: 'COS_SYSTEM', uuid: 'c05c05c0-0000-4000-8000-000000000000' })
+    return new GrubMachine(files, config)
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.files.remove()
+  }
+
+  engine(): KairosEngine {
+    const booted: BootedSlot = {
+      slot: bootedSlot(this.commandLine),
+      fell: fallCause(this.commandLine),
+      isAfterFailure: this.commandLine.includes('upgrade_failure'),
+      bootId: `grub-${this.#boots}`,
+    }
+    return this.files.engine({ booted: async () => booted })
+  }
+
+  /** Boots until a system stays. @returns the slots that GRUB started, such as `active active passive` */
+  async powerOn(entry?: string): Promise<string> {
+    const started: KairosSlot[] = []
+    while (started.length < BOOTS_MAX) {
+      const slot = await this.grub(started.length === 0 ? entry : undefined)
+      started.push(slot)
+      if (this.broken.has(slot)) continue
+      if (!this.#isCounted || !(await this.engine().cameUp())) return started.join(' ')
+    }
+    throw new Error(`it boots for ever: ${started.join(' ')}`)
+  }
+
+  /** GRUB alone, as in a boot whose power is cut. @param entry a person's choice in the menu */
+  async grub(entry?: string): Promise<KairosSlot> {
+    const { root } = this.files
+    this.#boots += 1
+    writeFileSync(join(root, 'grub.cfg'), withoutKernel(this.#config, entry))
+    const partitions = ['STATE', 'RECOVERY', ...(this.hasOem ? ['OEM'] : [])]
+    const { stdout } = await execa('bash', ['-ec', RUN, '-', ...partitions], { cwd: root, input: '' })
+    const told = stdout.replaceAll(/\s+/g, ' ')
+    this.commandLine = /<linux (.*?)>/.exec(told)?.[1] ?? ''
+    this.#isCounted = told.includes('<counted>')
+    const slot = bootedSlot(this.commandLine)
+    if (slot === null) throw new Error(`GRUB starts nothing: ${stdout}`)
+    return slot
+  }
+}
+
+/** GRUB writes only to disks: each folder becomes one, and what GRUB has written comes back. */
+const RUN = `
+for name; do
+  mke2fs -qF -t ext2 -L COS_$name -d \${name,,} $name.disk 1M >&2
+  echo "(hd$((number++))) $PWD/$name.disk"
+done >device.map
+timeout 120 grub-emu -m "$PWD/device.map" -r host -d "$PWD"
+debugfs -R 'dump /boot_assessment state/boot_assessment' STATE.disk
+! grep -q ^next_entry=. oem/grubenv || debugfs -R 'dump /grubenv oem/grubenv' OEM.disk
+`
+
+const INSTEAD = `
+function say_linux {
+  echo "<linux $*>"
+  if [ -e (loop0)/boot/counted ]; then echo "<counted>"; fi
+  true
+}
+`
+
+/** grub-emu starts no kernel: it prints the command line, and ends where it would boot. */
+const withoutKernel = (config: string, entry: string | undefined): string =>
+  INSTEAD +
+  config
+    .replace('if linux ', 'if say_linux ')
+    .replace('if initrd ', 'if true ')
+    .replace('sleep --interruptible 60', 'halt')
+    .replaceAll(/^( *menuentry [\s\S]*?\n) *\}$/gm, '$1halt\n}')
+    .replace('set timeout=1', `set timeout=0${entry === undefined ? '' : `\nset default=${entry}`}`)
