@@ -8,10 +8,11 @@
  */
 import type { NodeId } from './base/ids.ts'
 import type { Step } from './base/step.ts'
+import { isInRecovery } from './consensus/heartbeats.ts'
 import type { Effect } from './events.ts'
 import type { Message } from './protocol.ts'
 import type { NodeState } from './state.ts'
-import { handleSharedProblem, isInRecovery } from './status/shared-problems.ts'
+import { handleSharedProblem } from './status/shared-problems.ts'
 
 const isRecovery = ({ standIn }: NodeState): boolean => standIn?.code === 'boot.recovery'
 

@@ -29,7 +29,7 @@ describe('muster doctor', () => {
     const lines = ran.stdout.trimEnd().split('\n')
     expect(lines[0]).toMatch(/^ok {2}configuration: .*node\.yaml$/)
     expect(lines[1]).toBe('ok  token: network shop-12, 3 machines on the first day')
-    expect(lines.map((line) => /^ok {2}(\w+)/.exec(line)?.[1])).toEqual([
+    expect(lines.flatMap((line) => /^(?:ok|no) {2}(\w+)/.exec(line)?.[1] ?? [])).toEqual([
       'configuration',
       'token',
       'programs',
@@ -39,6 +39,7 @@ describe('muster doctor', () => {
       'listening',
       'kernel',
       'clock',
+      'watchdog',
     ])
   })
 

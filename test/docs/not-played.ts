@@ -16,6 +16,7 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'muster image serve',
   ],
   'it takes minutes: test/boot/built.test.ts': ['muster image build', 'muster --cluster shop-12 kubeconfig'],
+  'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
   'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
   'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
     'muster upgrade',

@@ -51,7 +51,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     packages: ANY,
   },
   // A thin client of the daemon. `up` starts one, and both name processes, tell errors apart, and write ages
-  // alike. `reset` and `doctor` work without one, as does a trial whose muster does not start.
+  // alike. `reset`, `doctor` and `boot` work without one, as does a trial whose muster does not start.
   cli: {
     is: /^src\/cli\//,
     from: orOfHost(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
@@ -75,8 +75,11 @@ export const ROOMS: Readonly<Record<string, Room>> = {
       'observe/preflight/environment',
       'observe/preflight/kubernetes-program',
       'observe/preflight/listen-addresses',
+      'os/boots/stand-in',
       'os/bundles/manifest',
       'os/bundles/read',
+      'os/engines/kairos/engine',
+      'os/engines/kairos/installed',
       'os/errands/errand-output',
       'os/errands/gated-process',
       'os/sources/upload-requests',

@@ -8,14 +8,19 @@ import type { Millis, NodeId, Term } from '../base/ids.ts'
 import { eraTag, millis, term } from '../base/ids.ts'
 import { MANIFESTS_AT_ONCE_SINCE } from '../base/record.ts'
 import { after, type Deadline, type Step, send } from '../base/step.ts'
-import { FACTS_REPEAT_MS, LEADER_HEARTBEAT_MS, MEMBER_HEARTBEAT_MS, RECONNECT_MS } from '../base/timing.ts'
+import {
+  FACTS_REPEAT_MS,
+  LEADER_HEARTBEAT_MS,
+  MEMBER_HEARTBEAT_MS,
+  RECONNECT_MS,
+  SHARED_PROBLEM_GONE_MS,
+} from '../base/timing.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { isDataDamaged } from '../plan/damaged-data.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { isInRecovery } from '../status/shared-problems.ts'
 import type { NodeStage } from '../status/status.ts'
 import { followLeader, voterAnswered } from './election.ts'
 import { agentHeartbeatMs, factsStaleAfterMs, silentAfterMs } from './heartbeat-timing.ts'
@@ -91,6 +96,12 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
   const leads = state.replication.leader !== null
   if (leads && !isLeader(state) && id !== state.replication.leader && told !== undefined) return told.alive
   return hearsFrom(state, id, now)
+}
+
+/** Its recovery system reports in its place (in-recovery.ts). */
+export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
+  const told = sharedProblems.others.get(id)
+  return told?.problem.code === 'boot.recovery' && now - told.at < SHARED_PROBLEM_GONE_MS
 }
 
 const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {

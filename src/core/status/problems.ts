@@ -12,7 +12,7 @@ import {
   SILENT_MS,
   TIMER_SLACK_MS,
 } from '../base/timing.ts'
-import { isAlive } from '../consensus/heartbeats.ts'
+import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
@@ -38,7 +38,7 @@ import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
-import { isInRecovery, problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
+import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
 import { noteSeen, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]

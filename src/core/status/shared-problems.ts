@@ -82,8 +82,3 @@ export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
       : { ...said, code: `node.stopped.${name}`, severity: 'warning' }
   })
 }
-
-export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
-  const told = sharedProblems.others.get(id)
-  return told?.problem.code === 'boot.recovery' && now - told.at < SHARED_PROBLEM_GONE_MS
-}
