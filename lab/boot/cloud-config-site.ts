@@ -1,35 +1,39 @@
 /**
- * Two machines of one disk and one cloud-config, on two switches without a way out. Only the LAN has DHCP. Every card's
- * frames are captured.
- *
- *     LAN ── named: static 192.0.2.3 ─┬─ bond of two cards, VLAN 7 ─┬─ bare switch ── stranger: no entry matches
- *                                     └─ a card without an entry ───┘
+ * A machine with a cloud-config that has all its keys, on two switches without a way out. Only the LAN has DHCP. The frames
+ * of every cable are captured.
  */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { until } from '../machines/until.ts'
-import { type Lan, startLan } from './lan.ts'
+import { startLan } from './lan.ts'
 import { QemuMachine } from './qemu.ts'
 import { startSwitch } from './switch.ts'
 
 const SSH_PORT = 22
-/** The LAN's DHCP server gives out 192.0.2.1 first. */
-export const DOORS = { stranger: 1, named: 3 } as const
 const PATIENCE_MS = 1_800_000
+
+/** The number is the last of the machine's address on the LAN, whose DHCP server gives out 192.0.2.1 first. */
+const CARDS = {
+  /** A static address; on the bare switch a bond with a VLAN, and a card without an entry. */
+  named: { lan: 3, bare: ['01:01', '01:02', '01:03'] },
+  /** No entry matches. */
+  unnamed: { lan: 1, bare: [] },
+} as const
 
 const cloudConfig = (token: string, key: string): string => `#cloud-config
 muster:
   token: ${token}
   distribution: {kind: none}
 users:
+  - {name: bob, ssh_authorized_keys: ["${key}"]}
   - {name: anna, groups: [admin], passwd: sesame, ssh_authorized_keys: ["${key}"]}
 ssh_authorized_keys: ["${key}"]
 hostname: shop
 timezone: Europe/Berlin
 ntp: {servers: [192.0.2.123]}
 write_files:
-  - {path: /etc/greeting, content: grüezi, permissions: 0640}
+  - {path: /etc/greeting, content: grüezi, permissions: 0640, owner: "anna:anna"}
 bootcmd:
   - echo boot >>/srv/commands
 runcmd:
@@ -60,15 +64,15 @@ network:
 `
 
 export interface CloudConfigSite extends AsyncDisposable {
-  readonly named: QemuMachine
-  readonly stranger: QemuMachine
-  readonly lan: Lan
+  readonly machine: QemuMachine
   readonly token: string
-  /** Runs a script there, and returns its output. */
-  ssh(door: number, script: string, user?: string): Promise<string>
-  /** Until the script succeeds, which includes the login. */
-  waitFor(door: number, script: string): Promise<string>
-  /** What the machines have sent and received on their cables, as tcpdump prints it. */
+  /** Cuts the power, and switches the machine on with these cards. */
+  bootWith(cards: keyof typeof CARDS): Promise<void>
+  /** Runs a script there, and returns its output. It fails if the machine's host key has changed. */
+  ssh(script: string, user?: string): Promise<string>
+  /** Until the script succeeds, which includes the login as root. */
+  waitFor(script: string): Promise<string>
+  /** What went over the cables in all boots, as tcpdump prints it. */
   captured(filter: string): Promise<string>
 }
 
@@ -95,57 +99,53 @@ export async function makeSite(
     at('disk.img'),
   )
 
-  const lan = await startLan(DOORS.named, null, SSH_PORT)
+  const lan = await startLan(CARDS.named.lan, null, SSH_PORT)
   const bare = await startSwitch()
+  const hardware = { memoryMiB: 1_024, diskGiB: 20, hasScreen: true, devices: [] }
+  const machine = await QemuMachine.on(directory, at('disk.img'), hardware)
   const capture = (id: string) => [
     '-object',
-    `filter-dump,id=dump-${id},netdev=${id},file=${at(`${id}.pcap`)}`,
+    `filter-dump,id=dump-${id},netdev=${id},file=${at(`${machine.boots}-${id}.pcap`)}`,
   ]
-  const card = (id: string, address: string) => [
-    ...['-netdev', `socket,id=${id},connect=127.0.0.1:${bare.port}`],
-    ...['-device', `virtio-net-pci,netdev=${id},mac=52:54:00:00:${address}`],
-    ...capture(id),
+  const bareCard = (address: string, index: number) => [
+    ...['-netdev', `socket,id=bare${index},connect=127.0.0.1:${bare.port}`],
+    ...['-device', `virtio-net-pci,netdev=bare${index},mac=52:54:00:00:${address}`],
+    ...capture(`bare${index}`),
   ]
-  const machine = (devices: readonly string[]) =>
-    QemuMachine.on(directory, at('disk.img'), { memoryMiB: 1_024, diskGiB: 20, hasScreen: true, devices })
-  const named = await machine([
-    ...[...lan.card(DOORS.named), ...capture('lan')],
-    ...[...card('left', '01:01'), ...card('right', '01:02'), ...card('spare', '01:03')],
-  ])
-  const stranger = await machine(card('only', '02:01'))
 
-  const ssh = async (door: number, script: string, user = 'anna'): Promise<string> => {
-    const options = ['BatchMode=yes', 'StrictHostKeyChecking=accept-new', `UserKnownHostsFile=${at('known')}`]
+  let door = 0
+  const ssh = async (script: string, user = 'root'): Promise<string> => {
+    const options = [
+      ...['BatchMode=yes', 'ConnectTimeout=120', 'HostKeyAlias=machine'],
+      ...['StrictHostKeyChecking=accept-new', `UserKnownHostsFile=${at('known')}`],
+    ]
     const port = lan.doors[door - 1]?.split(':')[1] ?? ''
     const how = ['-F', 'none', '-i', at('key'), '-p', port, ...options.flatMap((each) => ['-o', each])]
-    return (await execa('ssh', [...how, '-o', 'ConnectTimeout=120', `${user}@127.0.0.1`, script])).stdout
+    return (await execa('ssh', [...how, `${user}@127.0.0.1`, script])).stdout
   }
   return {
-    named,
-    stranger,
-    lan,
+    machine,
     token,
     ssh,
-    async waitFor(door, script) {
-      const patience = {
-        timeoutMs: PATIENCE_MS,
-        everyMs: 10_000,
-        describe: () => named.console.slice(-3_000),
-      }
-      return (await until(script, async () => ({ said: await ssh(door, script) }), patience)).said
+    async bootWith(cards) {
+      door = CARDS[cards].lan
+      await machine.cutPower()
+      await machine.powerOn([...lan.card(door), ...capture('lan'), ...CARDS[cards].bare.flatMap(bareCard)])
+    },
+    async waitFor(script) {
+      const describe = () => machine.console.slice(-3_000)
+      const patience = { timeoutMs: PATIENCE_MS, everyMs: 10_000, describe }
+      return (await until(script, async () => ({ said: await ssh(script) }), patience)).said
     },
     async captured(filter) {
       const files = readdirSync(directory).filter((name) => name.endsWith('.pcap'))
       // The last frame of a running capture may be cut.
       const read = (name: string) =>
         execa('tcpdump', ['-enr', '-', filter], { inputFile: at(name), reject: false })
-      return (await Promise.all(files.map(read)))
-        .map(({ stdout }) => stdout)
-        .join('\n')
-        .trim()
+      return (await Promise.all(files.map(read))).flatMap(({ stdout }) => stdout || []).join('\n')
     },
     async [Symbol.asyncDispose]() {
-      for (const each of [named, stranger, lan, bare]) await each[Symbol.asyncDispose]()
+      for (const each of [machine, lan, bare]) await each[Symbol.asyncDispose]()
     },
   }
 }

@@ -126,6 +126,7 @@ describe('the cloud-config', () => {
     ['image: {files: nowhere}', /image\.files: .*nowhere is not a folder/],
     ['image: {files: .}', /image\.files: has this file in it, whose token/],
     ['image: {files: ours}', /machines would not see what is in .*usr\/local.*\n.*usr\/bin/],
+    ['timzone: UTC', /:\d+: timzone: nothing reads this key\n.*did you mean timezone\?/],
   ])('is refused before any work with %s', async (line, said) => {
     mkdirSync(join(directory, 'ours/usr/local'), { recursive: true })
     const ran = await run(['image', 'build', saved(`${line}\n${MUSTER}`)], {

@@ -15,7 +15,7 @@ export interface ScreenFacts {
   readonly muster:
     | { readonly kind: 'running'; readonly status: StatusDocument }
     | { readonly kind: 'starting' }
-    | { readonly kind: 'away'; readonly why: Explanation }
+    | { readonly kind: 'away' | 'silent'; readonly why: Explanation }
   /** The first thing that went wrong when the cloud-config was applied. */
   readonly cloudConfig: Explanation | null
 }
@@ -26,7 +26,7 @@ const WIDTH = 79
 const ROWS = 22
 const LINKS_MAX = 4
 /** For a message, and again for its hint. */
-const LINES_MAX = 4
+const LINES_MAX = 6
 /** The interfaces that a cloud-config can make. Those of Kubernetes are left out by their names. */
 const KINDS = [null, 'bond', 'vlan', 'bridge']
 const OF_KUBERNETES = /^(cni|kube|docker)/
@@ -70,7 +70,10 @@ function linkLines(links: readonly Link[], { warn }: Terminal): string[] {
 
 function musterLines(muster: ScreenFacts['muster'], now: Date, terminal: Terminal): string[] {
   if (muster.kind === 'starting') return ['muster is starting']
-  if (muster.kind === 'away') return explained(terminal.bad('muster is not running:'), muster.why)
+  if (muster.kind !== 'running') {
+    const label = muster.kind === 'away' ? 'muster is not running:' : 'muster does not answer:'
+    return explained(terminal.bad(label), muster.why)
+  }
   const { status } = muster
   const [worst, ...others] = status.problems.toSorted(bySeverity)
   const [waiting] = status.waitingFor

@@ -53,7 +53,7 @@ async function musterOf(client: DaemonClient, leaving: AbortSignal): Promise<Scr
   } catch (error) {
     if (error instanceof NoDaemonError) return whyAway()
     const { message, hint } = failureOf(error) ?? { message: asError(error).message, hint: '' }
-    return { kind: 'away', why: { message, hint } }
+    return { kind: 'silent', why: { message, hint } }
   }
 }
 

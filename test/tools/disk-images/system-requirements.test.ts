@@ -128,6 +128,15 @@ it.each([
   expect(said).toMatch(how)
 })
 
+it('says only what muster’s own Debian leaves out of the cloud-config', async () => {
+  const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
+  const wanted = { ...NOTHING, others: ['users', 'packages'], machineFaults: ['a fault'] }
+  expect(await refuseUnfitSystem(image, wanted)).toEqual([
+    'a fault',
+    'only `muster image build` reads `packages:`',
+  ])
+})
+
 it('refuses a configuration whose files machines would not find', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/password'])
   const naming = (file: string) => refuseUnfitSystem(image, { ...NOTHING, files: [file] })
