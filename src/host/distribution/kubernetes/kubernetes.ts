@@ -33,7 +33,7 @@ import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
 import type { AskServers, ProgramOffer, ProgramRequest } from './program/from-servers.ts'
 import { type Holding, type HoldingRequest, NO_HOLDING } from './program/holdings.ts'
 import { K3sSupply, type SupplyOptions } from './program/k3s-supply.ts'
-import { inPlaceOfOlder, isOlderMinor, unlessOlderMinor } from './program/older-minor.ts'
+import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
@@ -106,8 +106,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #isRemoved = false
   /** SHA-256 of a program that others get from here, though the settings name none. */
   #given: string | null = null
-  /** The system that stands in has turned out to have an older minor version. */
-  #needsWhatRan = false
+  readonly #fallback: FallbackGuard
 
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
@@ -119,6 +118,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.kind = paths.program.kind
     this.data = { path: paths.server, markerPath: paths.marker }
     this.#certificates = new VoidCertificateWatch(paths.data)
+    this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
     this.#shared = new SharedFiles(content, count)
     this.#target = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
@@ -456,15 +456,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { kind, settings, prepare } = order
     const last = readStarted(this.#paths.state)
     if (this.#supply?.mustChooseAgain(order) === true) this.#preparations.forget()
-    const ranAgain = this.#needsWhatRan && last !== null ? [{ ...settings, version: last.k3s }] : []
-    const all = this.#preparations.want([settings, prepare.settings, ...ranAgain], performance.now())
-    const [, , ran = { program: null, problem: null }] = all
+    const again = this.#fallback.hasRefused && last !== null ? [{ ...settings, version: last.k3s }] : []
+    const all = this.#preparations.want([settings, prepare.settings, ...again], performance.now())
     return all.slice(0, 2).map((prepared, at) => {
       const revision = at === 0 ? order : prepare
-      if (this.#options.isStandIn !== true || last === null || !isOlderMinor(prepared, revision, last))
-        return unlessOlderMinor(kind, prepared, revision, last)
-      this.#needsWhatRan = true
-      return inPlaceOfOlder(kind, ran, last)
+      const isOfSystem = last !== null && revision.settings.version === null
+      const instead = isOfSystem ? this.#fallback.inPlaceOf(prepared, all[2], last) : null
+      return instead ?? unlessOlderMinor(kind, prepared, revision, last)
     })
   }
 

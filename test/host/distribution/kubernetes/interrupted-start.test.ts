@@ -141,19 +141,25 @@ it('does not go back to the older minor version that the machine came with, when
 })
 
 it('a system that stands in does not start its older minor version, but the one that ran, once it has that', async () => {
-  const { distribution, starts } = cutOff('stand-in', true)
   const state = join(root, 'stand-in/state')
   const last = { role: 'server', name: 'ada', revision: 1, digest: 'd'.repeat(64), target: null } as const
   mkdirSync(join(state, 'bin'), { recursive: true })
   await writeStarted(state, { ...last, k3s: 'v1.36.4+k3s1', artefacts: [], before: [] })
   const settings = plainKubernetes()
   const same = { revision: 1, settings, prepare: { revision: 1, settings } }
-  distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
-  await until('it says why', () =>
-    distribution
-      .facts()
-      .problems.some(({ message }) => message.includes('fell back to a system with an older')),
-  )
+  const refusing = async (isStandIn: boolean) => {
+    const machine = cutOff('stand-in', isStandIn)
+    machine.distribution.apply(order({ action: 'run', clusterId: 'c4'.repeat(32), version: null, ...same }))
+    await until('it says why', () =>
+      machine.distribution.facts().problems.some(({ message }) => message.includes('fell back to a system')),
+    )
+    return machine
+  }
+  const first = await refusing(true)
+  await until('it has noted that', () => existsSync(join(state, 'refused-v1.35.1+k3s1')))
+  await first.distribution.stop()
+  // An upgrade has failed, and gone back to the same system.
+  const { distribution, starts } = await refusing(false)
   const ran = join(root, 'stand-in/newer-starts')
   const newer = K3S(join(root, 'stand-in/log'), ran).replaceAll('v1.35.1', 'v1.36.4')
   writeFileSync(join(state, 'bin/k3s-0123456789abcdef'), newer, { mode: 0o755 })
