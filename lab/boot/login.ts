@@ -8,8 +8,11 @@ import { until } from '../machines/until.ts'
 const PATIENCE_MS = 3_600_000
 
 export class SerialLogin implements Disposable {
-  /** For the system, as /etc/systemd/system/getty.target.d/line.conf. */
-  static readonly UNIT = '[Unit]\nWants=serial-getty@ttyS2.service\n'
+  /** For the system, by their paths. On a busy computer udev takes longer than systemd waits for a port. */
+  static readonly FILES = {
+    'etc/systemd/system/getty.target.d/line.conf': '[Unit]\nWants=serial-getty@ttyS2.service\n',
+    'etc/systemd/system.conf.d/slow.conf': '[Manager]\nDefaultDeviceTimeoutSec=1h\n',
+  }
   /** QEMU's arguments. */
   readonly devices: readonly string[]
   readonly #server: Server
@@ -20,7 +23,7 @@ export class SerialLogin implements Disposable {
     this.devices = ['-serial', `unix:${path}`]
     this.#server = createServer((line) => {
       this.#line = line
-      this.#unread = ''
+      this.forget()
       line.on('data', (bytes) => {
         this.#unread += bytes.toString()
       })
@@ -40,14 +43,23 @@ export class SerialLogin implements Disposable {
     this.#server.close()
   }
 
-  /** Logs in, and becomes root by sudo. @returns what was shown above the prompt */
-  async logIn(user: string, password: string): Promise<string> {
+  /** What was shown so far is of an earlier boot. */
+  forget(): void {
+    this.#unread = ''
+  }
+
+  /**
+   * Logs in, and becomes root by sudo.
+   * @param notice first waits for this above the prompt @returns what was shown between the two
+   */
+  async logIn(user: string, password: string, notice = /^/): Promise<string> {
+    await this.#read(notice)
     const shown = await this.#read(/ login: /)
     this.type(user)
     await this.#read(/Password: /)
     this.type(password)
     await this.#read(/\$ $/)
-    this.type('exec sudo env TERM=dumb PS1=ready: sh')
+    this.type('exec sudo env TERM=dumb PS1="rea"dy: sh')
     await this.#read(/ready:$/)
     return shown
   }

@@ -3,7 +3,7 @@
  * each boot of Debian takes minutes. MUSTER_BOOT_DISK names a disk that was built from the same cloud-config and files.
  */
 import { globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
 import { SerialLogin } from '../../lab/boot/login.ts'
@@ -16,7 +16,7 @@ const PASSWORD = 'only-a-test'
 const CONFIG = `#cloud-config
 users:
   - {name: anna, sudo: "ALL=(ALL) NOPASSWD:ALL", plain_text_passwd: ${PASSWORD}, lock_passwd: false}
-image: {virtual: true, files: files}
+image: {files: files}
 muster:
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
   distribution: {kind: none}
@@ -30,9 +30,10 @@ let person: SerialLogin
 let begins: ReadonlyMap<string, number>
 
 async function built(): Promise<string> {
-  const units = join(directory, 'files/etc/systemd/system/getty.target.d')
-  mkdirSync(units, { recursive: true })
-  writeFileSync(join(units, 'line.conf'), SerialLogin.UNIT)
+  for (const [path, text] of Object.entries(SerialLogin.FILES)) {
+    mkdirSync(dirname(join(directory, 'files', path)), { recursive: true })
+    writeFileSync(join(directory, 'files', path), text)
+  }
   writeFileSync(join(directory, 'shop.yaml'), CONFIG, { mode: 0o600 })
   const [node, ...muster] = (await buildMuster()).muster
   const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
@@ -76,6 +77,9 @@ function watchConsole(): () => string {
 const slotsIn = (shown: string): string =>
   [...shown.matchAll(/\] Command line: .*?\/cOS\/(\w+)\.img/g)].map(([, slot]) => slot).join(' ')
 
+const recoveryScreen = async (): Promise<string> =>
+  (await person.logIn('anna', PASSWORD, /RECOVERY:/)).replace(/\s+/g, ' ')
+
 const COUNTS = 'grep -a muster_ /run/initramfs/cos-state/boot_assessment'
 const STATUS = 'systemctl start muster; muster status'
 let identity: string
@@ -105,7 +109,7 @@ it('loses a superblock: recovery repairs it, and the system runs again, with its
   await expect.poll(() => slotsIn(shown()), { timeout: 3_000_000 }).toBe('active active recovery active')
   expect(shown()).toContain('slots: there is no partition COS_PERSISTENT')
   expect(shown()).toContain('recovery: COS_PERSISTENT is repaired')
-  await machine.shows('slots: the clock was in the past', machine.console.length)
+  person.forget()
   await person.logIn('anna', PASSWORD)
   expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
   expect(await person.run('date -u +%F')).toBe('2031-05-05')
@@ -120,10 +124,10 @@ it('waits for ever in its boot: the deadline ends that, and recovery stays, with
   await person.run(`printf '${counts}' | dd of=boot_assessment conv=notrunc; mount -o remount,ro .; sync`)
   await machine.cutPower()
   await machine.powerOn()
-  const screen = await person.logIn('anna', PASSWORD)
+  const screen = await recoveryScreen()
   expect(shown()).toContain('this system did not come up in time')
   expect(slotsIn(shown())).toBe('active recovery')
-  expect(screen).toMatch(/RECOVERY: this machine is in recovery[\s\S]*muster boot restore/)
+  expect(screen).toMatch(/this machine is in recovery.*muster boot restore/)
   expect(await person.run('md5sum </usr/local/muster/identity')).toBe(identity)
   expect(await person.run(STATUS)).toContain('this machine is in recovery')
   expect(await person.run('muster boot restore --yes')).toContain('the active system is written anew')
@@ -138,7 +142,7 @@ it('loses both partitions for good: recovery says so, and the cloud-config’s a
   await destroy('oem', 64 * 1024 ** 2)
   await destroy('persistent', 200 * 1024 ** 2)
   await machine.powerOn()
-  const screen = (await person.logIn('anna', PASSWORD)).replace(/\s+/g, ' ')
+  const screen = await recoveryScreen()
   expect(slotsIn(shown())).toBe('recovery')
   expect(screen).toContain('COS_OEM is damaged, COS_PERSISTENT is damaged')
   expect(screen).toContain('`e2fsck /dev/vda6`')

@@ -12,6 +12,18 @@ import { makeImmutable } from './immutable.ts'
 /** Like its unit, without configuration or state. */
 const start = (host: LabHost): Promise<void> => host.startDaemon({ upArguments: [] })
 
+/** What config/debian/initramfs-tools/scripts/recovery leaves. */
+const RECOVERY = `
+mkdir -p /run/cos /run/slots /run/copy
+touch /run/cos/recovery_mode
+echo 'COS_OEM repaired /dev/sda3' >/run/slots/partitions
+echo 'cos-img/filename=/cOS/recovery.img muster.fell=boots' >/run/cmdline
+mount --bind /run/cmdline /proc/cmdline
+find /usr/local/muster -maxdepth 1 -type f -exec cp -a -t /run/copy {} +
+chmod 700 /run/copy
+mount --bind /run/copy /usr/local/muster
+`
+
 async function statusOf(host: LabHost): Promise<StatusDocument> {
   const status = await host.status()
   if (status === null) throw new Error(`${host.name} does not answer`)
@@ -69,5 +81,31 @@ describe('a cluster of immutable systems', () => {
       [...seen.values()].every(({ nodes }) => nodes.some(({ id, alive }) => id === status.self.id && !alive)),
     )
     expect(genesisOf(view)).toBe(genesis)
+  })
+
+  it('one in muster’s recovery system is shown as such, and is a server again after its reboot', {
+    timeout: 4 * PATIENCE_MS,
+  }, async () => {
+    const { hosts } = cluster.lab
+    const host = cluster.host(2)
+    const boot = async (initrd: string): Promise<void> => {
+      await cluster.lab.powerOff(host)
+      await cluster.lab.powerOn(host)
+      await makeImmutable(host, true)
+      await host.exec(['sh', '-ec', initrd])
+      await start(host)
+    }
+    await boot(RECOVERY)
+    const others = hosts.filter((each) => each !== host)
+    const view = await untilView(others, 'the others know where it is', (seen) =>
+      [...seen.values()].every(({ nodes }) => nodes.some(({ inRecovery, alive }) => inRecovery && !alive)),
+    )
+    for (const { problems } of view.values())
+      expect(problems.filter(({ code }) => code.startsWith('node.'))).toMatchObject([
+        { code: `node.recovery.${host.name}`, message: expect.stringContaining('COS_OEM was repaired') },
+      ])
+    expect((await cluster.host(1).muster(['status'])).stdout).toMatch(/server +in recovery/)
+    await boot(':')
+    expect(genesisOf(await untilReady(hosts))).toBe(genesis)
   })
 })
