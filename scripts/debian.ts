@@ -31,7 +31,7 @@ const DEPENDS = 'libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 9), iproute2, passwd
 const RECOMMENDS = [
   'iputils-arping',
   'mmdebstrap, debian-archive-keyring, e2fsprogs, fdisk, mtools, grub-common',
-  'dnsmasq-base, cpio, xz-utils',
+  'dnsmasq-base, busybox | busybox-static, cpio, xz-utils',
 ].join(', ')
 /**
  * For kernels without WireGuard, relayed paths, the kind etcd, and images for another architecture. Only suggested:

@@ -14,8 +14,8 @@ interface Options extends JsonOption {
 }
 
 const HELP = `
-Boot a machine from the stick: with UEFI, where Secure Boot can stay on, or with a BIOS. It copies the system onto the machine's disk,
-and boots that. The stick may stay in, and installs any number of machines.
+Boot a machine from the stick: with UEFI, where Secure Boot can stay on, or with a BIOS. It copies the system onto the
+machine's disk, and boots that. The stick may stay in, and installs any number of machines.
 
 Only machines with blank disks are installed without asking. Each other one shows on its own screen what is on its disk, and
 asks whether to delete that. --wipe answers for a machine without a keyboard, and also installs one anew that has muster's
@@ -73,4 +73,8 @@ async function make(
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }
   remark('It contains the token: whoever has the stick can join.')
+  remark(
+    'When a machine’s screen shows the cluster, take its name and address from there, and compare the ID:',
+  )
+  remark('muster context add NAME ADDRESS --key ~/.config/muster/NAME.pem')
 }

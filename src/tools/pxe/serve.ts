@@ -4,7 +4,7 @@ import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Token } from '../../core/base/token.ts'
 import { workBeside } from '../disk-images/output.ts'
-import { needTools } from '../disk-images/tools.ts'
+import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
 import { type Offer, writeBootFiles, writeBootPrograms } from './boot-files.ts'
 import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './card.ts'
 import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
@@ -61,7 +61,12 @@ const LOOK_MS = 5_000
 export async function serveImage(path: string, options: ServeOptions): Promise<void> {
   const { isDhcp, wipe, signal } = options
   refuseWithoutRoot()
-  needTools([], { dnsmasq: 'dnsmasq-base', setpriv: 'util-linux', busybox: 'busybox-static' })
+  needTools([], {
+    ...INSTALLER_TOOLS,
+    dnsmasq: 'dnsmasq-base',
+    setpriv: 'util-linux',
+    busybox: 'busybox-static',
+  })
   const card = chooseCard(options.card)
   const image = await readDiskImage(path)
   // dnsmasq's user must read it; other places may be private.
