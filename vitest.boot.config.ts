@@ -2,7 +2,7 @@
 import { defineConfig } from 'vitest/config'
 
 const scale = process.env.MUSTER_BOOT
-const isNamed = process.argv.some((word) => /from-(zero|blank)|built-/.test(word))
+const isNamed = process.argv.some((word) => /from-(zero|blank)|built-|story/.test(word))
 
 export default defineConfig({
   test: {
@@ -10,7 +10,9 @@ export default defineConfig({
     include: ['test/boot/**/*.test.ts'],
     // They take up to an hour each.
     exclude:
-      scale === 'all' || isNamed ? [] : ['test/boot/from-{zero,blank}.test.ts', 'test/boot/built-*.test.ts'],
+      scale === 'all' || isNamed
+        ? []
+        : ['test/boot/from-{zero,blank}.test.ts', 'test/boot/{built-*,story}.test.ts'],
     globalSetup: 'test/boot/packages.ts',
     fileParallelism: false,
     testTimeout: 900_000,

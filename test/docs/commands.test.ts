@@ -2,13 +2,16 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { allPages, command, commandsIn, type DocCommand, filled } from '../../lab/manual/pages.ts'
+import { STORY } from '../boot/story-script.ts'
 import { PLAYED } from '../manual/script.ts'
 import { NOT_PLAYED } from './not-played.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
 const withoutSudo = (text: string): string => text.replace(/^sudo /, '')
-const PLAYED_TEXTS = PLAYED.flatMap(({ text }) => [text, ...text.split(' && ')]).map(withoutSudo)
+const PLAYED_TEXTS = [...PLAYED, ...Object.values(STORY)]
+  .flatMap(({ text }) => [text, ...text.split(' && ')])
+  .map(withoutSudo)
 
 /** A table may give only the beginning of a command, and words in capitals for its arguments. */
 function isPlayed({ text, place }: DocCommand): boolean {

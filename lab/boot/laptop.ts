@@ -1,0 +1,79 @@
+/**
+ * The laptop of a person who is not root, but has sudo: this computer with muster's package and her account laid over it,
+ * in a mount namespace.
+ */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { appendFileSync, chmodSync, mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { beginSession, type Session } from './session.ts'
+
+export const PERSON = 'anna'
+/** Runs in the laptop's directory, and stays until its input is closed. */
+const SET_UP = `
+mount -t overlay usr -o lowerdir=package/usr:/usr /usr
+mount -t overlay etc -o lowerdir=/etc,upperdir=etc,workdir=work /etc
+mount --bind home /home
+id ${PERSON} >/dev/null 2>&1 || useradd --create-home --no-log-init --shell /bin/bash ${PERSON}
+printf '%s\\n' '${PERSON} ALL=(ALL) NOPASSWD:ALL' 'Defaults !fqdn' >/etc/sudoers.d/${PERSON}
+echo ready
+exec cat`
+
+export class Laptop implements Disposable {
+  readonly #owner: ChildProcess
+  readonly #transcript: string
+  /** A process in the network that its cable is in; null: this computer's, with Debian's mirror. */
+  pluggedInto: number | null = null
+
+  private constructor(owner: ChildProcess, transcript: string) {
+    this.#owner = owner
+    this.#transcript = transcript
+  }
+
+  /** @param deb muster's package @param transcript gets all that is typed and shown */
+  static async with(deb: string, directory: string, transcript: string): Promise<Laptop> {
+    for (const name of ['etc', 'work', 'home']) mkdirSync(join(directory, name), { recursive: true })
+    for (const name of ['etc', 'home']) chmodSync(join(directory, name), 0o755)
+    await execa('dpkg-deb', ['-x', deb, join(directory, 'package')])
+    const owner = spawn('unshare', ['--mount', 'sh', '-ec', SET_UP], {
+      cwd: directory,
+      stdio: ['pipe', 'pipe', 'inherit'],
+    })
+    const [said] = await Promise.race([once(owner.stdout, 'data'), once(owner, 'exit')])
+    if (String(said) !== 'ready\n') throw new Error('the laptop cannot be set up')
+    return new Laptop(owner, transcript)
+  }
+
+  #asPerson(line: string): readonly [string, ...string[]] {
+    const network = this.pluggedInto === null ? [] : [`--net=/proc/${this.pluggedInto}/ns/net`]
+    const person = ['setpriv', `--reuid=${PERSON}`, `--regid=${PERSON}`, '--init-groups', '--reset-env']
+    const shell = ['bash', '-c', `cd && ${line}`]
+    return ['nsenter', `--mount=/proc/${this.#owner.pid}/ns/mnt`, ...network, '--', ...person, ...shell]
+  }
+
+  /** What the pages say in words. @returns its output @throws if it fails */
+  async shell(script: string, input = ''): Promise<string> {
+    const [program, ...args] = this.#asPerson(script)
+    return (await execa(program, args, { input })).stdout
+  }
+
+  /** Types a line at a terminal, in her home. */
+  begin(line: string): Session {
+    const session = beginSession(this.#asPerson(line), 'terminal')
+    void session.ended.then(() => appendFileSync(this.#transcript, `$ ${line}\n${session.text}\n`))
+    return session
+  }
+
+  /** @returns what the terminal shows @throws if the command fails */
+  async type(line: string): Promise<string> {
+    const session = this.begin(line)
+    const code = await session.ended
+    if (code !== 0) throw new Error(`${line} ended with ${code}:\n${session.text}`)
+    return session.text
+  }
+
+  [Symbol.dispose](): void {
+    this.#owner.stdin?.end()
+  }
+}

@@ -1,0 +1,13 @@
+/** What story.test.ts takes from the pages. It is apart so that `npm test` can tell that they still have it. */
+import { command, shownFile } from '../../lab/manual/pages.ts'
+
+const README = 'README.md'
+
+export const SHOP_FILE = shownFile('docs/new-machines.md', 'token:')
+
+export const STORY = {
+  newToken: command(README, 'muster token new'),
+  build: command(README, 'sudo muster image build shop.yaml'),
+  serve: command(README, 'sudo muster image serve'),
+  upgrade: command(README, 'sudo muster image build shop.yaml &&'),
+}
