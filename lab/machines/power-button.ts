@@ -5,9 +5,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from './host.ts'
 import type { Lab } from './lab.ts'
 import { DISK_PATH } from './lab-machine.ts'
+import { until } from './until.ts'
 
-/** A real system takes longer to stop its services. */
-const STOPPING_MS = 1_000
+const STOPPING_MS = 90_000
 
 export interface PowerButtons {
   /** For the daemons. */
@@ -27,7 +27,10 @@ export function powerButtons(lab: Lab): PowerButtons {
     for (; !isStopped; await sleep(50)) {
       if (!existsSync(order)) continue
       const at = Date.now()
-      await sleep(STOPPING_MS)
+      // As a real system does, this lets the command that gave the order end first.
+      const isCommandOver = async () =>
+        (await host.exec(['pgrep', '--full', ' shutdow[n] --'])).exitCode !== 0
+      await until('the command has ended', isCommandOver, { timeoutMs: STOPPING_MS, everyMs: 500 })
       await lab.powerOff(host)
       rmSync(order)
       off.push({ host, at })

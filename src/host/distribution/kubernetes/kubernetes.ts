@@ -19,6 +19,7 @@ import { FAILURES_SHOWN } from '../timing.ts'
 import { checkClock } from './certificates/expiry.ts'
 import { VoidCertificateWatch } from './certificates/void-watch.ts'
 import type { Distro, StartContext } from './distro.ts'
+import { HangWatch } from './hang-watch.ts'
 import { kubeconfig } from './kubeconfig.ts'
 import { checkCgroups } from './machine/cgroups.ts'
 import { findExistingCluster } from './machine/existing-cluster.ts'
@@ -95,6 +96,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   readonly #tokens = new TokenChoice()
   readonly #outputErrors = new OutputErrors()
   readonly #certificates: VoidCertificateWatch
+  readonly #hang = new HangWatch()
   readonly #shared: SharedFiles
   readonly #checksums = new ChecksumCache()
   /** Revision whose files are all here. */
@@ -302,6 +304,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const isAgent = order.role === 'agent'
     if (order.action === 'run' && (await this.#certificates.mustRestart(order)))
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
+    if (!isAgent && this.#hang.isHung(observed, performance.now()))
+      return 'it hangs: neither its API nor its datastore has answered for minutes'
     if (wanted.program !== null) await this.#follow(order, wanted, wanted.program)
     if (!this.#isRenewed && (isAgent || isHealthy(order, observed))) {
       this.#isRenewed = isAgent || (await this.#distro.renewToken(order))
@@ -360,6 +364,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   close(): void {
+    this.#hang.forget()
     this.#distro.close()
   }
 

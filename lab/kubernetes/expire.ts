@@ -1,0 +1,64 @@
+/**
+ * Lets a year pass for k3s. Go's programs cannot be given another clock, so each certificate is signed again by its
+ * own CA, with dates of the past.
+ */
+import 'reflect-metadata'
+import { createPrivateKey } from 'node:crypto'
+import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import * as x509 from '@peculiar/x509'
+
+const DAY_MS = 24 * 3_600_000
+const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/
+const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' } as const
+
+/** @param authorities where the CAs are: an agent has no keys of them */
+async function expired(pem: string, authorities: string): Promise<string> {
+  const old = new x509.X509Certificate(CERTIFICATE.exec(pem)?.[0] ?? '')
+  const issuer = globSync(join(authorities, '**/*-ca.crt')).find(
+    (path) => new x509.X509Certificate(readFileSync(path, 'utf8')).subject === old.issuer,
+  )
+  if (issuer === undefined || old.subject === old.issuer) return pem
+  const key = createPrivateKey(readFileSync(issuer.replace(/(\.nochain)?\.crt$/, '.key')))
+  const made = await x509.X509CertificateGenerator.create({
+    subject: old.subjectName,
+    issuer: old.issuerName,
+    notBefore: new Date(Date.now() - 400 * DAY_MS),
+    notAfter: new Date(Date.now() - 35 * DAY_MS),
+    publicKey: old.publicKey,
+    extensions: old.extensions,
+    signingAlgorithm: ALGORITHM,
+    signingKey: await crypto.subtle.importKey(
+      'pkcs8',
+      key.export({ type: 'pkcs8', format: 'der' }),
+      ALGORITHM,
+      false,
+      ['sign'],
+    ),
+  })
+  return pem.replace(CERTIFICATE, made.toString('pem'))
+}
+
+/** For the `data` of a Secret. */
+export async function expiredBase64(crt: string, authorities: string): Promise<string> {
+  return Buffer.from(await expired(Buffer.from(crt, 'base64').toString(), authorities)).toString('base64')
+}
+
+/** All of one machine, and the copy of the Secret that its port 6443 shows. @returns their paths */
+export async function expireAll(data: string, authorities: string): Promise<string[]> {
+  const changed: string[] = []
+  for (const path of globSync([join(data, 'server/tls/**/*.crt'), join(data, 'agent/*.crt')])) {
+    const before = readFileSync(path, 'utf8')
+    const after = await expired(before, authorities)
+    if (after === before) continue
+    writeFileSync(path, after)
+    changed.push(path)
+  }
+  const copy = join(data, 'server/tls/dynamic-cert.json')
+  if (existsSync(copy)) {
+    const secret = JSON.parse(readFileSync(copy, 'utf8')) as { data: Record<string, string> }
+    secret.data['tls.crt'] = await expiredBase64(secret.data['tls.crt'] ?? '', authorities)
+    writeFileSync(copy, JSON.stringify(secret))
+  }
+  return changed
+}

@@ -1,0 +1,26 @@
+import { expect, it } from 'vitest'
+import { HangWatch, HUNG_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
+import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
+
+const READY = { ...NOTHING_OBSERVED, apiReady: true, clusterId: 'ca', memberState: 'voter' } as const
+
+/** One observation at each multiple of the patience. */
+function verdicts(...seen: (Parameters<HangWatch['isHung']>[0] | 'ends')[]): boolean[] {
+  const watch = new HangWatch()
+  return seen.flatMap((each, i) => {
+    if (each !== 'ends') return watch.isHung(each, i * HUNG_MS)
+    watch.forget()
+    return []
+  })
+}
+
+it('a program that worked counts as hung once nothing of it has answered for minutes', () => {
+  expect(verdicts(READY, NOTHING_OBSERVED, NOTHING_OBSERVED)).toEqual([false, false, true])
+  expect(verdicts(READY, NOTHING_OBSERVED, READY, NOTHING_OBSERVED)).not.toContain(true)
+})
+
+it('not while its member of the datastore votes, or while it starts', () => {
+  const voting = { ...NOTHING_OBSERVED, memberState: 'voter' } as const
+  expect(verdicts(READY, voting, voting)).not.toContain(true)
+  expect(verdicts(READY, 'ends', NOTHING_OBSERVED, NOTHING_OBSERVED)).not.toContain(true)
+})

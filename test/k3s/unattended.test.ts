@@ -1,0 +1,187 @@
+/** What befalls a cluster that nobody looks after: a year without power, an API that hangs, a disk that stalls. */
+import { X509Certificate } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { afterAll, beforeAll, expect } from 'vitest'
+import { expireAll, expiredBase64 } from '../../lab/kubernetes/expire.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { signal } from '../../lab/machines/lab-machine.ts'
+import { type PowerButtons, powerButtons } from '../../lab/machines/power-button.ts'
+import { mountStallingDisk, pathOn, stallDisk } from '../../lab/machines/stalling-disk.ts'
+import { HUNG_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
+import { type Cluster, historyOf, logged, statusOf, untilSeen, untilView } from '../lab/cluster.ts'
+import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
+import { callApi, PATIENCE_MS } from './machines.ts'
+import { itNeeds, testedK3s } from './tested-program.ts'
+
+const ADDRESS = '10.77.9.9'
+const DATA = '/var/lib/rancher/k3s'
+const MAPS = '/api/v1/namespaces/default/configmaps'
+/** Longer than the shared address' lease, and than the elections of muster and etcd. */
+const STALL_S = 15
+
+let cluster: Cluster
+let buttons: PowerButtons
+let hosts: readonly LabHost[]
+let servers: readonly LabHost[]
+let first: LabHost
+
+const start = () => Promise.all(hosts.map((host) => host.startDaemon({ env: buttons.env })))
+
+beforeAll(async () => {
+  // An agent needs a kubelet.
+  const count = testedK3s.has.includes('node') ? 4 : 3
+  cluster = await createK3sCluster({ name: 'k3s-unattended', hosts: count, more: { address: ADDRESS } })
+  hosts = cluster.lab.hosts
+  buttons = powerButtons(cluster.lab)
+  for (const host of hosts) await mountStallingDisk(host)
+  await start()
+  servers = (await expectOneCluster(cluster, hosts, 3)).map(({ host }) => host)
+  first = servers[0] ?? expect.fail('there are three')
+})
+afterAll(async () => {
+  await buttons.stop()
+  await cluster.lab.destroy()
+})
+
+const authorities = (): string => pathOn(first, `${DATA}/server/tls`)
+
+/** The real k3s keeps the certificate of its port in the datastore, too. */
+async function expireInDatastore(): Promise<void> {
+  if (!testedK3s.has.includes('real')) return
+  const path = '/api/v1/namespaces/kube-system/secrets/k3s-serving'
+  const server = machineOf(cluster, first)
+  const { data } = JSON.parse((await server.call('GET', path)).text)
+  const crt = await expiredBase64(data['tls.crt'], authorities())
+  expect((await server.call('PATCH', path, { data: { 'tls.crt': crt } })).status).toBe(200)
+}
+
+async function expireOnDisks(): Promise<string[]> {
+  const all = await Promise.all(hosts.map((host) => expireAll(pathOn(host, DATA), authorities())))
+  for (const paths of all) expect(paths.length).toBeGreaterThan(0)
+  return all.flat()
+}
+
+/** By the word of all. */
+async function holderNow(not: LabHost | null = null): Promise<LabHost> {
+  const holders = (view: Awaited<ReturnType<typeof untilView>>) => [
+    ...new Set([...view.values()].map(({ cluster }) => cluster.address?.holder)),
+  ]
+  const view = await untilView(servers, 'one holder of the address', (seen) => {
+    const [name, ...others] = holders(seen)
+    return name != null && name !== not?.name && others.length === 0
+  })
+  return servers.find(({ name }) => name === holders(view)[0]) ?? expect.fail('a server holds it')
+}
+
+/** With the kubeconfig that muster prints now. */
+async function clientOn(host: LabHost): Promise<(name: string) => Promise<unknown>> {
+  const { stdout, stderr } = await host.muster(['kubeconfig'])
+  expect(stdout, stderr).toContain(`https://${ADDRESS}:6443`)
+  const kubeconfig = cluster.lab.share('kubeconfig', stdout)
+  return (name) =>
+    untilSeen(hosts, `the shared address takes ${name}`, async () => {
+      const { status } = await callApi(host, 'POST', MAPS, { kubeconfig, body: { metadata: { name } } })
+      return status === 201 || status === 409
+    })
+}
+
+async function expectRenewed(paths: readonly string[]): Promise<void> {
+  const isExpired = (path: string) => Date.parse(new X509Certificate(readFileSync(path)).validTo) < Date.now()
+  await expect.poll(() => paths.filter(isExpired), { timeout: PATIENCE_MS, interval: 1_000 }).toEqual([])
+  await expectOneCluster(cluster, hosts, 3)
+}
+
+const endingsSince = (since: string) =>
+  hosts.flatMap((host) => logged(host, 'datastore.ending')).filter(({ at }) => at > since)
+
+itNeeds(
+  [],
+  'a cluster whose certificates all expired while it was off comes back with its data',
+  async () => {
+    await (await clientOn(first))('before')
+    await expireInDatastore()
+    const { exitCode, stdout } = await first.muster(['shutdown', '--yes'], { timeoutMs: PATIENCE_MS })
+    expect(exitCode, stdout).toBe(0)
+    console.log(stdout)
+    await untilSeen(hosts, 'all are off', () => buttons.off.length === hosts.length)
+    for (const host of hosts) {
+      await cluster.lab.powerOn(host)
+      await mountStallingDisk(host)
+    }
+    const paths = await expireOnDisks()
+    const since = new Date().toISOString()
+    await start()
+    await expectRenewed(paths)
+    console.log(`${paths.length} certificates renewed, all ready after ${Date.now() - Date.parse(since)} ms`)
+    await (await clientOn(first))('after')
+    expect((await machineOf(cluster, first).call('GET', `${MAPS}/before`)).status).toBe(200)
+    expect(endingsSince(since)).toEqual([])
+  },
+)
+
+itNeeds([], 'a server whose API hangs gives the shared address to another', async () => {
+  const holder = await holderNow()
+  const write = await clientOn(servers.find((host) => host !== holder) ?? first)
+  const pids = await machineOf(cluster, holder).pids()
+  expect(pids).not.toEqual([])
+  const began = Date.now()
+  for (const pid of pids) signal(pid, 'SIGSTOP')
+  try {
+    await holderNow(holder)
+    console.log(`hung API: the address moved after ${Date.now() - began} ms`)
+    await write('beside-a-hung-api')
+  } finally {
+    for (const pid of pids) signal(pid, 'SIGCONT')
+  }
+  await expectOneCluster(cluster, hosts, 3)
+})
+
+itNeeds([], 'a k3s that hangs for good, with its datastore, is restarted', async () => {
+  const since = new Date().toISOString()
+  // The double's etcd is a process of its own.
+  const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
+  for (const pid of pids) signal(pid, 'SIGSTOP')
+  await expect
+    .poll(() => endingsSince(since), { timeout: HUNG_MS + PATIENCE_MS, interval: 1_000 })
+    .toMatchObject([{ why: expect.stringContaining('it hangs') }])
+  await expectOneCluster(cluster, hosts, 3)
+})
+
+itNeeds([], 'a leader whose disk stalls is neither restarted, nor given up, nor replaced', async () => {
+  const { cluster: seen, nodes } = await statusOf(first)
+  const name = nodes.find(({ id }) => id === seen.leader)?.name
+  const leader = servers.find((host) => host.name === name) ?? expect.fail('a server leads')
+  const other = servers.find((host) => host !== leader) ?? first
+  const write = await clientOn(other)
+  const before = (await historyOf(other)).at(-1)?.index ?? 0
+  const since = new Date().toISOString()
+  // A change of the plan makes the leader's core wait for its disk, too.
+  const [, changed] = await Promise.all([
+    stallDisk(leader, STALL_S),
+    other.muster(['config', 'set', 'failover_after', '7s', '--yes']),
+    write('during-a-stall'),
+  ])
+  console.log(`stalled disk: ${changed.stdout}${changed.stderr}`)
+  await expectOneCluster(cluster, hosts, 3)
+  await holderNow()
+  expect((await machineOf(cluster, leader).call('GET', `${MAPS}/during-a-stall`)).status).toBe(200)
+  expect(endingsSince(since)).toEqual([])
+  const causes = (await historyOf(other)).flatMap(({ index, cause }) => (index > before ? cause : []))
+  expect(causes.filter((cause) => cause !== 'lead' && cause !== 'config')).toEqual([])
+  // Without a kubelet, the silent daemon is all that the others can go by.
+  if (testedK3s.has.includes('node'))
+    expect(hosts.flatMap((host) => logged(host, 'failover.begun')).filter(({ at }) => at > since)).toEqual([])
+})
+
+itNeeds(
+  [],
+  'certificates that expire under a running k3s, as when a time server sets the clock, are renewed',
+  async () => {
+    await expireInDatastore()
+    const since = new Date().toISOString()
+    await expectRenewed(await expireOnDisks())
+    console.log(`all ready after ${Date.now() - Date.parse(since)} ms`)
+    expect(endingsSince(since)).toHaveLength(hosts.length)
+    await (await clientOn(first))('after-the-jump')
+  },
+)
