@@ -41,13 +41,18 @@ afterAll(async () => {
 })
 
 /** @param kind 0: BIOS; 7: UEFI. @param what to return, in udhcpc's variables */
-async function askAsFirmware(host: LabHost, kind: number, what = '$boot_file from $siaddr'): Promise<string> {
+async function askAsFirmware(
+  host: LabHost,
+  kind: number,
+  what = '$boot_file from $siaddr',
+  ...more: readonly string[]
+): Promise<string> {
   const script = join(directory, 'offered')
   writeFileSync(script, `#!/bin/sh\n[ "$1" != bound ] || echo "${what}"\n`, { mode: 0o755 })
   const number = String(kind).padStart(5, '0')
   const asked = await host.exec([
     ...['busybox', 'udhcpc', '-i', 'eth0', '-n', '-q', '-f', '-t', '30', '-T', '1'],
-    ...['-V', `PXEClient:Arch:${number}:UNDI:002001`, '-x', `0x5d:000${kind}`, '-s', script],
+    ...['-V', `PXEClient:Arch:${number}:UNDI:002001`, '-x', `0x5d:000${kind}`, '-s', script, ...more],
   ])
   return asked.stdout
 }
@@ -96,15 +101,14 @@ it(
   'gives no address again that a machine has from an earlier run',
   async () => {
     const [asking, installed] = [cluster.host(1), cluster.host(2)]
-    const offered = async (): Promise<string> => {
+    const offered = async (host: LabHost, ...more: readonly string[]): Promise<string> => {
       await using serving = serve('--dhcp')
       await serving.until(IS_SERVING)
-      return await askAsFirmware(asking, 0, '$ip')
+      return await askAsFirmware(host, 0, '$ip', ...more)
     }
-    // dnsmasq derives it from the card's address, so this one is next again.
-    const first = await offered()
-    await installed.exec(['ip', 'address', 'add', `${first}/16`, 'dev', 'eth0'])
-    const second = await offered()
+    // That machine answers no ping at this address, and a new client even asks for it.
+    const first = await offered(installed)
+    const second = await offered(asking, '-r', first, '-x', '0x3d:ff0001')
     expect(second).toMatch(/^10\.77\./)
     expect(second).not.toBe(first)
   },
