@@ -1,0 +1,110 @@
+/**
+ * A machine that the last release installed, with that release's Debian 12, GRUB and small slots, takes the system of
+ * `muster image build`, and goes back. Nobody logs in: the person is elsewhere, with this checkout's command.
+ */
+import { once } from 'node:events'
+import { createReadStream, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFailed } from 'vitest'
+import { REGISTRY } from '../../lab/boot/lan.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { membersIn, Rack } from '../../lab/boot/rack.ts'
+import { makeReleasedDisk } from '../../lab/boot/released-disk.ts'
+import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+import { freePort } from '../../lab/machines/free-port.ts'
+import { RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { until } from '../../lab/machines/until.ts'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+import { sha256Of } from '../../src/host/base/files/checksum.ts'
+
+const SLOW_MS = 4 * 3_600_000
+const PAUSE_MS = 20_000
+/** One in each kind of place that machines keep. */
+const FILES = ['/var/lib/longhorn/replica', '/home/notes', '/usr/local/orders']
+/** Every turn of a rollout ends with this check, whichever system runs then. */
+const HAS_ITS_DATA = FILES.map((path) => `grep -qxF "$(cat /proc/sys/kernel/hostname)" ${path}`).join(' && ')
+
+const ending = new AsyncDisposableStack()
+let person: RemoteOperator
+let rack: Rack
+let system: string
+
+beforeAll(async () => {
+  const directory = mkdtempSync('/var/tmp/muster-from-release-')
+  ending.defer(() => rmSync(directory, { recursive: true, force: true }))
+  const at = (name: string): string => join(directory, name)
+  person = new RemoteOperator((await buildMuster()).muster, directory)
+  const cloudConfig = `#cloud-config\nmuster: ${await person.settings(1, { health: [HAS_ITS_DATA] })}\n`
+
+  const released = await release(RELEASE_BEFORE)
+  ending.defer(() => rmSync(released.directory, { recursive: true }))
+  writeFileSync(at('shop.yaml'), cloudConfig, { mode: 0o600 })
+  await makeReleasedDisk(released, at('shop.yaml'), at('installed.img'))
+
+  writeFileSync(at('shop.yaml'), `${cloudConfig}image: {virtual: true}\n`)
+  await person.muster('image', 'build', at('shop.yaml'), '--one-machine', '--output', at('shop.img'))
+  system = at('system.img')
+  await person.muster('image', 'extract', at('shop.img'), system)
+
+  const registryPort = await freePort()
+  const server = createServer((_, response) => {
+    createReadStream(system).pipe(response.writeHead(200, { 'content-length': statSync(system).size }))
+  })
+  await once(ending.use(server).listen(registryPort, '127.0.0.1'), 'listening')
+  const hardware = { firmware: 'UEFI', memoryMiB: 1_024, diskGiB: 16 } as const
+  rack = ending.use(
+    await Rack.of(directory, at('installed.img'), person, { ...hardware, machines: 1, registryPort }),
+  )
+}, SLOW_MS)
+afterAll(() => ending.disposeAsync())
+
+/** Orders a rollout. @returns the status when it is done */
+async function rolledOut(...command: readonly string[]): Promise<StatusDocument> {
+  const nameOf = ({ rollout }: StatusDocument): string =>
+    `${rollout?.number} ${rollout?.target} ${rollout?.isBack}`
+  const before = nameOf(await rack.ready())
+  // A busy machine may not answer in time. An order that it did not take changes nothing.
+  await until('the order', () => person.order(...command).then(() => true), {
+    timeoutMs: SLOW_MS,
+    everyMs: PAUSE_MS,
+  })
+  const { rollout } = await person.until(
+    command.join(' '),
+    (status) => nameOf(status) !== before && ['done', 'halted'].includes(status.rollout?.state ?? ''),
+  )
+  expect(rollout).toMatchObject({ state: 'done', reason: null })
+  return rack.ready()
+}
+
+it(
+  'upgrades to the new system and goes back, with its data and name',
+  async () => {
+    onTestFailed(() => void process.stderr.write(rack.screens))
+    await rack.powerOn()
+    const write = `cat /proc/sys/kernel/hostname | tee ${FILES.join(' ')}`
+    const installed = await rolledOut('act', 'run', '--all', '--accept-downtime', '--', 'sh', '-c', write)
+    expect(installed.nodes[0]?.os).toMatchObject({ version: '12' })
+
+    // That release takes no file from the laptop. The LAN forwards this one port.
+    const source = `http://${REGISTRY}:443/system.img@sha256:${await sha256Of(system)}`
+    const upgraded = await rolledOut(
+      'upgrade',
+      source,
+      '--health-deadline',
+      '2h',
+      '--accept-downtime',
+      '--yes',
+    )
+    expect(upgraded.nodes[0]?.os).toMatchObject({
+      slot: 'active',
+      version: expect.stringMatching(/^20\d\d\./),
+    })
+    expect(membersIn(upgraded)).toEqual(membersIn(installed))
+
+    const back = await rolledOut('rollout', 'rollback', '--accept-downtime')
+    expect(back.nodes[0]?.os).toMatchObject({ version: '12' })
+    expect(membersIn(back)).toEqual(membersIn(installed))
+  },
+  SLOW_MS,
+)
