@@ -98,8 +98,8 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     from: /^(src|sim|lab|scripts)\/|^package\.json$|^vitest\.config\.ts$/,
     packages: ANY,
   },
-  // The manual pages are made from the verbs.
-  scripts: { is: /^scripts\//, from: /^package\.json$|^src\/cli\//, packages: ANY },
+  // The manual pages are made from the verbs, and packages have the files that `image build` puts into a system.
+  scripts: { is: /^scripts\//, from: /^package\.json$|^src\/(cli|tools\/system)\//, packages: ANY },
 }
 
 /**
