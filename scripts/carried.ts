@@ -1,7 +1,7 @@
 /**
  * What the tarball carries for systems that lack it. Kairos' images and Alpine have musl and busybox. They
  * have no loader for Node, no WireGuard tools, an `ip` without JSON, a `tar` without extended attributes, and
- * perhaps no `flock`. So glibc and these programs come from the machine that builds:
+ * perhaps no `flock`, `arping` or `sfdisk`. So glibc and these programs come from the machine that builds:
  *
  *     lib/muster/carried/
  *       choose        read by the launcher: which Node, and whose tools come first
@@ -23,8 +23,8 @@ import { execaSync } from 'execa'
 
 const HOME = 'lib/muster/carried'
 const TOOLS = [
-  ...['ip', 'ss', 'wg', 'wireguard-go', 'tar', 'flock', 'fsfreeze'],
-  ...['mke2fs', 'tune2fs', 'e2fsck', 'debugfs'],
+  ...['ip', 'ss', 'arping', 'wg', 'wireguard-go', 'tar', 'flock', 'fsfreeze'],
+  ...['mke2fs', 'tune2fs', 'e2fsck', 'debugfs', 'resize2fs', 'sfdisk', 'partx'],
 ]
 const MUSL: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
 

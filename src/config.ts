@@ -28,6 +28,7 @@ import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigFault } from './config/config-error.ts'
+export { isKairos } from './config/config-files.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'
 

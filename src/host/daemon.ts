@@ -3,7 +3,7 @@
  *
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ API ─▶ network
  */
-import { type ConfigInputs, readConfig } from '../config.ts'
+import { type ConfigInputs, isKairos, readConfig } from '../config.ts'
 import { createLog, logOptions } from './base/log/log.ts'
 import { openApi } from './daemon/api.ts'
 import { type DaemonOptions, openContext } from './daemon/context.ts'
@@ -21,6 +21,7 @@ import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
 import { startServices } from './daemon/services.ts'
 import { handleSignals } from './daemon/signals.ts'
 import { createMetrics } from './observe/metrics/metrics.ts'
+import { growPersistent } from './os/kairos/grow-persistent.ts'
 
 /** @returns the exit code: 0 after a requested stop. The caller ends the process, whatever still runs. */
 export async function runDaemon(inputs: ConfigInputs, version: string): Promise<number> {
@@ -36,7 +37,10 @@ export async function runDaemon(inputs: ConfigInputs, version: string): Promise<
 }
 
 async function startDaemon(given: DaemonOptions): Promise<Daemon> {
+  // Before anything is stored there, or measures its free space.
+  const ungrown = process.getuid?.() === 0 && isKairos('/') ? await growPersistent(given.log.write) : []
   const base = await openContext(given)
+  base.problems.push(() => ungrown)
   const { opened, keep, log, identity } = base
   try {
     const mesh = startMeshParts(base)

@@ -153,6 +153,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
   'it takes a kernel, a clock, a disk or a device that a test cannot change': [
     'KIND.clock-past',
     'address.not-set',
+    'disk.not-grown',
     'disk.small',
     'k3s.no-vxlan',
     'mesh.failed',

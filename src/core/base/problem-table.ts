@@ -141,6 +141,7 @@ export const PROBLEMS = {
   'datastore.stale-member': 'The datastore counts this machine as a voter, but its data is gone.',
   'datastore.wrong-cluster': 'etcd reports another cluster ID than the cluster’s plan records.',
 
+  'disk.not-grown': 'Kairos’ persistent partition could not be grown to the end of its disk.',
   'disk.small': 'A disk has too little free space for what this machine is to run.',
 
   'distribution.no-server': 'This agent cannot reach any server.',

@@ -1,0 +1,153 @@
+/**
+ * Grows Kairos' persistent partition where Kairos stopped halfway. At the first boot it writes the larger
+ * partition into the table, but the kernel does not reread the table of a disk that is in use. Later boots
+ * find the table large enough, and do nothing (yip: ExpandLastPartition). So /usr/local keeps the 256 MiB of
+ * the disk image, and k3s needs 4 GiB.
+ *
+ *     the table ─ sfdisk ─▶ the kernel ─ partx ─▶ the file system ─ resize2fs
+ *
+ * Each step looks at what is there, so the next start completes what a power cut interrupted. Nothing moves
+ * or shrinks, and an encrypted partition, a logical volume or another file system than ext4 is left alone.
+ */
+import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+import * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { mountOf, parseMountInfo } from '../../base/files/mounts.ts'
+import type { WriteLog } from '../../base/log/log.ts'
+import { runProgram } from '../../base/run-program.ts'
+
+const PERSISTENT = '/usr/local'
+const LABEL = 'COS_PERSISTENT'
+const MIB = 2 ** 20
+/** sysfs counts in these, whatever the disk's own sectors are. */
+const SYSFS_SECTOR_BYTES = 512
+/** Less is no gain: the table ends the disk, and resize2fs leaves out a last block group that is too small. */
+const GAIN_MIN_BYTES = 128 * MIB
+/** Kubernetes does not fit into less, so nobody chose that size. A larger entry in the table may be meant. */
+const CHOSEN_MIN_BYTES = 1_024 * MIB
+/** For terabytes on a slow disk. */
+const TOOL_MS = 15 * 60_000
+
+/** A part of a disk, in bytes. */
+interface Extent {
+  readonly start: number
+  readonly bytes: number
+}
+
+/** As the kernel knows it. */
+interface Partition extends Extent {
+  readonly device: string
+  readonly disk: string
+  readonly number: string
+  readonly sectorBytes: number
+  /** Free space up to the end of the disk; 0 if another partition follows. */
+  readonly bytesBehind: number
+}
+
+/** Never rejects: a machine with a small partition still reports. @param point for tests */
+export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise<readonly HostProblem[]> {
+  try {
+    const partition = partitionAt(point)
+    if (partition === null) return []
+    const { label, bytes } = await fileSystemOn(partition)
+    if (label !== LABEL) return []
+    const wanted = await growPartition(partition, point)
+    if (wanted - bytes < GAIN_MIN_BYTES) return []
+    await run('resize2fs', [partition.device])
+    const [fromMiB, toMiB] = [Math.floor(bytes / MIB), Math.floor(wanted / MIB)]
+    log('info', 'disk.grown', { point, fromMiB, toMiB })
+    return []
+  } catch (error) {
+    const message = `${point} could not be grown to the end of its disk: ${errorText(error)}`
+    log('warn', 'disk.not-grown', { message })
+    const hint =
+      'install what is missing into the image (sfdisk, partx, resize2fs), or look at `dmesg` for errors of that disk; muster tries again when it starts'
+    return [{ code: 'disk.not-grown', severity: 'warning', message, hint }]
+  }
+}
+
+/** @returns its size afterwards, in bytes */
+async function growPartition(partition: Partition, point: string): Promise<number> {
+  if (partition.bytesBehind < GAIN_MIN_BYTES) return partition.bytes
+  const { disk, number } = partition
+  let entry = await lastEntry(partition)
+  if (entry !== null && entry.bytes < CHOSEN_MIN_BYTES) {
+    const inUse = ['--no-reread', '--no-tell-kernel', '--wipe', 'never', '--wipe-partitions', 'never']
+    await run('sfdisk', ['--quiet', ...inUse, '-N', number, disk], ', +\n')
+    entry = await lastEntry(partition)
+  }
+  if (entry === null || entry.bytes <= partition.bytes) return partition.bytes
+  await run('partx', ['--update', '--nr', number, disk])
+  // partx also exits with 0 where it finds the entry invalid, and tells the kernel nothing.
+  if (partitionAt(point)?.bytes !== entry.bytes)
+    throw new Error(`the kernel did not take the new size of ${partition.device}`)
+  return entry.bytes
+}
+
+const tableSchema = z.object({
+  partitiontable: z.object({
+    label: z.string(),
+    partitions: z.array(z.object({ node: z.string(), start: z.number(), size: z.number() })),
+  }),
+})
+
+/** Null unless the table agrees with the kernel on where the partition starts, and has no other behind it. */
+async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promise<Extent | null> {
+  // Some versions first remark on stdout that the disk is larger than its table says.
+  const text = (await run('sfdisk', ['--json', disk])).replace(/^[^{]*/, '')
+  const { label, partitions } = tableSchema.parse(JSON.parse(text)).partitiontable
+  const last = partitions.toSorted((a, b) => a.start - b.start).at(-1)
+  if (label !== 'gpt' || last?.node !== device || last.start * sectorBytes !== start) return null
+  return { start, bytes: last.size * sectorBytes }
+}
+
+/** Null unless a plain partition with ext4 is mounted there for writing. */
+function partitionAt(point: string): Partition | null {
+  const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
+  if (mount?.point !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) return null
+  // By its number: the mount names it by its label, which a second disk may have too.
+  const own = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)
+  const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
+  if (!isPartition(own)) return null
+  const disk = dirname(own)
+  const read = (directory: string, name: string): number =>
+    Number(readFileSync(join(directory, name), 'utf8'))
+  const inBytes = (directory: string, name: string): number => read(directory, name) * SYSFS_SECTOR_BYTES
+  const [start, bytes] = [inBytes(own, 'start'), inBytes(own, 'size')]
+  const all = readdirSync(disk).map((name) => join(disk, name))
+  const isLast = all.filter(isPartition).every((other) => inBytes(other, 'start') <= start)
+  return {
+    device: `/dev/${basename(own)}`,
+    disk: `/dev/${basename(disk)}`,
+    number: String(read(own, 'partition')),
+    sectorBytes: read(disk, 'queue/logical_block_size'),
+    start,
+    bytes,
+    bytesBehind: isLast ? inBytes(disk, 'size') - start - bytes : 0,
+  }
+}
+
+/** `major:minor` (Linux: include/linux/kdev_t.h, new_encode_dev). */
+const deviceNumber = (dev: number): string =>
+  `${(dev >>> 8) & 0xfff}:${(dev & 0xff) | ((dev >>> 12) & 0xfff00)}`
+
+async function fileSystemOn({ device }: Partition): Promise<{ label: string; bytes: number }> {
+  const text = await run('tune2fs', ['-l', device])
+  const field = (name: string): string => new RegExp(`^${name}: +(.*)$`, 'm').exec(text)?.[1] ?? ''
+  return {
+    label: field('Filesystem volume name'),
+    bytes: Number(field('Block count')) * Number(field('Block size')),
+  }
+}
+
+async function run(program: string, args: readonly string[], input?: string): Promise<string> {
+  const { ok, stdout, why, errno } = await runProgram(program, args, {
+    env: { LC_ALL: 'C' },
+    input,
+    timeoutMs: TOOL_MS,
+  })
+  if (ok) return stdout
+  throw new Error(errno === 'ENOENT' ? `there is no ${program}` : why.replaceAll('\n', ' ').slice(-300))
+}

@@ -1,0 +1,117 @@
+/**
+ * On loop devices, with the real kernel, sfdisk and partx. A double stands for resize2fs, because containers
+ * lack the capability to grow a mounted file system; test/boot/real-kairos.test.ts has the real one.
+ */
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { basename, join } from 'node:path'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { growPersistent } from '../../../../src/host/os/kairos/grow-persistent.ts'
+
+const MIB = 2 ** 20
+/** The disk has 8 GiB. The partition starts at 9 MiB, and the table's copy takes the last one. */
+const ALL_MIB = 8 * 1_024 - 10
+
+const run = (program: string, args: readonly string[], input = ''): string =>
+  execFileSync(program, args, { input, encoding: 'utf8', stdio: 'pipe' }).trim()
+
+/** A small disk image that was written to a larger disk, with its second partition mounted. */
+function machine({ table = ',256M', label = 'COS_PERSISTENT', mode = 'rw', sector = 512 } = {}) {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-grow-'))
+  const at = (name: string): string => join(directory, name)
+  run('truncate', ['-s', '3G', at('disk')])
+  const disk = run('losetup', ['--find', '--show', '--partscan', '--sector-size', `${sector}`, at('disk')])
+  const device = `${disk}p2`
+  onTestFinished(() => {
+    vi.unstubAllEnvs()
+    run('sh', ['-c', 'umount "$0"; losetup --detach "$1"', at('local'), disk])
+    rmSync(directory, { recursive: true })
+  })
+  const sfdisk = (input: string, ...args: string[]): string =>
+    run('sfdisk', ['--quiet', '--no-reread', '--no-tell-kernel', ...args, disk], `${input}\n`)
+  sfdisk(`label: gpt\n,8M\n${table}`)
+  run('partx', ['--update', disk])
+  run('mke2fs', ['-q', '-t', 'ext4', '-L', label, device])
+  run('truncate', ['-s', '8G', at('disk')])
+  run('losetup', ['--set-capacity', disk])
+  for (const name of ['local', 'bin']) mkdirSync(at(name))
+  run('mount', ['-o', mode, device, at('local')])
+  const replace = (program: string, script: string): void =>
+    writeFileSync(at(`bin/${program}`), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  replace('resize2fs', `echo "$@" >${at('resized')}`)
+  vi.stubEnv('PATH', `${at('bin')}:${process.env.PATH}`)
+  return {
+    disk,
+    sfdisk,
+    replace,
+    restore: (program: string) => rmSync(at(`bin/${program}`)),
+    grow: () => growPersistent(() => undefined, at('local')),
+    /** In MiB; and whether resize2fs was asked. */
+    sizes: () => ({
+      table: Math.floor(Number(run('partx', ['-g', '-b', '-o', 'SIZE', '--nr', '2', disk])) / MIB),
+      kernel: Math.floor(Number(readFileSync(`/sys/class/block/${basename(device)}/size`, 'utf8')) / 2_048),
+      isResized: existsSync(at('resized')) && readFileSync(at('resized'), 'utf8') === `${device}\n`,
+    }),
+  }
+}
+
+const GROWN = { table: ALL_MIB, kernel: ALL_MIB, isResized: true }
+
+it.each([512, 4_096])(
+  'takes the rest of a disk with sectors of %i bytes, and keeps its ID',
+  async (sector) => {
+    const { grow, sizes, disk } = machine({ sector })
+    const entries = (): string => run('partx', ['-g', '-o', 'START,UUID,TYPE,NAME', disk])
+    const before = entries()
+    expect(await grow()).toEqual([])
+    expect(sizes()).toEqual(GROWN)
+    expect(entries()).toBe(before)
+  },
+)
+
+it('tells the kernel and the file system of a table that Kairos has changed', async () => {
+  const { grow, sizes, sfdisk } = machine({ table: ',2G' })
+  sfdisk(', +', '-N', '2')
+  expect(sizes()).toEqual({ table: ALL_MIB, kernel: 2_048, isResized: false })
+  expect(await grow()).toEqual([])
+  expect(sizes()).toEqual(GROWN)
+})
+
+it('grows the file system in a partition that the kernel knows to be larger', async () => {
+  const { grow, sizes, sfdisk, disk } = machine()
+  sfdisk(', +', '-N', '2')
+  run('partx', ['--update', disk])
+  expect(await grow()).toEqual([])
+  expect(sizes()).toEqual(GROWN)
+})
+
+it.each([
+  ['a size that somebody chose', { table: ',2G' }, 2_048],
+  ['a partition that is not the last', { table: ',256M\nstart=2G,size=8M' }, 256],
+  ['another file system than Kairos’', { label: 'mine' }, 256],
+  ['a file system that is mounted read-only', { mode: 'ro' }, 256],
+])('leaves alone %s', async (_, options, size) => {
+  const { grow, sizes } = machine(options)
+  expect(await grow()).toEqual([])
+  expect(sizes()).toEqual({ table: size, kernel: size, isResized: false })
+})
+
+it('leaves alone a partition behind which the table has one that the kernel does not know yet', async () => {
+  const { grow, sizes, sfdisk } = machine()
+  sfdisk('start=2G,size=8M', '--append')
+  expect(await grow()).toEqual([])
+  expect(sizes()).toEqual({ table: 256, kernel: 256, isResized: false })
+})
+
+it('says which step failed, and goes on from there at the next start', async () => {
+  const { grow, sizes, replace, restore } = machine()
+  replace('partx', 'exit 0')
+  expect(await grow()).toMatchObject([
+    { code: 'disk.not-grown', message: expect.stringContaining('the kernel did not take the new size') },
+  ])
+  restore('partx')
+  expect(sizes()).toEqual({ table: ALL_MIB, kernel: 256, isResized: false })
+  expect(await grow()).toEqual([])
+  expect(sizes()).toEqual(GROWN)
+})
