@@ -22,8 +22,19 @@ interface Machine {
 /** The source of the initrd's script, which reads ORDER. */
 const SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const ORDER = 'oem/factory-reset'
-/** kairos-agent refuses to reset a machine whose cloud-config has no administrator, unless it says so. */
-const KAIROS_NO_USERS = 'oem/95_muster_reset.yaml'
+const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
+/**
+ * kairos-agent refuses to reset a machine whose cloud-config has no administrator, unless it says so. It keeps
+ * GRUB's default entry, which is passive after a rollback; active may boot again once the reset has replaced it.
+ */
+const KAIROS_ORDER_TEXT = `#cloud-config
+install:
+  nousers: true
+stages:
+  after-reset:
+    - if: '[ -e /oem/grubenv ]'
+      commands: [kairos-agent grubedit set saved_entry=cos]
+`
 const KAIROS_ENTRY = 'statereset'
 
 /** @throws NoResetError with what works instead */
@@ -66,10 +77,10 @@ export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetWay {
   return {
     kind: 'kairos',
     async order() {
-      await writeDurably(at(KAIROS_NO_USERS), '#cloud-config\ninstall:\n  nousers: true\n')
+      await writeDurably(at(KAIROS_ORDER), KAIROS_ORDER_TEXT)
       await runOrThrow(shell, 'kairos-agent', ['bootentry', '--select', KAIROS_ENTRY])
     },
-    withdraw: () => removeDurably(at(KAIROS_NO_USERS)),
+    withdraw: () => removeDurably(at(KAIROS_ORDER)),
   }
 }
 
