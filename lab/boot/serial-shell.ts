@@ -1,0 +1,58 @@
+/** Commands as root on an emulated machine with systemd, over its third serial port. */
+import { once } from 'node:events'
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+
+const END = 'shell: exit code'
+const UNIT = `[Unit]
+DefaultDependencies=no
+[Service]
+ExecStart=/bin/sh -c 'exec <>/dev/ttyS2 >&0; stty raw -echo; while read -r line; do sh -c "$$line" </dev/null 2>&1; printf "\\\\n${END} %%s\\\\n" $$?; done'
+`
+
+/** @param root the system's files, before they become an image */
+export function addSerialShell(root: string): void {
+  const units = join(root, 'usr/lib/systemd/system')
+  mkdirSync(join(units, 'sysinit.target.wants'), { recursive: true })
+  writeFileSync(join(units, 'serial-shell.service'), UNIT)
+  symlinkSync('../serial-shell.service', join(units, 'sysinit.target.wants/serial-shell.service'))
+}
+
+export class SerialShell {
+  readonly #socket: string
+
+  /** @param socket a path for QEMU to listen at */
+  constructor(socket: string) {
+    this.#socket = socket
+  }
+
+  /** QEMU's arguments. By default the port would share its interrupt with the console. */
+  get port(): readonly string[] {
+    return [
+      '-chardev',
+      `socket,id=shell,path=${this.#socket},server=on,wait=off`,
+      '-device',
+      'isa-serial,chardev=shell,index=2,irq=5',
+    ]
+  }
+
+  /** @param command one line; the machine must have booted @returns its output @throws if it fails */
+  async run(command: string): Promise<string> {
+    const socket = connect(this.#socket)
+    try {
+      await once(socket, 'connect')
+      socket.write(`${command}\n`)
+      const lines: string[] = []
+      for await (const line of createInterface({ input: socket })) {
+        if (line === `${END} 0`) return lines.join('\n').trim()
+        lines.push(line)
+        if (line.startsWith(END)) break
+      }
+      throw new Error(`${command}: ${lines.join('\n')}`)
+    } finally {
+      socket.destroy()
+    }
+  }
+}
