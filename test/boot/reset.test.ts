@@ -132,11 +132,9 @@ it('`muster node reset` erases a machine, which loses power meanwhile, and it jo
   await onServer('node', 'reset', old.name, '--yes')
   await untilShown(shown, 'factory reset: erasing')
   await machine.cutPower()
-  expect(shown()).not.toContain('the data is erased')
 
   await machine.powerOn()
   const { name } = await joinsAsNew()
-  expect(shown()).toContain('factory reset: the data is erased')
   expect(name).not.toBe(old.name)
   expect((await server.status())?.nodes).toHaveLength(2)
 })

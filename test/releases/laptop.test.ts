@@ -1,0 +1,80 @@
+/** What a person does from a laptop, while one of three servers still runs the previous release. */
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
+import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
+import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
+import { makeSystem } from '../../lab/slots/system-image.ts'
+import { type Cluster, createCluster, PATIENCE_MS, untilReady, untilSeen } from '../lab/cluster.ts'
+
+const IMAGE = `${SHARED_PATH}/v2.img`
+let made: Released
+let cluster: Cluster
+let members: readonly LabHost[]
+let machines: SlotMachines
+
+const type = (...words: string[]): Promise<ExecResult> =>
+  cluster.host(4).muster(words, { env: { MUSTER_CONTEXTS: '/run/contexts.yaml' }, timeoutMs: PATIENCE_MS })
+/** Each context has the address of one member. The first is the old one. */
+const at = (index: number, ...words: string[]): Promise<ExecResult> =>
+  type('--cluster', `node-${index}`, ...words)
+async function done(running: Promise<ExecResult>): Promise<ExecResult> {
+  const result = await running
+  expect(result.exitCode, result.stderr).toBe(0)
+  return result
+}
+
+beforeAll(async () => {
+  made = await release(RELEASE_BEFORE)
+  cluster = await createCluster({
+    name: 'sent',
+    hosts: 4,
+    expect: 3,
+    more: { remote: {}, os: SLOTS_SETTINGS },
+  })
+  const { lab } = cluster
+  members = lab.hosts.slice(0, 3)
+  cluster.host(1).install(bringRelease(lab, made))
+  makeSystem(join(lab.directory, 'shared/v2.img'), { version: 'v2', diesOn: [] }, 9 * 2 ** 20)
+  machines = slotMachines({
+    lab,
+    system: makeSystem(join(lab.directory, 'v1.img'), { version: 'v1', diesOn: [] }),
+  })
+  for (const host of members) await machines.start(host)
+  await untilReady(members)
+  const { stdout: key } = await done(type('operator', 'new', '/run/me.pem'))
+  await done(cluster.host(2).muster(['operator', 'add', key.trim(), '--yes']))
+  for (const { name, address } of members)
+    await untilSeen(members, `${name} knows the key`, async () => {
+      const { exitCode } = await type('context', 'add', name, address, '--key', '/run/me.pem', '--yes')
+      return exitCode === 0
+    })
+}, 6 * PATIENCE_MS)
+afterAll(async () => {
+  await machines?.stop()
+  await cluster?.lab.destroy()
+  rmSync(made.directory, { recursive: true })
+})
+
+it('is told by the old member what to do instead', async () => {
+  expect((await at(1, 'upgrade', IMAGE, '--yes')).stderr).toMatch(/node-1 runs an older muster.*web server/s)
+  expect((await at(1, 'act', 'output')).stderr).toContain('/var/lib/muster/errand')
+  for (const index of [1, 2]) {
+    expect((await at(index, 'node', 'reset', 'node-1', '--yes')).stderr).toMatch(
+      /older muster.*node remove node-1/s,
+    )
+    const { stderr } = await done(at(index, 'config', 'set', 'max_nodes', '9', '--dry-run'))
+    expect(stderr).toContain('it is not known whether the cluster would accept this change')
+  }
+})
+
+it('sends a file once, whichever member answers, and the old one gets it from the others', {
+  timeout: 6 * PATIENCE_MS,
+}, async () => {
+  expect((await done(at(2, 'upgrade', IMAGE, '--dry-run'))).stderr).toContain('sent 9 MiB of 9 MiB')
+  expect((await done(at(3, 'upgrade', IMAGE, '--yes'))).stderr).toContain('the cluster has this file already')
+  for (const host of members)
+    await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
+})
