@@ -167,7 +167,7 @@ itNeeds([], 'a leader whose disk stalls is neither restarted, nor given up, nor 
   expect((await machineOf(cluster, leader).call('GET', `${MAPS}/during-a-stall`)).status).toBe(200)
   expect(endingsSince(since)).toEqual([])
   const causes = (await historyOf(other)).flatMap(({ index, cause }) => (index > before ? cause : []))
-  expect(causes.filter((cause) => cause !== 'lead' && cause !== 'config')).toEqual([])
+  expect(causes.filter((cause) => cause !== 'lead' && cause !== 'configured')).toEqual([])
   // Without a kubelet, the silent daemon is all that the others can go by.
   if (testedK3s.has.includes('node'))
     expect(hosts.flatMap((host) => logged(host, 'failover.begun')).filter(({ at }) => at > since)).toEqual([])
