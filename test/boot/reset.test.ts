@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect, it, onTestFailed, vi } from 'vitest'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { CONFIG_PATH } from '../../lab/machines/lab.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
 import { type Cluster, createCluster, theProgram, untilReady } from '../lab/cluster.ts'
@@ -64,13 +65,15 @@ beforeAll(async () => {
   expect(await server.exec(['sh', '-ec', CABLE])).toMatchObject({ exitCode: 0 })
   await server.startDaemon()
   await untilReady([server])
+  // With `--expect 1` a slow machine would found a cluster of its own.
+  const { stdout: pinned } = await server.muster(['token', 'pin', '--config', CONFIG_PATH])
   const card = [
     '-netdev',
     'tap,id=lan,ifname=cable,script=no,downscript=no',
     '-device',
     `virtio-net-pci,netdev=lan,mac=${MAC}`,
   ]
-  machine = await QemuMachine.on(directory, await diskWith(cluster.token), {
+  machine = await QemuMachine.on(directory, await diskWith(pinned.trim()), {
     memoryMiB: 1_024,
     diskGiB: 12,
     devices: card,
