@@ -35,7 +35,8 @@ interface Node
 
 export function startNodeBackups(config: Configured, { status, settings, era, ...node }: Node): Backups {
   const seen = (): BackupCluster | null => {
-    const cluster = clusterSeen(status())
+    // A slow machine looks for due backups before its core has begun.
+    const cluster = settings() === null ? null : clusterSeen(status())
     return (
       cluster && {
         ...cluster,
