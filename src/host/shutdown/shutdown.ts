@@ -106,10 +106,16 @@ export class Shutdown {
   #take(order: ShutdownOrder): void {
     const { status, uptime } = this.#machine
     const alive = status().nodes.flatMap(({ id, role, alive }) => (alive && role !== 'pending' ? id : []))
+    // A machine that stood still may hear a server before its own loop wakes up.
+    this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)
     if (record !== null) this.#change(record)
     // The answer then tells of the next stage already.
     if (record?.phase === 'going') this.#goingDown().step()
+  }
+
+  #age(): void {
+    if (this.#record !== null) this.#change(recordAt(this.#record, this.#machine.uptime()))
   }
 
   async *#follow(going: GoingDown): AsyncGenerator<ShutdownProgress> {
@@ -169,7 +175,7 @@ export class Shutdown {
 
   async #pass(woken: AbortSignal): Promise<number> {
     const { status, uptime } = this.#machine
-    if (this.#record !== null) this.#change(recordAt(this.#record, uptime()))
+    this.#age()
     const record = this.#record
     if (record?.phase === 'going') {
       this.#goingDown().step()
