@@ -64,6 +64,10 @@ rack-2  agent   skipped  has no A/B slots that muster knows
 `)
   })
 
+  it('names an image without a version by its digest', () => {
+    expect(shown(withRollout({ target: 'image cd55' }))).toContain('rollout 3 to the image cd55: running')
+  })
+
   it('says why it is halted, and what a person can do', () => {
     const problem = { code: 'os.halted', severity: 'error', since: '2026-01-02T03:04:05Z' } as const
     const problems = [{ ...problem, message: 'it is halted', hint: 'fix that node' }]

@@ -42,6 +42,22 @@ describe('muster status', () => {
     expect(await shown('0.1.0')).toMatch(/^rack-1 .* 0\.1\.0 .*\nrack-2 .* 0\.2\.0\+1a2b3c4d /m)
   })
 
+  it('shows each machine’s system only where they differ', async () => {
+    await lab().start()
+    const shown = async (first: string): Promise<string> => {
+      const nodes = readyStatus().nodes.map((each, i) => ({
+        ...each,
+        os: { ...each.os, version: i === 0 ? first : '2026.12.26-0741' },
+      }))
+      lab().daemon.current = { ...readyStatus(), nodes }
+      return (await run(status())).stdout
+    }
+    expect(await shown('2026.12.26-0741')).not.toContain('2026.12')
+    expect(await shown('2026.11.02-1200')).toMatch(
+      /^rack-1 .* 2026\.11\.02-1200 .*\nrack-2 .* 2026\.12\.26-0741/m,
+    )
+  })
+
   it('is fine, however the cluster is', async () => {
     await lab().start()
     lab().daemon.current = { ...formingStatus(), self: { ...formingStatus().self, stage: 'blocked' } }

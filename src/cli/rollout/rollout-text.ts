@@ -37,7 +37,9 @@ const HELD_UP: ReadonlySet<string> = new Set([
 
 function whatText({ kind, number, target, command, isBack }: StatusRollout): string {
   if (command !== undefined) return `on every machine, ${command}`
-  return `rollout ${number} to ${kind === 'os' && !isBack ? 'the image ' : ''}${target ?? 'settings'}`
+  // An image without a version is called `image DIGEST`.
+  const what = kind === 'os' && !isBack ? `the image ${target?.replace(/^image /, '')}` : target
+  return `rollout ${number} to ${target === null ? 'settings' : what}`
 }
 
 function stateWords(state: StatusRollout['state'], terminal: Terminal): string {

@@ -132,8 +132,14 @@ function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string 
 function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string[] {
   const names = status.nodes.map((node) => node.name)
   const isAmbiguous = new Set(names).size < names.length
-  const isMixed = new Set(status.nodes.flatMap((node) => node.version ?? [])).size > 1
-  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', '']
+  /** A column that shows only where the machines differ. */
+  const whereMixed = (read: (node: StatusNode) => string | null | undefined) => {
+    const isMixed = new Set(status.nodes.flatMap((node) => read(node) ?? [])).size > 1
+    return (node: StatusNode): string => (isMixed ? (read(node) ?? '') : '')
+  }
+  const muster = whereMixed(({ version }) => version)
+  const system = whereMixed(({ os }) => os?.version)
+  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', 'system', '']
   const rows = status.nodes.map((node) => [
     node.name,
     isAmbiguous ? shortId(node.id) : '',
@@ -142,7 +148,8 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boo
     stageText(node),
     seenWords(node, terminal),
     pathText(node),
-    isMixed ? (node.version ?? '') : '',
+    muster(node),
+    system(node),
     nodeMarks(status, node, isElsewhere),
   ])
   const [first = '', ...rest] = table(header, rows)

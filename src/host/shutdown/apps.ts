@@ -5,8 +5,8 @@
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
-import { mustLeave, type Pod } from '../distribution/kubernetes/nodes/pods.ts'
-import { listObjects } from '../distribution/kubernetes/objects.ts'
+import { mustLeave } from '../distribution/kubernetes/nodes/pods.ts'
+import { listObjects, pathOf } from '../distribution/kubernetes/objects.ts'
 
 /** `on` or `absent`: what the machine was at the shutdown. */
 export const SHUT_DOWN = 'muster.dev/shutdown'
@@ -66,12 +66,11 @@ export async function stopApps(
   // A pod that tolerates the cordon comes back at once, and is left alone then.
   if (asked.size === 0) for (const { uid } of pods) asked.add(uid)
   const left = pods.filter(({ uid }) => asked.has(uid))
-  await Promise.all(left.filter(({ isLeaving }) => !isLeaving).map((pod) => api.delete(podPath(pod))))
+  await Promise.all(
+    left.filter(({ isLeaving }) => !isLeaving).map((pod) => api.delete(pathOf('/api/v1', 'pods', pod))),
+  )
   return left.length
 }
-
-const podPath = ({ namespace, name }: Pod): string =>
-  `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(name)}`
 
 export const markedNodes = async (api: KubernetesApi): Promise<KubernetesNode[]> =>
   (await api.nodes()).filter(({ annotations }) => SHUT_DOWN in annotations)

@@ -1,6 +1,6 @@
 /** This machine's part in `muster shutdown`: it keeps the record (core/shutdown/order.ts), and acts on its phase. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { isDeepStrictEqual } from 'node:util'
+import { aborted, isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type CommandAnswer, no } from '../../core/plan/commands.ts'
@@ -183,7 +183,7 @@ export class Shutdown {
     }
     if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
     // An API that hangs must not delay a new order.
-    await unlessAborted(this.#back.startAppsIfDue(woken), woken)
+    await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
     if (record?.phase !== 'returning') return this.#restMs()
     this.#seen = status()
     const isOver =
@@ -198,9 +198,3 @@ export class Shutdown {
     return hold === 'returning' || this.#back.areAppsStopped ? RETURNING_LOOK_MS : IDLE_LOOK_MS
   }
 }
-
-const unlessAborted = (work: Promise<void>, signal: AbortSignal): Promise<void> =>
-  new Promise((resolve, reject) => {
-    signal.addEventListener('abort', () => resolve(), { once: true })
-    work.then(resolve, reject)
-  })

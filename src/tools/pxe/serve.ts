@@ -2,6 +2,7 @@
 import { chmodSync, renameSync, writeFileSync } from 'node:fs'
 import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { aborted } from 'node:util'
 import type { Token } from '../../core/base/token.ts'
 import { workBeside } from '../disk-images/output.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
@@ -115,7 +116,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   ending.defer(() => clearInterval(timer))
   if (token !== null) ending.defer(await followCluster(token, machines, options))
   options.onReady(card)
-  await Promise.race([dnsmasq.ended, aborted(signal)])
+  await Promise.race([dnsmasq.ended, aborted(signal, dnsmasq)])
 }
 
 /** GRUB reads this file at any time, so it is replaced as a whole. */
@@ -152,12 +153,6 @@ async function followCluster(
     },
   })
 }
-
-const aborted = (signal: AbortSignal): Promise<void> =>
-  new Promise((resolve) => {
-    if (signal.aborted) resolve()
-    else signal.addEventListener('abort', () => resolve(), { once: true })
-  })
 
 function refuseWithoutRoot(): void {
   if (process.getuid?.() === 0) return

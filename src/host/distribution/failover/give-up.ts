@@ -73,7 +73,7 @@ async function emptyNode(api: Requests, node: KubernetesNode, isAgain: boolean):
   // The pods come first: from a pod that is ready, the controller would put its endpoint back.
   await all(
     ready.map((pod) =>
-      patchObject(api, `${pathOf('/api/v1', 'pods', pod)}/status`, pod, {
+      patchObject(api, `${pathOf('/api/v1', 'pods', pod.metadata)}/status`, pod, {
         status: { conditions: withReady(pod.status.conditions, { status: 'False' }) },
       }),
     ),
@@ -83,7 +83,9 @@ async function emptyNode(api: Requests, node: KubernetesNode, isAgain: boolean):
     ...(isAgain && ready.length === 0 ? [] : [leaveServices(api, name)]),
     all(
       moving.map((pod) =>
-        api.request('DELETE', pathOf('/api/v1', 'pods', pod), { preconditions: { uid: pod.metadata.uid } }),
+        api.request('DELETE', pathOf('/api/v1', 'pods', pod.metadata), {
+          preconditions: { uid: pod.metadata.uid },
+        }),
       ),
     ),
   ])
@@ -135,7 +137,7 @@ async function leaveServices(api: Requests, node: string): Promise<void> {
       const endpoints = before.map((one) =>
         isDue(one) ? { ...one, conditions: { ...one.conditions, ready: false, serving: false } } : one,
       )
-      await patchObject(api, pathOf(SLICES, 'endpointslices', slice), slice, { endpoints })
+      await patchObject(api, pathOf(SLICES, 'endpointslices', slice.metadata), slice, { endpoints })
     }),
   )
 }

@@ -44,5 +44,8 @@ export async function patchObject(
 }
 
 /** @param group such as `/api/v1` */
-export const pathOf = (group: string, plural: string, { metadata }: KubernetesObject): string =>
-  `${group}/namespaces/${encodeURIComponent(metadata.namespace)}/${plural}/${encodeURIComponent(metadata.name)}`
+export const pathOf = (
+  group: string,
+  plural: string,
+  { namespace, name }: Pick<KubernetesObject['metadata'], 'namespace' | 'name'>,
+): string => `${group}/namespaces/${encodeURIComponent(namespace)}/${plural}/${encodeURIComponent(name)}`
