@@ -75,7 +75,8 @@ describe('a machine whose cards the cloud-config names', () => {
     await site.ssh(
       "sed -i 's/^  distribution:/  distrbution:/' /oem/90_custom.yaml; ! systemctl restart muster",
     )
-    const screen = await shows('muster is not running: /oem/90_custom.yaml:4')
+    const screen = await shows('muster.distrbution: unknown key')
+    expect(screen).toMatch(/^muster is not running: \/oem\/90_custom.yaml:\d+: /m)
     expect(screen).toContain('hint: did you mean muster.distribution?')
   })
 
