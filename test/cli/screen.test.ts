@@ -1,7 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import type { Link } from '../../src/cli/network-cards.ts'
-import { complaintIn } from '../../src/cli/screen/screen.ts'
+import { complaintIn, lastRunIn } from '../../src/cli/screen/screen.ts'
 import { type ScreenFacts, screenText } from '../../src/cli/screen/screen-text.ts'
 import type { StatusProblem } from '../../src/core/status/status.ts'
 import { TOKEN } from '../config/config-files.ts'
@@ -90,5 +90,18 @@ describe('the machine’s screen', () => {
     expect(shown({ muster: { kind: 'away', why: why ?? { message: '', hint: '' } } })).toContain(
       'muster is not running: /nowhere/muster.yaml: does not exist\n  hint: correct the name',
     )
+  })
+
+  it('names the second mistake once a person has mended the first', () => {
+    const journal = [
+      ['a', 'muster: shop.yaml:4: muster.distrbution: unknown key'],
+      ['a', '  hint: did you mean muster.distribution?'],
+      ['b', 'muster: shop.yaml:5: muster.tokn: unknown key'],
+      ['b', '  hint: did you mean muster.token?'],
+    ].map(([_STREAM_ID, MESSAGE]) => `${JSON.stringify({ MESSAGE, _STREAM_ID })}\n`)
+    expect(complaintIn(lastRunIn(journal.join('')))).toEqual({
+      message: 'shop.yaml:5: muster.tokn: unknown key',
+      hint: 'did you mean muster.token?',
+    })
   })
 })

@@ -70,9 +70,24 @@ async function whyAway(): Promise<ScreenFacts['muster']> {
       why: { message: 'it was stopped', hint: 'run `systemctl start muster`, or reboot' },
     }
   }
-  const log = ['--boot', '--identifier=muster', '--output=cat', '--lines=50']
-  const why = complaintIn((await runProgram('journalctl', log, PROGRAM)).stdout)
+  const log = [
+    '--boot',
+    '--identifier=muster',
+    '--output=json',
+    '--output-fields=MESSAGE,_STREAM_ID',
+    '--lines=50',
+  ]
+  const why = complaintIn(lastRunIn((await runProgram('journalctl', log, PROGRAM)).stdout))
   return { kind: 'away', why: why ?? { message: 'it failed', hint: '`journalctl -u muster` says why' } }
+}
+
+const entrySchema = z.object({ MESSAGE: z.string().catch(''), _STREAM_ID: z.string() })
+
+/** Runs that fail at once say nothing but their errors. Taken as one, they would show a mistake that is mended. */
+export function lastRunIn(journal: string): string {
+  const entries = journal.split('\n').flatMap((line) => entrySchema.safeParse(jsonOrNull(line)).data ?? [])
+  const last = entries.at(-1)?._STREAM_ID
+  return entries.flatMap(({ MESSAGE, _STREAM_ID }) => (_STREAM_ID === last ? MESSAGE : [])).join('\n')
 }
 
 /** The first of the errors with which a verb of muster ended last. */
