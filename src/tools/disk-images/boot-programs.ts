@@ -5,8 +5,8 @@
 import { existsSync } from 'node:fs'
 import { mkdtemp, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { debugfs, findInode } from '../../host/os/images/debugfs.ts'
-import { headOf, kernelArchitecture } from '../../host/os/images/inspect-image.ts'
+import { debugfs, findInode, headOf } from '../../host/os/images/debugfs.ts'
+import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 import { DiskError } from './errors.ts'
 import { GRUB_MODULES, needTools } from './tools.ts'
 

@@ -1,8 +1,8 @@
 /** Tells by its kernel which machines a system is for, before it is made into anything. */
 import { open, readlink } from 'node:fs/promises'
 import { join, posix } from 'node:path'
-import { findInode } from '../../host/os/images/debugfs.ts'
-import { headOf, kernelArchitecture } from '../../host/os/images/inspect-image.ts'
+import { findInode, headOf } from '../../host/os/images/debugfs.ts'
+import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 
 const KERNEL = '/boot/vmlinuz'
 const HEAD_BYTES = 4_096

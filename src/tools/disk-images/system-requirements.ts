@@ -1,7 +1,7 @@
 /** Checks that machines can boot an operating system from a new disk, and run muster. */
 
-import { findInode, hasName, namesIn } from '../../host/os/images/debugfs.ts'
-import { headOf, programArchitecture } from '../../host/os/images/inspect-image.ts'
+import { findInode, hasName, headOf, namesIn } from '../../host/os/images/debugfs.ts'
+import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import {
   type CloudConfig,
   DIRECTORIES,

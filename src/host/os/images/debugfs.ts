@@ -1,9 +1,11 @@
 /** Reads and changes an ext image without mounting it, so no symlink in it leads outside. */
 import { posix } from 'node:path'
+import { execa } from 'execa'
 import { runProgram } from '../../base/run-program.ts'
 import { SlotError } from '../slot-engine.ts'
 
 const LINKS_MAX = 16
+const HEAD_BYTES = 4_096
 
 export interface Inode {
   readonly path: string
@@ -39,6 +41,26 @@ export async function namesIn(image: string, directory: string): Promise<readonl
   return lines.flatMap((line) => line.split('/')[5] ?? [])
 }
 
+/**
+ * The first bytes of a file. Nothing is written on the way: the image may be on a read-only stick.
+ * @param file as `findInode` found it
+ */
+export async function headOf(image: string, file: string, bytes = HEAD_BYTES): Promise<Uint8Array> {
+  const { stdout, failed, isMaxBuffer, shortMessage } = await execa(
+    'debugfs',
+    ['-R', `cat "${file}"`, image],
+    {
+      stdin: 'ignore',
+      stderr: 'ignore',
+      encoding: 'buffer',
+      maxBuffer: bytes,
+      reject: false,
+    },
+  )
+  if (failed && !isMaxBuffer) throw cannotOpen(image, shortMessage ?? '')
+  return stdout
+}
+
 /** Exits with 0 even after failures. */
 export const debugfs = (image: string, request: string): Promise<string> =>
   run(image, ['-R', request, image], '')
@@ -51,9 +73,12 @@ export async function changeImage(image: string, requests: readonly string[]): P
 async function run(image: string, args: readonly string[], input: string): Promise<string> {
   const result = await runProgram('debugfs', args, { input, env: { LC_ALL: 'C' } })
   if (result.ok) return result.stdout
-  throw new SlotError(
+  throw cannotOpen(image, result.why)
+}
+
+const cannotOpen = (image: string, why: string): SlotError =>
+  new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `debugfs cannot open ${image}: ${result.why.slice(0, 200)}`,
+    `debugfs cannot open ${image}: ${why.slice(0, 200)}`,
     'e2fsprogs must be installed; the slots are unchanged',
   )
-}

@@ -1,10 +1,8 @@
 /** Checks an image before it goes into a slot, without mounting it. */
-import { mkdtemp, open, rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
 import { constants, gunzipSync } from 'node:zlib'
 import { readSuperblock } from '../engines/kairos/superblock.ts'
 import { SlotError } from '../slot-engine.ts'
-import { debugfs, findInode } from './debugfs.ts'
+import { debugfs, findInode, headOf } from './debugfs.ts'
 import { missingMountPoint } from './mount-points.ts'
 
 const KERNEL = '/boot/vmlinuz'
@@ -122,24 +120,4 @@ async function versionOf(path: string): Promise<string | null> {
 async function resolve(image: string, path: string): Promise<string | null> {
   const found = await findInode(image, path)
   return found?.type === 'regular' && found.size > 0 ? found.path : null
-}
-
-const HEAD_BYTES = 4_096
-
-/** @param file with symlinks resolved */
-export async function headOf(path: string, file: string, bytes: number = HEAD_BYTES): Promise<Uint8Array> {
-  const directory = await mkdtemp(join(dirname(path), 'kernel-'))
-  try {
-    const to = join(directory, 'kernel')
-    await debugfs(path, `dump "${file}" ${to}`)
-    const dumped = await open(to, 'r')
-    try {
-      const { buffer, bytesRead } = await dumped.read(Buffer.alloc(bytes), 0, bytes, 0)
-      return buffer.subarray(0, bytesRead)
-    } finally {
-      await dumped.close()
-    }
-  } finally {
-    await rm(directory, { recursive: true, force: true })
-  }
 }

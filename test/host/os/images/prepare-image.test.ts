@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
 import { Secret } from '../../../../src/core/base/secret.ts'
@@ -191,6 +191,19 @@ describe('an image is made', () => {
     }
     expect(readdirSync(root)).toEqual(names)
     expect(readdirSync(outside)).toEqual([])
+  })
+
+  it('of a file on a read-only stick', async () => {
+    const { path, digest } = await prepareImage(wanted(`dir:${tree}`), options())
+    const stick = join(work, 'USB DISK')
+    mkdirSync(stick)
+    execFileSync('mount', ['--bind', '-o', 'ro', dirname(path), stick])
+    try {
+      const file = `file:${join(stick, basename(path))}`
+      expect(await prepareImage(wanted(file), options())).toMatchObject({ digest })
+    } finally {
+      execFileSync('umount', [stick])
+    }
   })
 
   it('of a file as it is, and of one from the network by its digest', async () => {
