@@ -4,8 +4,8 @@
  *
  *     { "stages": { "member-added": { "do": "crash" }, "listening": { "do": "wait", "ms": 5000 } }, "api": { "slowMs": 200 } }
  *
- * `crash` is SIGKILL, `exit` a fatal error with `words`, `hang` never continues, `wait` continues late.
- * `times` limits how often, over all starts, counted in `double.done` beside the file.
+ * `crash` is SIGKILL, `exit` a fatal error with `words`, `hang` never continues, `retry` neither, and logs
+ * `words` as an error again and again, `wait` continues late. `times` limits how often, over all starts, counted in `double.done` beside the file.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,7 +14,7 @@ import * as z from 'zod'
 import { Fatal, log } from './log.ts'
 
 const Fault = z.object({
-  do: z.enum(['crash', 'exit', 'hang', 'wait']),
+  do: z.enum(['crash', 'exit', 'hang', 'retry', 'wait']),
   ms: z.number().nonnegative().default(0),
   words: z.string().default('told to fail'),
   times: z.number().int().positive().nullable().default(null),
@@ -60,6 +60,9 @@ export class StartStages<Stage extends string = string> {
       case 'hang':
         // The timer keeps the process alive.
         await new Promise(() => setInterval(() => undefined, 60_000))
+        return
+      case 'retry':
+        await new Promise(() => setInterval(() => log('error', fault.words), 2_000))
         return
       case 'wait':
         await sleep(fault.ms)

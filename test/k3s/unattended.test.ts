@@ -18,6 +18,7 @@ const DATA = '/var/lib/rancher/k3s'
 const MAPS = '/api/v1/namespaces/default/configmaps'
 /** Longer than the shared address' lease, and than the elections of muster and etcd. */
 const STALL_S = 15
+const KEEPS_EXPIRED = 'it has renewed its certificate, but goes on showing the expired one'
 
 let cluster: Cluster
 let buttons: PowerButtons
@@ -115,7 +116,27 @@ itNeeds(
     console.log(`${paths.length} certificates renewed, all ready after ${Date.now() - Date.parse(since)} ms`)
     await (await clientOn(first))('after')
     expect((await machineOf(cluster, first).call('GET', `${MAPS}/before`)).status).toBe(200)
-    expect(endingsSince(since)).toEqual([])
+    expect(endingsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED)).toEqual([])
+  },
+)
+
+// The real k3s 1.36.3 did this in one of six starts with expired certificates.
+itNeeds(
+  ['double'],
+  'a k3s that goes on showing its expired certificate, and refuses itself, is restarted',
+  async () => {
+    const since = new Date().toISOString()
+    const words =
+      'Failed to validate connection to cluster at https://127.0.0.1:6443: CA cert validation failed: x509: certificate has expired or is not yet valid: current time 2026-12-26T11:38:40Z is after 2026-11-21T11:38:14Z'
+    await machineOf(cluster, first).injectFailures({
+      stages: { listening: { do: 'retry', words, times: 1 } },
+    })
+    await cluster.lab.powerOff(first)
+    await cluster.lab.powerOn(first)
+    await mountStallingDisk(first)
+    await first.startDaemon({ env: buttons.env })
+    await expectOneCluster(cluster, hosts, 3)
+    expect(endingsSince(since)).toMatchObject([{ why: KEEPS_EXPIRED }])
   },
 )
 
@@ -181,7 +202,7 @@ itNeeds(
     const since = new Date().toISOString()
     await expectRenewed(await expireOnDisks())
     console.log(`all ready after ${Date.now() - Date.parse(since)} ms`)
-    expect(endingsSince(since)).toHaveLength(hosts.length)
+    expect(endingsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED)).toHaveLength(hosts.length)
     await (await clientOn(first))('after-the-jump')
   },
 )

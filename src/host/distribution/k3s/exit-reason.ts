@@ -9,7 +9,13 @@ import {
 /** The more telling first. */
 const CAUSES: CausePatterns = [
   [/flag provided but not defined: -+\S+|unknown (?:shorthand )?flag: /, 'unknown-flag'],
-  [/token CA hash does not match|CA cert validation failed/, 'ca-mismatch'],
+  // A start renews the certificate of this port. But a client that connects in that moment makes k3s keep the expired
+  // one in memory (dynamiclistener: loadCert). Then k3s refuses itself for ever, and never starts etcd.
+  [
+    /cluster at https:\/\/(?:127\.0\.0\.1|\[::1\]):6443: .*certificate has expired.* is after /,
+    'expired-port',
+  ],
+  [/token CA hash does not match|CA cert validation failed(?!.*is not yet valid)/, 'ca-mismatch'],
   [/encrypted with different token|bootstrap data already found and/, 'token-mismatch'],
   // Newer releases repeat the server's answer. A server also logs it for others that it refuses.
   [/\b401 Unauthorized\b|(?<!response to \S+): not authorized\b/, 'token-refused'],

@@ -326,6 +326,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
     if (reason?.cause === 'no-etcd' && !this.readData().hasLog)
       return 'its etcd could not start, and it kept running without one'
+    // No turn is needed (rule 6), because its member of the datastore does not run.
+    if (reason?.cause === 'expired-port' && observed.memberState === 'unknown')
+      return 'it has renewed its certificate, but goes on showing the expired one'
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
     const { loop } = this.#reconciler
     // Only a warning: the program may still get in, and an error would end this machine's turn.

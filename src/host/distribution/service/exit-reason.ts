@@ -14,6 +14,7 @@ export type ExitCause =
   | 'node-password'
   | 'duplicate-name'
   | 'clock'
+  | 'expired-port'
   | 'port-taken'
   | 'interface-missing'
   | 'former-address'

@@ -164,6 +164,8 @@ describe('a program’s first bytes', () => {
 describe('what k3s says at its end', () => {
   const fatal = (message: string): string =>
     `time="2026-01-02T03:04:05Z" level=info msg="Starting k3s v1.33.10+k3s1"\ntime="2026-01-02T03:04:05Z" level=fatal msg=${JSON.stringify(message)}\n`
+  const refusal = (port: number, when: string): string =>
+    `Failed to validate connection to cluster at https://127.0.0.1:${port}: CA cert validation failed: Get "https://127.0.0.1:${port}/cacerts": tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 2026-12-26T11:38:40Z is ${when} 2026-11-21T11:38:14Z`
 
   it.each([
     [
@@ -182,6 +184,10 @@ describe('what k3s says at its end', () => {
     ['Failed to reconcile with temporary etcd: wal: max entry size limit exceeded, recBytes: 865', 'damaged'],
     ['open /var/lib/rancher/k3s/server/db: read-only file system', 'unwritable'],
     ['x509: certificate has expired or is not yet valid: current time', 'clock'],
+    [refusal(6443, 'after'), 'expired-port'],
+    [refusal(6443, 'before'), 'clock'],
+    // An agent's way to the servers.
+    [refusal(6444, 'after'), 'clock'],
     ['failed to find memory cgroup (v2)', 'no-cgroups'],
     ['kubelet is configured to not run on a host using cgroup v1', 'no-cgroups'],
     ['failed to get CA certs: Get "https://10.86.0.1:6443/cacerts": connection refused', 'unreachable'],

@@ -52,6 +52,7 @@ export function kubernetesExitProblem(
     case 'duplicate-name':
       return duplicateName(kind, name)
     case 'clock':
+    case 'expired-port':
       return clockSkew(kind, text)
     case 'port-taken':
       return portTaken(kind, 'this machine', Number(/:(\d+): bind/.exec(text)?.[1] ?? API_PORT)).problem

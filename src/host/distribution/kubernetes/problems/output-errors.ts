@@ -12,6 +12,7 @@ const TELLING: ReadonlySet<ExitCause> = new Set([
   'ca-mismatch',
   'duplicate-name',
   'clock',
+  'expired-port',
   'no-space',
   'damaged',
   'unwritable',
