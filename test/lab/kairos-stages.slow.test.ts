@@ -38,6 +38,7 @@ async function stages() {
   script(
     join(bin, 'kairos-agent'),
     `echo "$*" >>${directory}/called`,
+    `case $3 in *'"'*) ;; *-*) echo 'failed parsing, error: function not defined' >&2; exit 1 ;; esac`,
     '[ "$1" != config ] || printf -- "- /srv/data/tills\\n- /opt\\n"',
   )
   const env = { ...process.env, PATH: `${bin}:${process.env.PATH}` }
@@ -52,7 +53,7 @@ it('run in their order, one in the new root, which has the directories that bind
   await after()
   expect(readFileSync(join(directory, 'called'), 'utf8').split('\n')).toEqual([
     'run-stage before-upgrade',
-    'config get upgrade.extra-dirs-rootfs',
+    'config get upgrade."extra-dirs-rootfs"',
     'run-stage after-upgrade',
     '',
   ])

@@ -31,7 +31,7 @@ function halted({ state, now }: StateAt, plan: Plan, { kind, reason }: Rollout, 
   return {
     code: kind === 'settings' ? 'rollout.halted' : kind === 'image' ? 'os.halted' : 'errand.halted',
     severity: 'error',
-    message: `the rollout of ${contentText(plan, kind)} is halted, and ${left} nodes were not changed: ${reason ?? ''}`,
+    message: `the rollout of ${contentText(plan, kind)} is halted, and ${left} ${left === 1 ? 'node was' : 'nodes were'} not changed: ${reason ?? ''}`,
     hint: `${mend} ${wayOn(plan, kind)}, or ${wayOut(plan, kind)}`,
   }
 }

@@ -66,7 +66,8 @@ async function hasAgent(image: string): Promise<boolean> {
 }
 
 async function extraDirectories(shell: Shell): Promise<readonly string[]> {
-  const text = await runOrThrow(shell, AGENT, ['config', 'get', 'upgrade.extra-dirs-rootfs'])
+  // The query is jq's, where a bare hyphen subtracts.
+  const text = await runOrThrow(shell, AGENT, ['config', 'get', 'upgrade."extra-dirs-rootfs"'])
   return directoriesSchema.parse(parse(text)) ?? []
 }
 
