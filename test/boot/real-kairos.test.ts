@@ -15,6 +15,7 @@ import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/host/os/factory-reset/ways.ts'
 import { leaveOut } from '../left-out.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')
@@ -160,12 +161,16 @@ function play(base: string): void {
     expect(membersIn(status)).toEqual(membersIn(founded))
   })
 
-  // `muster node reset` refuses the only server of a cluster, so a person orders it from Kairos.
+  // `muster node reset` refuses the only server of a cluster, so the test gives the same order.
   it('is a new machine after the reset of Kairos', async () => {
+    await shell.run(`echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`)
     await shell.run('touch /usr/local/data && kairos-agent bootentry --select statereset')
     await shell.run('systemd-run --on-active=1 systemctl reboot')
     await hear(/daemon\.started/)
-    expect((await ready()).self.id).not.toBe(founded.self.id)
+    const status = await ready()
+    expect(status.self.id).not.toBe(founded.self.id)
+    expect(status.nodes).toMatchObject([{ os: { slot: 'active' } }])
+    expect(status.problems.filter(({ code }) => /^(disk|state|os|boot)\./.test(code))).toEqual([])
     expect(await shell.run('ls /usr/local')).not.toMatch(/^data$/m)
   })
 }

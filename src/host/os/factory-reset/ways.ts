@@ -22,12 +22,12 @@ interface Machine {
 /** The source of the initrd's script, which reads ORDER. */
 const SCRIPT = 'etc/initramfs-tools/scripts/reset'
 const ORDER = 'oem/factory-reset'
-const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
+export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
 /**
  * kairos-agent refuses to reset a machine whose cloud-config has no administrator, unless it says so. It keeps
  * GRUB's default entry, which is passive after a rollback; active may boot again once the reset has replaced it.
  */
-const KAIROS_ORDER_TEXT = `#cloud-config
+export const KAIROS_ORDER_TEXT = `#cloud-config
 install:
   nousers: true
 stages:
