@@ -1,7 +1,8 @@
 /**
- * The factory reset of the system of `muster image build`, on a machine that really boots. Its cluster's server is a
- * namespace. It is one story, for each boot of Debian takes minutes. MUSTER_BOOT_ROOT names the root of a system that is
- * built already.
+ * Recovery and the factory reset as the cluster sees them, on a machine that really boots the system of
+ * `muster image build`. Its cluster's server is a namespace.
+ * It is one story, for each boot of Debian takes minutes. MUSTER_BOOT_ROOT names the root of a system that is built
+ * already.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -80,6 +81,8 @@ beforeAll(async () => {
     hasScreen: true,
     networkOf: server.daemonPid ?? 0,
   })
+  await machine.powerOn()
+  await joinsAsNew()
 })
 afterAll(async () => {
   await machine?.[Symbol.asyncDispose]()
@@ -108,8 +111,8 @@ async function joinsAsNew(): Promise<StatusNode> {
   return node
 }
 
-/** @returns what the console shows from then on */
-async function chooseReset(): Promise<() => string> {
+/** @param keys lead from the menu's last entry to the one that is meant @returns what the console shows from then on */
+async function choose(...keys: readonly string[]): Promise<() => string> {
   await machine.cutPower()
   const shown = watchConsole()
   await machine.powerOn()
@@ -122,15 +125,38 @@ async function chooseReset(): Promise<() => string> {
     },
     { timeoutMs: SLOW_MS, everyMs: 200 },
   )
-  await machine.press('ret')
+  await machine.press(...keys, 'ret')
+  return shown
+}
+
+async function chooseReset(): Promise<() => string> {
+  const shown = await choose()
   await untilShown(shown, 'Anything else changes nothing')
   return shown
 }
 
+it('the cluster shows a machine in recovery as such, with what that found', async () => {
+  await choose('up')
+  const code = `node.recovery.${lives[0]?.name}`
+  const { message } = await until(
+    code,
+    async () => (await server.status())?.problems.find((problem) => problem.code === code),
+    { timeoutMs: SLOW_MS, everyMs: 2_000 },
+  )
+  expect(message).toContain('its file systems are sound')
+  expect((await server.muster(['status'])).stdout).toMatch(
+    new RegExp(`^${lives[0]?.name} .* in recovery`, 'm'),
+  )
+  await machine.cutPower()
+})
+
 it('`muster node reset` erases a machine, which loses power meanwhile, and it joins after a rotation', async () => {
   const shown = watchConsole()
   await machine.powerOn()
-  const old = await joinsAsNew()
+  const [old = expect.fail('it has joined')] = lives
+  const isBack = async () =>
+    (await server.status())?.nodes.some(({ id, alive, stage }) => id === old.id && alive && stage === 'ready')
+  await until('its own system', isBack, { timeoutMs: SLOW_MS, everyMs: 2_000 })
   await onServer('token', 'rotate', '--yes')
   await onServer('node', 'reset', old.name, '--yes')
   await untilShown(shown, 'factory reset: erasing')
