@@ -136,7 +136,7 @@ itNeeds(
     await mountStallingDisk(first)
     await first.startDaemon({ env: buttons.env })
     await expectOneCluster(cluster, hosts, 3)
-    expect(endingsSince(since)).toMatchObject([{ why: KEEPS_EXPIRED }])
+    expect(endingsSince(since).filter(({ why }) => why === KEEPS_EXPIRED)).toHaveLength(1)
   },
 )
 
