@@ -111,39 +111,44 @@ async function joinsAsNew(): Promise<StatusNode> {
   return node
 }
 
-/** @param keys lead from the menu's last entry to the one that is meant @returns what the console shows from then on */
-async function choose(...keys: readonly string[]): Promise<() => string> {
+/** @param keys lead there from the menu's last entry @returns what the console shows from then on */
+async function choose(entry: string, ...keys: readonly string[]): Promise<() => string> {
   await machine.cutPower()
   const shown = watchConsole()
   await machine.powerOn()
-  // The menu waits one second for a key, which goes to its last entry.
-  await until(
-    'the menu',
-    async () => {
-      await machine.press('end')
-      return shown().includes('*factory reset')
-    },
-    { timeoutMs: SLOW_MS, everyMs: 200 },
-  )
-  await machine.press(...keys, 'ret')
+  const pressUntil = (name: string, everyMs: number, more: readonly string[]) =>
+    until(
+      `the entry ${name}`,
+      async () => {
+        if (shown().match(/\*[a-z]+( reset)?/g)?.at(-1) === `*${name}`) return true
+        await machine.press('end', ...more)
+        return false
+      },
+      { timeoutMs: SLOW_MS, everyMs },
+    )
+  // The menu waits one second for a key. Those before it fill the keyboard's buffer, which then drops the next ones.
+  await pressUntil('factory reset', 200, [])
+  await pressUntil(entry, 3_000, keys)
+  await machine.press('ret')
   return shown
 }
 
 async function chooseReset(): Promise<() => string> {
-  const shown = await choose()
+  const shown = await choose('factory reset')
   await untilShown(shown, 'Anything else changes nothing')
   return shown
 }
 
 it('the cluster shows a machine in recovery as such, with what that found', async () => {
-  await choose('up')
+  await choose('recovery', 'up')
   const code = `node.recovery.${lives[0]?.name}`
   const { message } = await until(
     code,
     async () => (await server.status())?.problems.find((problem) => problem.code === code),
     { timeoutMs: SLOW_MS, everyMs: 2_000 },
   )
-  expect(message).toContain('its file systems are sound')
+  // After a power cut e2fsck may have counters to put right.
+  expect(message).toMatch(/is in recovery; (its file systems are sound|COS_\w+ was repaired)/)
   expect((await server.muster(['status'])).stdout).toMatch(
     new RegExp(`^${lives[0]?.name} .* in recovery`, 'm'),
   )
