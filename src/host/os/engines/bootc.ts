@@ -53,7 +53,8 @@ export class BootcTool implements SlotTool {
 
   async facts(): Promise<ToolFacts> {
     const { staged, booted, rollback, rollbackQueued } = await this.#status()
-    const order = rollbackQueued === true ? [rollback, booted, staged] : [staged, booted, rollback]
+    // An image that is staged after a rollback was queued goes in front of it.
+    const order = rollbackQueued === true ? [staged, rollback, booted] : [staged, booted, rollback]
     const first = order.filter((entry) => entry?.downloadOnly !== true).map(digestOf)
     return {
       booted: digestOf(booted),
@@ -112,9 +113,15 @@ export class BootcTool implements SlotTool {
   async rollback({ from }: ArmedSlot): Promise<void> {
     const { booted, next } = await this.facts()
     if (from !== null && next.slot === from) return
-    // Only staged: `bootc rollback` would go back too far.
-    if (booted !== from) await runOrThrow(this.#shell, 'bootc', ['rollback'])
-    else if ((await this.#shell.read(OSTREE_BOOTED)) === null)
+    const { staged, rollbackQueued } = await this.#status()
+    // `bootc rollback` also takes a queued rollback back. If the order is right, only the staged image is in the way.
+    const isOrderRight = (rollbackQueued === true) === (booted !== from)
+    if (!isOrderRight) await runOrThrow(this.#shell, 'bootc', ['rollback'])
+    else if (staged !== null) await this.#dropStaged()
+  }
+
+  async #dropStaged(): Promise<void> {
+    if ((await this.#shell.read(OSTREE_BOOTED)) === null)
       await runOrThrow(this.#shell, 'rm', ['-f', COMPOSEFS_STAGED])
     else await runOrThrow(this.#shell, 'ostree', ['admin', 'undeploy', '0'])
   }

@@ -1,4 +1,5 @@
-import { expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 import { BootcDouble } from './deployments.ts'
 import { named } from './double.ts'
 
@@ -14,4 +15,40 @@ it('an image that was only downloaded is not what boots next', async () => {
   } finally {
     await machine.remove()
   }
+})
+
+describe.each(['ostree', 'composefs'] as const)('with %s, after somebody has queued a rollback', (by) => {
+  let machine: BootcDouble
+  let engine: SlotEngine
+
+  beforeEach(async () => {
+    machine = new BootcDouble(by)
+    engine = await machine.engine()
+    await engine.stage(machine.target('v2'))
+    await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+    await machine.boot()
+    await engine.confirm(1)
+    await machine.shell.run('bootc', ['rollback'])
+  })
+  afterEach(() => machine.remove())
+
+  it('the next image is what boots, and is on trial', async () => {
+    const target = machine.target('v3')
+    await engine.stage(target)
+    await engine.arm({ attempt: 2, digest: target.digest })
+    expect(await machine.boot()).toBe('v3')
+    expect(await engine.status()).toMatchObject({ trial: { attempt: 2, isBooted: true }, fallback: null })
+  })
+
+  it('a turn that ends early leaves the running system to boot, and keeps the previous one', async () => {
+    await engine.unstage?.()
+    expect((await engine.status()).slots.map(({ slot }) => slot)).toEqual([named('v2'), named('v1')])
+    expect(await machine.boot()).toBe('v2')
+  })
+
+  it('the way back drops an image that was staged since', async () => {
+    await machine.shell.run('bootc', ['switch', 'quay.io/os:v3'])
+    await engine.rollback(1, 'all machines went back')
+    expect(await machine.boot()).toBe('v1')
+  })
 })

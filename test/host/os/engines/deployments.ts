@@ -171,7 +171,10 @@ export class BootcDouble extends Deployments {
     ostree: (args) => {
       if (this.#by !== 'ostree') return failedWith('error: loading sysroot: no such file')
       if (args.join(' ') !== 'admin undeploy 0') return failedWith('unknown')
-      this.staged = null
+      // The first deployment, whatever it is.
+      if (this.staged !== null) this.staged = null
+      else if (this.#isQueued) [this.order, this.#isQueued] = [[this.booted], false]
+      else return failedWith('error: Cannot undeploy currently booted deployment 0')
       return ''
     },
     systemctl: isActive(() => (this.isImpatient ? ['bootc-fetch-apply-updates.timer'] : [])),
