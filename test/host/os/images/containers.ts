@@ -76,13 +76,23 @@ export interface BuiltContainer {
   readonly manifest: Buffer
 }
 
+interface ContainerOptions {
+  readonly architecture?: string
+  readonly packing?: Packing
+  /** By default the manifest says gzip whatever the packing is: muster goes by the bytes, other tools do not. */
+  readonly layerType?: string
+  readonly labels?: Readonly<Record<string, string>>
+}
+
 /** @param layers tar archives, lowest first */
 export function containerOf(
   layers: readonly Buffer[],
   {
     architecture = 'amd64',
     packing = 'gzip',
-  }: { readonly architecture?: string; readonly packing?: Packing } = {},
+    layerType = 'application/vnd.oci.image.layer.v1.tar+gzip',
+    labels = { 'org.opencontainers.image.version': 'v1.2-container' },
+  }: ContainerOptions = {},
 ): BuiltContainer {
   const blobs = new Map<string, Buffer>()
   const put = (bytes: Buffer, mediaType: string) => {
@@ -93,15 +103,17 @@ export function containerOf(
   const config = {
     architecture,
     os: 'linux',
-    config: { Labels: { 'org.opencontainers.image.version': 'v1.2-container' } },
+    config: { Labels: labels },
     rootfs: { type: 'layers', diff_ids: layers.map((layer) => `sha256:${digestOf(layer)}`) },
+    // bootc refuses an image with more layers than history.
+    history: layers.map(() => ({ created_by: 'tar' })),
   }
   const manifest = Buffer.from(
     JSON.stringify({
       schemaVersion: 2,
       mediaType: 'application/vnd.oci.image.manifest.v1+json',
       config: put(Buffer.from(JSON.stringify(config)), 'application/vnd.oci.image.config.v1+json'),
-      layers: layers.map((layer) => put(pack[packing](layer), 'application/vnd.oci.image.layer.v1.tar+gzip')),
+      layers: layers.map((layer) => put(pack[packing](layer), layerType)),
     }),
   )
   blobs.set(digestOf(manifest), manifest)
@@ -242,6 +254,8 @@ export async function startRegistry(
         return refuse(401, { 'www-authenticate': offered })
       }
     }
+    // skopeo asks this first.
+    if (path === '/v2/') return response.end('{}')
     const [, kind, target = ''] = /^\/v2\/os\/test\/(manifests|blobs)\/(?:sha256:)?([^?]+)/.exec(path) ?? []
     if (kind === 'blobs' && registry.elsewhere !== null) {
       return refuse(307, { location: `https://${registry.elsewhere}${path}` })
@@ -255,6 +269,7 @@ export async function startRegistry(
     const rest = bytes.subarray(start)
     const headers = {
       'content-length': rest.length,
+      ...(kindOf !== undefined && { 'content-type': kindOf }),
       ...(start > 0 && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
     }
     response.writeHead(start > 0 ? 206 : 200, headers)

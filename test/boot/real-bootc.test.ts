@@ -1,0 +1,193 @@
+/**
+ * One machine with the real bootc and OSTree: upgrades, the way back, and an image that is refused. BOOTC_ROOT is a
+ * directory with the files of a bootc image that takes its address by DHCP, and has GRUB 2.14 or later for BIOS. The
+ * machine's LAN leads only to the test's registry.
+ */
+import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { makeBootcDisk } from '../../lab/boot/bootc-disk.ts'
+import { type Lan, REGISTRY, startLan } from '../../lab/boot/lan.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { QemuMachine } from '../../lab/boot/qemu.ts'
+import { membersIn } from '../../lab/boot/rack.ts'
+import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
+import { fileIn } from '../../lab/machines/real-program.ts'
+import { until } from '../../lab/machines/until.ts'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+import {
+  type BuiltContainer,
+  containerOf,
+  digestOf,
+  indexOf,
+  publish,
+  type Registry,
+  startRegistry,
+  tarOf,
+  writeLayout,
+} from '../host/os/images/containers.ts'
+import { leaveOut } from '../left-out.ts'
+
+const EXAMPLE = join(import.meta.dirname, '../../config/one-machine.yaml')
+const SLOW_MS = 3_600_000
+/** skopeo looks for it there. */
+const AUTHORITY = `/etc/containers/certs.d/${REGISTRY}/ca.crt`
+const WANTED = 'usr/lib/systemd/system/multi-user.target.wants/muster.service'
+/** The guest's clock counts instructions, so that none of its timeouts depends on this computer's load. */
+const OWN_TIME = ['-icount', 'shift=1']
+const ORDER = '--accept-downtime --yes'
+
+const base = fileIn(process.env, 'BOOTC_ROOT', constants.R_OK)
+if (base === null) leaveOut('the real bootc', 'BOOTC_ROOT')
+else describe('the real bootc', { timeout: SLOW_MS }, () => play(base))
+
+function put(tree: string, path: string, text: string, mode = 0o644): void {
+  mkdirSync(dirname(join(tree, path)), { recursive: true })
+  writeFileSync(join(tree, path), text, { mode })
+}
+
+/** What all images add to the base. The journal goes to the serial console. */
+async function musterLayer(tree: string, { caFile }: Registry): Promise<Buffer> {
+  const { tarball } = await buildMuster()
+  put(tree, AUTHORITY, readFileSync(caFile, 'utf8'))
+  const own = `  distribution: {kind: none}\n  os: {registries: [{host: ${REGISTRY}, ca_file: ${AUTHORITY}}]}\n`
+  put(tree, 'etc/muster/muster.yaml', readFileSync(EXAMPLE, 'utf8') + own, 0o600)
+  put(tree, 'usr/lib/systemd/journald.conf.d/serial.conf', '[Journal]\nForwardToConsole=yes\n')
+  await execa('tar', ['-xzf', tarball, '-C', join(tree, 'usr'), '--strip-components=1'])
+  addSerialShell(tree)
+  return tarOf(tree)
+}
+
+function ownLayer(tree: string, version: string): Buffer {
+  put(tree, 'usr/share/shop/version', version)
+  if (version !== 'idle') {
+    mkdirSync(dirname(join(tree, WANTED)), { recursive: true })
+    symlinkSync('../muster.service', join(tree, WANTED))
+  }
+  return tarOf(tree)
+}
+
+function play(base: string): void {
+  let directory: string
+  let registry: Registry
+  let shell: SerialShell
+  let lan: Lan
+  let machine: QemuMachine
+  let founded: StatusDocument
+  /** Where the console was when the present test began. */
+  let since = 0
+
+  beforeAll(async () => {
+    directory = mkdtempSync('/var/tmp/muster-real-bootc-')
+    const at = (name: string): string => join(directory, name)
+    registry = await startRegistry(directory, 'registry', [REGISTRY])
+    const common = [tarOf(base), await musterLayer(at('muster'), registry)]
+    const image = (version: string): BuiltContainer =>
+      containerOf([...common, ownLayer(at(version), version)], {
+        packing: 'plain',
+        layerType: 'application/vnd.oci.image.layer.v1.tar',
+        labels: { 'containers.bootc': '1', 'org.opencontainers.image.version': version },
+      })
+    const layOut = (path: string, built: BuiltContainer): string =>
+      writeLayout(path, built, indexOf([{ built, architecture: 'amd64' }]))
+
+    layOut(at('layout'), image('v1'))
+    publish(registry, image('v2'), 'v2')
+    publish(registry, image('idle'), 'idle')
+    // A layout may lack blobs. bootc has these layers, and an emulated machine would take minutes to copy them.
+    const thin = layOut(at('thin'), image('v3'))
+    for (const layer of common) rmSync(join(thin, 'blobs/sha256', digestOf(layer)))
+    mkdirSync(at('data'))
+    writeFileSync(at('data/v3.tar'), tarOf(thin))
+    const { disk, bootLoader } = await makeBootcDisk(base, directory)
+
+    lan = await startLan(1, Number(registry.host.split(':')[1]))
+    shell = new SerialShell(at('shell'))
+    const devices = [...lan.card(1), ...shell.port, ...bootLoader, ...OWN_TIME]
+    machine = await QemuMachine.on(directory, disk, { memoryMiB: 2_048, diskGiB: null, devices })
+  }, SLOW_MS)
+  beforeEach(({ onTestFailed }) => {
+    since = machine.console.length
+    onTestFailed(() => void process.stderr.write(machine.console.slice(-8_000)))
+  })
+  afterAll(async () => {
+    await machine?.[Symbol.asyncDispose]()
+    await lan?.[Symbol.asyncDispose]()
+    await registry?.[Symbol.asyncDispose]()
+    rmSync(directory, { recursive: true, force: true })
+  })
+
+  /** Reading the console costs the machine nothing, unlike a question. */
+  const hear = (words: RegExp): Promise<unknown> =>
+    until(`${words} on the console`, () => words.test(machine.console.slice(since)), {
+      timeoutMs: SLOW_MS,
+      everyMs: 2_000,
+    })
+  const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>
+    until(
+      what,
+      async () => {
+        const status = JSON.parse(await shell.run('muster status --json || true')) as StatusDocument
+        return holds(status) && status
+      },
+      { timeoutMs: SLOW_MS, everyMs: 20_000 },
+    )
+  const ended = (): Promise<StatusDocument> =>
+    statusWhen('the end of the rollout', ({ rollout }) => ['done', 'halted'].includes(rollout?.state ?? ''))
+
+  async function expectToRun(version: string): Promise<void> {
+    const status = await ended()
+    expect(status.rollout).toMatchObject({ state: 'done', reason: null })
+    expect(status.nodes).toMatchObject([{ os: { version } }])
+    expect(membersIn(status)).toEqual(membersIn(founded))
+    expect(await shell.run('cat /usr/share/shop/version')).toBe(version)
+  }
+
+  it('founds a cluster of one, and knows the image that it runs', async () => {
+    await machine.powerOn()
+    await hear(/slots\.found/)
+    founded = await statusWhen(
+      'a ready cluster',
+      ({ nodes }) => nodes[0]?.stage === 'ready' && nodes[0].os.slot !== null,
+    )
+    expect(founded.nodes).toMatchObject([{ role: 'server', os: { version: 'v1' } }])
+  })
+
+  it('upgrades to an image of a registry', async () => {
+    await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
+    await hear(/slots\.confirmed|os\.halted/)
+    await expectToRun('v2')
+  })
+
+  it('goes back', async () => {
+    await shell.run(`muster rollout rollback ${ORDER}`)
+    await hear(/slots\.found|os\.halted/)
+    await expectToRun('v1')
+  })
+
+  it('refuses an image in which nothing starts muster, and leaves nothing staged', async () => {
+    await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
+    await hear(/slots\.rebooting|os\.halted/)
+    const { rollout } = await ended()
+    expect(rollout).toMatchObject({
+      state: 'halted',
+      reason: expect.stringContaining('nothing in it starts'),
+    })
+    expect(JSON.parse(await shell.run('bootc status --json 2>/dev/null')).status).toMatchObject({
+      staged: null,
+      booted: { image: { version: 'v1' } },
+      rollback: { image: { version: 'v2' } },
+      rollbackQueued: false,
+    })
+    await shell.run('muster rollout abort')
+  })
+
+  // OSTree puts what is staged in front of a queued rollback, and bootc goes on showing both.
+  it('upgrades to an archive, although somebody has queued a rollback', async () => {
+    await shell.run('bootc rollback')
+    await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
+    await hear(/slots\.confirmed|os\.halted/)
+    await expectToRun('v3')
+  })
+}
