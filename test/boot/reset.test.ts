@@ -116,11 +116,12 @@ async function choose(entry: string, ...keys: readonly string[]): Promise<() => 
   await machine.cutPower()
   const shown = watchConsole()
   await machine.powerOn()
+  const marked = () => shown().match(/\*[a-z]+( reset)?/g)
   const pressUntil = (name: string, everyMs: number, more: readonly string[]) =>
     until(
       `the entry ${name}`,
       async () => {
-        if (shown().match(/\*[a-z]+( reset)?/g)?.at(-1) === `*${name}`) return true
+        if (marked()?.at(-1) === `*${name}`) return true
         await machine.press('end', ...more)
         return false
       },
