@@ -97,10 +97,11 @@ it('resets a server only while the others can do without it, and it joins again 
   await untilReady(members)
 
   await away.stop()
-  await witness.untilStatus(
-    'one is silent',
-    ({ nodes, cluster }) => cluster.leader !== null && nodes.some(({ alive }) => !alive),
-    PATIENCE_MS,
+  // A new leader gives everybody a moment to report.
+  await untilSeen(members, 'the leader knows that one is silent', async () =>
+    (await Promise.all([witness, target].map(statusOf))).some(
+      ({ self, cluster, nodes }) => cluster.leader === self.id && nodes.some(({ alive }) => !alive),
+    ),
   )
   expect((await type('node', 'reset', target.name, '--yes')).stderr).toContain(
     'cannot be taken out of service now',

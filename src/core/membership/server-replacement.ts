@@ -32,6 +32,7 @@ import {
   memberOf,
   nameOf,
   type Plan,
+  quorumMembersOf,
   type RemoveAct,
 } from '../plan/plan.ts'
 import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
@@ -326,7 +327,10 @@ const LEARNER_PENDING = 'another server is still joining the datastore'
 export function removalFault(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
-  if (few !== null) return `without it only ${few.well} of ${few.all} servers answer`
+  // The status shows a server as silent seconds before its answers to the leader are missed.
+  const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
+  const silent = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
+  if (silent !== null) return `without it only ${silent.well} of ${silent.all} servers answer`
   if (!plan.datastore.members.includes(id)) return null
   const { datastore } = state.heartbeats.view
   if (datastore === null || !datastore.healthy) return 'the datastore is not healthy'

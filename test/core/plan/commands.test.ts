@@ -223,6 +223,16 @@ describe('revoking', () => {
     expect(planIn(leader).plan.members.map(({ id }) => id)).not.toContain(stage.actor(4).id)
   })
 
+  test('is refused as soon as the status shows another server as silent', async () => {
+    const stage = await four()
+    const [silent, target] = followersOf(stage)
+    if (silent === undefined || target === undefined) throw new Error('no followers')
+    stage.switchOff(silent)
+    stage.pass(3_500)
+    const answer = give(stage, leaderOf(stage), { verb: 'remove', node: target.id })
+    expect(answer.message).toContain('cannot be taken out of service now')
+  })
+
   test('is refused where no quorum would be left', async () => {
     const stage = await four()
     const [silent, target] = followersOf(stage)
