@@ -107,7 +107,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       await withdraw(erasing)
       throw new Error('the machine has booted since, and its data is still there')
     }
-    const text = rejoin()
+    // A machine that has left may have dropped the cluster's secrets, and the newest token with them.
+    const text = rejoin() ?? textOf(join(root, CLUSTER_FILE))
     if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
     await erasing.order()
     await save({ mark, orderedIn: bootId })
@@ -145,7 +146,9 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
             'it is in the middle of another change',
             'wait until `muster act list` does not show it',
           )
-        if (mark !== null) await save({ mark, orderedIn: null })
+        if (mark === null) return kind
+        await keepCluster()
+        await save({ mark, orderedIn: null })
         return kind
       }),
     look,

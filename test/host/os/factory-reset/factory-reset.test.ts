@@ -57,7 +57,8 @@ async function start(files: readonly string[], bootId = 'first boot'): Promise<F
     status: () => ({ ...readyStatus(), act: null, turns: [] }),
     removalReason: () => reason,
     configured: CONFIGURED,
-    cluster: () => ({ id: CLUSTER, token: ROTATED }),
+    // A server that has left knows the cluster's secrets no more.
+    cluster: () => (reason === null ? { id: CLUSTER, token: ROTATED } : null),
     reboot: async () => void done.push('reboot'),
     log: () => undefined,
   })
@@ -107,11 +108,11 @@ describe('a machine that was prepared for a factory reset', () => {
   it('has Kairos do it, and afterwards removes what that needed', async () => {
     await ordered(KAIROS)
     expect(done).toEqual(['kairos-agent bootentry --select statereset', 'reboot'])
-    expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-rejoin'])
+    expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-cluster', 'muster-rejoin'])
     rmSync(join(stateDirectory(), 'factory-reset'))
     expect(await tokenOfNewMachine()).not.toBeNull()
     await (await start([], 'second boot')).look()
-    expect(inOem()).toEqual([])
+    expect(inOem()).toEqual(['muster-cluster'])
   })
 
   it('joins with the newest token, pinned, unless a person has configured another one since', async () => {
