@@ -156,19 +156,19 @@ function play(base: string): void {
 
   it('upgrades to an image of a registry', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
-    await hear(/slots\.confirmed|os\.halted/)
+    await hear(/slots\.confirmed|"event":"os\.halted"/)
     await expectToRun('v2')
   })
 
   it('goes back', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
-    await hear(/slots\.found|os\.halted/)
+    await hear(/slots\.found|"event":"os\.halted"/)
     await expectToRun('v1')
   })
 
   it('refuses an image in which nothing starts muster, and leaves nothing staged', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
-    await hear(/slots\.rebooting|os\.halted/)
+    await hear(/slots\.rebooting|"event":"os\.halted"/)
     const { rollout } = await ended()
     expect(rollout).toMatchObject({
       state: 'halted',
@@ -187,7 +187,7 @@ function play(base: string): void {
   it('upgrades to an archive, although somebody has queued a rollback', async () => {
     await shell.run('bootc rollback')
     await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
-    await hear(/slots\.confirmed|os\.halted/)
+    await hear(/slots\.confirmed|"event":"os\.halted"/)
     await expectToRun('v3')
   })
 }

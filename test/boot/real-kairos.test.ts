@@ -125,7 +125,7 @@ function play(base: string): void {
 
   async function upgradeTo(version: string): Promise<StatusDocument> {
     await shell.run(`muster upgrade file:${STICK}/${version} --accept-downtime --yes`)
-    await hear(/slots\.confirmed|os\.halted/)
+    await hear(/slots\.confirmed|"event":"os\.halted"/)
     return statusWhen('the end of the rollout', ({ rollout }) => rollout?.state !== 'running')
   }
 
