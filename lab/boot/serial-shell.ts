@@ -4,6 +4,8 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+import { until } from '../machines/until.ts'
 
 const END = 'shell: exit code'
 const UNIT = `[Unit]
@@ -36,6 +38,19 @@ export class SerialShell {
       '-device',
       'isa-serial,chardev=shell,index=2,irq=5',
     ]
+  }
+
+  /** Asks muster seldom, for each question keeps an emulated machine busy. */
+  untilStatus(
+    what: string,
+    holds: (status: StatusDocument) => boolean,
+    timeoutMs: number,
+  ): Promise<StatusDocument> {
+    const look = async () => {
+      const status = JSON.parse(await this.run('muster status --json || true')) as StatusDocument
+      return holds(status) && status
+    }
+    return until(what, look, { timeoutMs, everyMs: 20_000 })
   }
 
   /** @param command one line; the machine must have booted @returns its output @throws if it fails */

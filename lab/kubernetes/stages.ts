@@ -5,7 +5,8 @@
  *     { "stages": { "member-added": { "do": "crash" }, "listening": { "do": "wait", "ms": 5000 } }, "api": { "slowMs": 200 } }
  *
  * `crash` is SIGKILL, `exit` a fatal error with `words`, `hang` never continues, `retry` neither, and logs
- * `words` as an error again and again, `wait` continues late. `times` limits how often, over all starts, counted in `double.done` beside the file.
+ * `words` as an error again and again, `wait` continues late.
+ * `times` limits how often, over all starts, counted in `double.done` beside the file.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -125,14 +125,7 @@ function play(base: string): void {
       everyMs: 2_000,
     })
   const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>
-    until(
-      what,
-      async () => {
-        const status = JSON.parse(await shell.run('muster status --json || true')) as StatusDocument
-        return holds(status) && status
-      },
-      { timeoutMs: SLOW_MS, everyMs: 20_000 },
-    )
+    shell.untilStatus(what, holds, SLOW_MS)
   const ended = (): Promise<StatusDocument> =>
     statusWhen('the end of the rollout', ({ rollout }) => ['done', 'halted'].includes(rollout?.state ?? ''))
 

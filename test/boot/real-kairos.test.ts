@@ -112,14 +112,7 @@ function play(base: string): void {
   const hear = (words: RegExp): Promise<unknown> =>
     until(`${words} on the console`, () => words.test(said()), { timeoutMs: SLOW_MS, everyMs: 5_000 })
   const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>
-    until(
-      what,
-      async () => {
-        const status = JSON.parse(await shell.run('muster status --json || true')) as StatusDocument
-        return holds(status) && status
-      },
-      { timeoutMs: SLOW_MS, everyMs: 20_000 },
-    )
+    shell.untilStatus(what, holds, SLOW_MS)
   const ready = (): Promise<StatusDocument> =>
     statusWhen('a ready cluster', ({ nodes }) => nodes[0]?.stage === 'ready')
 

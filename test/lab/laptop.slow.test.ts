@@ -97,7 +97,7 @@ it('resets a server only while the others can do without it, and it joins again 
   await untilReady(members)
 
   await away.stop()
-  // A new leader gives everybody a moment to report.
+  // The leader answers the command, so its view counts.
   await untilSeen(members, 'the leader knows that one is silent', async () =>
     (await Promise.all([witness, target].map(statusOf))).some(
       ({ self, cluster, nodes }) => cluster.leader === self.id && nodes.some(({ alive }) => !alive),
