@@ -60,6 +60,8 @@ export const COMPLAINT_MS = 5_000
 export const KUBERNETES_END_GRACE_MS = 30_000
 /** How long a server that answered stays chosen. */
 export const TARGET_MS = 30_000
+/** A node that was ready knows all servers, and finds another by itself, unless all of them were replaced. */
+export const OWN_FAILOVER_MS = 60_000
 /** k3s removes a deleted Node's etcd member within moments. After this, muster does. */
 export const MEMBER_REMOVAL_MS = 30_000
 /** For a person's command, which may download over a slow line. */

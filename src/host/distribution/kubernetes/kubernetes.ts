@@ -106,6 +106,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   /** The token was checked since the last start. */
   #isRenewed = false
   #isRemoved = false
+  /** Since its last start. A program that this daemon adopted may have been ready until now. */
+  #readyAt = performance.now()
   /** SHA-256 of a program that others get from here, though the settings name none. */
   #given: string | null = null
   readonly #fallback: FallbackGuard
@@ -231,10 +233,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   async whyRestart(order: KubernetesOrder, wanted: DesiredProgramStart): Promise<string | null> {
     const { program, machine } = wanted
     const last = lastStart(this.#paths.state)
+    const now = performance.now()
+    if (this.#reconciler.facts().ready) this.#readyAt = now
     const why = restartReason(order, wanted, program, {
       ...last,
       hasLog: this.readData().hasLog,
-      wasReady: this.#reconciler.facts().ready,
+      sinceReadyMs: now - this.#readyAt,
       isCutOff: this.#distro.isPodNetworkLost(),
       answers: (address) => this.#target.answers(address),
     })
@@ -271,6 +275,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await makeDirectoryDurably(state)
     await noteStart(state, order, { ...started, ...ran, k3s: program.version })
     await this.#certificates.noteStart(order)
+    this.#readyAt = Number.NEGATIVE_INFINITY
     this.#isEnabled = false
     this.#isRenewed = false
     this.#outputErrors.forget()

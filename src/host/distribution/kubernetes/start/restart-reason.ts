@@ -1,4 +1,5 @@
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import { OWN_FAILOVER_MS } from '../../timing.ts'
 import type { StartContext } from '../distro.ts'
 import type { InstalledProgram } from '../program/program.ts'
 import type { LastStart } from './last-start.ts'
@@ -13,7 +14,8 @@ interface Found {
   readonly started: LastStart | null
   readonly authority: string | null
   readonly hasLog: boolean
-  readonly wasReady: boolean
+  /** Infinity if it has not been ready since its start. */
+  readonly sinceReadyMs: number
   readonly isCutOff: boolean
   answers(address: string): boolean
 }
@@ -22,7 +24,7 @@ export function restartReason(
   order: KubernetesOrder,
   { started: wanted, target, alike }: DesiredStart,
   program: InstalledProgram | null,
-  { started, authority, hasLog, wasReady, isCutOff, answers }: Found,
+  { started, authority, hasLog, sinceReadyMs, isCutOff, answers }: Found,
 ): string | null {
   if (started !== null && started.role !== order.role) return 'its role has changed'
   if (order.role === 'agent' && started?.name != null && started.name !== order.self.name)
@@ -40,8 +42,8 @@ export function restartReason(
   if (started?.revision === order.revision) {
     // A node that never joined keeps trying the one server that it was started with.
     const isElsewhere = target !== null && started.target !== target && answers(target)
-    const isStuck = order.role === 'agent' || !hasLog
-    return isElsewhere && isStuck && !wasReady ? 'it connects through another server now' : null
+    const isStuck = (order.role === 'agent' || !hasLog) && sinceReadyMs >= OWN_FAILOVER_MS
+    return isElsewhere && isStuck ? 'it connects through another server now' : null
   }
   const isSame =
     started !== null && [wanted.digest, ...alike].includes(started.digest) && started.k3s === program.version
