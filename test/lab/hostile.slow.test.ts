@@ -131,7 +131,7 @@ describe('beside a liar with the token and a stranger with another', () => {
     for (const host of founders) {
       await untilSeen(founders, 'it is counted', async () => (await counted(host, 'network.stranger')) > 0)
       expect(logged(host, 'network.stranger').map((line) => line.ip)).toContain(stranger.address)
-      const nodes = (await host.status())?.nodes.map((node) => node.id)
+      const nodes = (await statusOf(host)).nodes.map((node) => node.id)
       expect(nodes).not.toContain(status.self.id)
     }
   })
