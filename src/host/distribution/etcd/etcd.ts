@@ -74,7 +74,11 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     this.#options = options
     this.#reconciler = reconciler
     this.drainer = noDrainer('an etcd member cannot move to another machine', options.log)
-    this.data = { path: dataDirectory(directory), markerPath: markerPath(directory) }
+    this.data = {
+      path: dataDirectory(directory),
+      markerPath: markerPath(directory),
+      etcd: etcdDirectory(directory),
+    }
     this.service = detachedService(
       {
         log: this.#log,

@@ -9,7 +9,6 @@ export const JOIN_PORT = 9443
 export const KONNECTIVITY_PORT = 8132
 
 export interface K0sPaths extends KubernetesPaths {
-  readonly etcd: string
   readonly pki: string
   /** The kubelet's kubeconfig. */
   readonly kubeletConfig: string

@@ -25,6 +25,7 @@ export function k3sPaths({
     run: join(runDirectory, 'k3s'),
     data: dataDirectory,
     server,
+    etcd: join(server, 'db/etcd'),
     marker: join(server, 'muster.json'),
     agent,
     images: join(agent, 'images'),

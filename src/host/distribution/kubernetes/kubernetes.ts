@@ -120,7 +120,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#reconciler = reconciler
     this.#paths = paths
     this.kind = paths.program.kind
-    this.data = { path: paths.server, markerPath: paths.marker }
+    this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
     this.#certificates = new VoidCertificateWatch(paths.data)
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
     this.#shared = new SharedFiles(content, count)

@@ -24,6 +24,8 @@ export interface KubernetesPaths {
   readonly data: string
   /** What makes a machine a server: datastore, CA keys, tokens. Moved aside as a whole. */
   readonly server: string
+  /** etcd's `data-dir`. */
+  readonly etcd: string
   readonly marker: string
   readonly images: string
   readonly manifests: string

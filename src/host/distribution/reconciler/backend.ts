@@ -34,7 +34,7 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   readonly drainer: NodeDrainer
 
   // --- the disk ---
-  readonly data: { readonly path: string; readonly markerPath: string }
+  readonly data: { readonly path: string; readonly markerPath: string; readonly etcd: string }
   readData(): DataState
   isExternal?(order: Order): boolean
   /** An interrupted founding left data that the program cannot start from. */

@@ -17,6 +17,7 @@ import type { OnBug } from '../../../core/status/guard.ts'
 import type { LogLevel, WriteLog } from '../../base/log/log.ts'
 import { nothingToSave } from '../datastore-problems.ts'
 import type { Distribution } from '../distribution.ts'
+import { isLogBlank } from '../etcd/blank-log.ts'
 import type { ProgramOffer, ProgramRequest } from '../kubernetes/program/from-servers.ts'
 import { type Holding, type HoldingRequest, NO_HOLDING } from '../kubernetes/program/holdings.ts'
 import { sameDatastore } from '../marker.ts'
@@ -45,6 +46,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   readonly #reported: ReportedFacts
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
+  #hasStarted = false
 
   constructor(
     options: ReconcilerOptions,
@@ -152,6 +154,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     if (await service.adopt()) return this.#loop.pollMs()
     const launch = await this.#backend.start(order, desired)
     if (launch !== null) {
+      this.#hasStarted = true
       await service.start(launch)
       this.#loop.noteChange()
     }
@@ -184,7 +187,15 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
       explainForeign: () => backend.explainForeign?.() ?? null,
       throwIfSuperseded: () => this.#loop.throwIfSuperseded(order),
     }
-    return ensureOwnData(data, order, isMember(order), backend.isHalfFounded?.(order))
+    return ensureOwnData(data, order, isMember(order), this.#isHalfFounded(order))
+  }
+
+  #isHalfFounded(order: Order): boolean {
+    const backend = this.#backend
+    if (backend.isHalfFounded?.(order) === true) return true
+    // Only what an earlier daemon left: a program that dies there at each start would fill the disk.
+    const isLeftOver = order.action === 'initialise' && !this.#hasStarted && !backend.service.isRunning
+    return isLeftOver && isLogBlank(backend.data.etcd)
   }
 
   async #observe(order: Order, desired: Desired): Promise<number> {

@@ -5,6 +5,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
+import { blankLog } from '../../../../lab/machines/blank-log.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'
@@ -363,6 +364,39 @@ export function machineContract(
       expect(node.events.includes('datastore.adopted')).toBe(then === 'etcd runs')
       expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
       expect(node.facts.members).toHaveLength(1)
+    })
+  })
+
+  describe('a power cut while it initialises', () => {
+    async function cutOff(leaves: (etcdDirectory: string) => void): Promise<EtcdLabMember> {
+      const { node } = machine()
+      node.start().apply('initialise')
+      await node.untilHealthy()
+      await node.leave()
+      await node.kill()
+      leaves(join(node.directory, 'data/etcd'))
+      return node.start()
+    }
+
+    it('before etcd has written who the members are, is followed by a new beginning', async () => {
+      const node = await cutOff(blankLog)
+      node.apply('initialise')
+      await node.untilHealthy()
+      expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [{ code: 'datastore.moved-aside' }] })
+    })
+
+    it('after that, leaves its data in place', async () => {
+      const node = await cutOff(() => undefined)
+      node.apply('initialise')
+      await node.untilHealthy()
+      expect(node.facts).toMatchObject({ dataEpoch: 1, problems: [] })
+    })
+
+    it('is not assumed of a datastore that the plan has recorded', async () => {
+      const node = await cutOff(blankLog)
+      node.apply('run')
+      await node.until('it runs', ({ running }) => running)
+      expect(node.events).not.toContain('datastore.moved-aside')
     })
   })
 
