@@ -11,7 +11,8 @@ describe.each([
   let machines: K3sMachines
   let manager: LabServiceManager
   let a: DistributionNode
-  const START = '/run/muster.run/k3s/start.env'
+  const RUN = '/run/muster.run/k3s'
+  const START = `${RUN}/start.env`
 
   beforeAll(async () => {
     machines = await createMachines(`k3s-${name}`, 1)
@@ -57,18 +58,25 @@ describe.each([
 
   itNeeds(['night'], `no boot by ${name} starts k3s before muster says that it may run`, async () => {
     const clusterId = a.facts?.clusterId ?? null
-    a.apply('stop', { clusterId })
-    await a.until('it has ended', ({ running }) => !running)
-    expect(await a.machine.isRunning()).toBe(false)
-    expect(await manager.isEnabled(a.machine)).toBe(false)
+    await a.killDaemon()
+    await manager.stopUnit(a.machine)
+    // A boot begins with an empty /run.
+    expect((await a.machine.host.exec(['rm', `${RUN}/may-run`])).exitCode).toBe(0)
     manager.startUnit(a.machine)
     await a.machine.until('its unit waits for the word', async () => {
       const { stdout } = await a.machine.host.exec(['pgrep', '-x', 'sleep'])
       return stdout !== ''
     })
     expect(await a.machine.isRunning()).toBe(false)
-    a.apply('run', { clusterId })
+    a.start(K3S, { serviceManager: null, within: manager.within() }).apply('run', { clusterId })
     await a.untilReady()
     expect(await manager.isEnabled(a.machine)).toBe(true)
+  })
+
+  itNeeds(['night'], `${name} does not start a k3s at boot that muster has stopped`, async () => {
+    a.apply('stop', { clusterId: a.facts?.clusterId ?? null })
+    await a.until('it has ended', ({ running }) => !running)
+    expect(await a.machine.isRunning()).toBe(false)
+    expect(await manager.isEnabled(a.machine)).toBe(false)
   })
 })

@@ -21,6 +21,7 @@ export interface LabServiceManager {
   isEnabled(machine: ServiceMachine): Promise<boolean>
   /** Like a boot, without waiting. */
   startUnit(machine: ServiceMachine): void
+  stopUnit(machine: ServiceMachine): Promise<void>
   end(): Promise<void>
 }
 
@@ -50,6 +51,7 @@ export async function openrcManager(lab: Lab): Promise<LabServiceManager> {
     boot: async (machine) => void (await shell(machine, OPENRC_BOOT)),
     isEnabled: async (machine) => /^\s*k3s\s/m.test(await shell(machine, 'rc-update show default')),
     startUnit: ({ host }) => void host.spawn(['rc-service', 'k3s', 'start']),
+    stopUnit: async (machine) => void (await shell(machine, 'rc-service k3s stop')),
     end: async () => undefined,
   }
 }
@@ -130,6 +132,7 @@ exec unshare --mount --pid --cgroup --fork --kill-child --mount-proc sh -ec '${S
       (await run(machine, 'systemctl', 'is-enabled', 'k3s.service')).stdout.trim() === 'enabled',
     startUnit: (machine) =>
       void machine.host.spawn([...within, 'systemctl', 'start', '--no-block', 'k3s.service']),
+    stopUnit: async (machine) => void (await run(machine, 'systemctl', 'stop', 'k3s.service')),
     async end() {
       const script = `mount -t cgroup2 cgroup2 /mnt && find /mnt/${cgroup} -depth -type d -exec rmdir {} ';'`
       await execa('unshare', ['--mount', 'sh', '-c', script], { reject: false })

@@ -1,6 +1,9 @@
 /** No restart mends that. */
 import { afterEach, expect, it } from 'vitest'
+import { spoilLog } from '../../lab/machines/etcd-log.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { STATE_PATH } from '../../lab/machines/lab.ts'
+import { pathOn } from '../../lab/machines/stalling-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
@@ -22,13 +25,11 @@ async function sh(host: LabHost, script: string): Promise<string> {
   return stdout
 }
 
-const WAL = "$(find /run/lab/disk/state -path '*/data/*' -name '*-*.wal' | sort | tail -1)"
-
 /** By a power cut, which leaves garbage in its log. */
 async function damage(host: LabHost): Promise<void> {
   await cluster.lab.powerOff(host)
   await cluster.lab.powerOn(host)
-  await sh(host, `head -c 3000 /dev/urandom | dd of=${WAL} bs=1 seek=500 conv=notrunc status=none`)
+  spoilLog(pathOn(host, `${STATE_PATH}/etcd/data/etcd`))
   await host.startDaemon()
 }
 

@@ -5,7 +5,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
-import { blankLog } from '../../../../lab/machines/blank-log.ts'
+import { blankLog } from '../../../../lab/machines/etcd-log.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'

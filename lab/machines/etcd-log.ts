@@ -1,0 +1,33 @@
+/** What a power cut may leave of the write-ahead log of a young etcd. */
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const SEGMENT = 'member/wal/0000000000000000-0000000000000000.wal'
+/** Before each record, with its length. */
+const FRAME_BYTES = 8
+/** Checksum, metadata and an empty snapshot. */
+const HEAD_RECORDS = 3
+
+function endOfHead(log: Buffer): number {
+  let end = 0
+  for (let i = 0; i < HEAD_RECORDS; i++) end += FRAME_BYTES + 8 * Math.ceil(log.readUInt32LE(end) / 8)
+  return end
+}
+
+/** As in the few milliseconds between etcd's making the log and writing the members into it. */
+export function blankLog(etcdDirectory: string): void {
+  const path = join(etcdDirectory, SEGMENT)
+  const log = readFileSync(path)
+  writeFileSync(path, log.fill(0, endOfHead(log)))
+  rmSync(join(etcdDirectory, 'member/snap/db'))
+}
+
+/** A record fails its checksum. Garbage that hits a length would pass for a torn write, which etcd mends. */
+export function spoilLog(etcdDirectory: string): void {
+  const path = join(etcdDirectory, SEGMENT)
+  const log = readFileSync(path)
+  const start = endOfHead(log)
+  const last = start + FRAME_BYTES + log.readUInt32LE(start) - 1
+  log.writeUInt8(log.readUInt8(last) ^ 1, last)
+  writeFileSync(path, log)
+}
