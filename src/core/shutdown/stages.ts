@@ -87,6 +87,14 @@ export const isWorker = (view: ShutdownView): boolean =>
       peer.said?.isServing === true,
   )
 
+/**
+ * A server that took the stage over from another may not have heard from all yet. It would leave the apps of those
+ * machines running, and call the stage done.
+ */
+export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
+  isWorker(view) &&
+  (now >= endOfStage(record, 'announce') || view.peers.every((peer) => stateOfPeer(peer) !== 'on'))
+
 export function advance(record: ShutdownRecord, view: ShutdownView, now: number): ShutdownRecord {
   const { stage, remarks } = record
   if (stage === 'off') return record

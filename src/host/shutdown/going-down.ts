@@ -5,6 +5,7 @@ import { REMARK_MAX, type ShutdownOrder, type ShutdownRecord, stayingOn } from '
 import {
   advance,
   isWorker,
+  mayStopApps,
   type ShutdownProgress,
   type ShutdownView,
   stateOfPeer,
@@ -62,11 +63,12 @@ export class GoingDown {
   /** Never waits, so no work can hold up the next stage. */
   step(): void {
     const view = this.#view()
-    const record = advance(this.#record.current(), view, this.#machine.uptime().now)
+    const { now } = this.#machine.uptime()
+    const record = advance(this.#record.current(), view, now)
     this.#record.change(record)
     const { stage } = record
     if (stage === 'off') this.#once(stage, () => this.#powerOff())
-    else if (stage === 'apps' && isWorker(view)) this.#once(stage, () => this.#stopApps())
+    else if (stage === 'apps' && mayStopApps(record, view, now)) this.#once(stage, () => this.#stopApps())
     else if (stage === 'backup' && isWorker(view)) this.#once(stage, () => this.#backUp())
   }
 

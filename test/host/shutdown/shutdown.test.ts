@@ -20,10 +20,13 @@ interface Machine {
   /** What `poweroff` says. `ignored`: it succeeds, and nothing happens. */
   fault: string | null
   backUp(): Promise<string>
+  /** Its questions to the agent wait for this. */
+  wayToAgent?: Promise<void>
 }
 
 let machines: Machine[] = []
 let happened: string[] = []
+let kind: 'etcd' | 'k3s' = 'etcd'
 afterEach(() => {
   for (const each of machines) cut(each)
 })
@@ -49,7 +52,9 @@ function statusOf({ index }: Machine): StatusDocument {
     }),
   )
   const { id, name, role, address } = nodes[index] ?? node(index)
-  return { ...readyStatus(), self: { id, name, role, address, stage: 'ready' }, nodes }
+  const ready = readyStatus()
+  const distribution = { ...ready.distribution, kind }
+  return { ...ready, self: { id, name, role, address, stage: 'ready' }, nodes, distribution }
 }
 
 function startDaemon(machine: Machine): void {
@@ -60,13 +65,17 @@ function startDaemon(machine: Machine): void {
       uptime,
       async ask(id, sent) {
         await new Promise(setImmediate)
+        if (id === node(3).id) await machine.wayToAgent
         const { daemon, isOlder } = machines.find(({ index }) => node(index).id === id) ?? {}
         const question = questionSchema.parse(JSON.parse(JSON.stringify(sent)))
         if (!daemon || machine.daemon === null || question.about !== 'shutdown') throw new Error('silent')
         if (isOlder) throw new InquiryError('MUSTER_E_OLDER', 'it is older', 'update it')
         return Readable.from([daemon.answer(question.order, node(machine.index).id)])
       },
-      withApi: () => Promise.reject(new Error('etcd has no apps')),
+      async withApi() {
+        if (machine.disk?.phase === 'going') happened.push('apps')
+        return 0
+      },
       backUp: () => machine.backUp(),
       async keep(record) {
         machine.disk = record
@@ -97,8 +106,9 @@ function boot(...those: Machine[]): void {
 }
 
 /** Three servers, and an agent. */
-function cluster(): void {
+function cluster(distribution: typeof kind = 'etcd'): void {
   happened = []
+  kind = distribution
   const backUp = async (): Promise<string> => {
     happened.push('backup')
     return 'shop-12-today'
@@ -127,6 +137,18 @@ async function untilBackupHangs(): Promise<void> {
 }
 
 describe('a shutdown', () => {
+  it('stops the apps only once the server that does so has heard from every machine', async () => {
+    cluster('k3s')
+    const way = Promise.withResolvers<void>()
+    at(0).wayToAgent = way.promise
+    const done = shutDown(at(1))
+    await expect.poll(() => at(0).disk?.stage).toMatch(/apps|agents|backup|servers|off/)
+    expect(happened).toEqual([])
+    way.resolve()
+    await done
+    expect(happened.slice(0, 2)).toEqual(['apps', nameOf(at(3))])
+  })
+
   it('powers off the agents, makes one backup, and powers off the servers', async () => {
     cluster()
     expect(await shutDown(at(1))).toMatchObject({
