@@ -89,8 +89,7 @@ const listed = (archive: string): string[] =>
 describe('the packages', () => {
   it('of npm has the program, its pages and licences, and neither sources nor tests', () => {
     const files = listed(made.npm).map((path) => path.replace('package/', ''))
-    for (const part of ['', '-daemon', '-command', '-watch'])
-      expect(files).toContain(`dist/muster${part}.mjs`)
+    for (const part of ['', '-daemon', '-command', '-s3']) expect(files).toContain(`dist/muster${part}.mjs`)
     for (const wanted of ['dist/THIRD-PARTY-LICENCES.txt', 'README.md', 'scripts/muster'])
       expect(files).toContain(wanted)
     expect(files.filter((path) => /^(src|test|lab|sim)\//.test(path))).toEqual([])
@@ -140,6 +139,7 @@ describe('the packages', () => {
         '*.yaml',
         '*.cfg',
         '*.json',
+        '*.txt',
         '*Dockerfile',
         '*LICENSE',
       ])
@@ -156,10 +156,14 @@ describe('the packages', () => {
   })
 })
 
+/** These two also lead into the sources, which no package has. */
+const FOR_DEVELOPERS = ['docs/developing.md', 'docs/protocol.md']
+
 const deadLinks = (root: string): string[] =>
   globSync(['*.md', 'docs/*.md'], { cwd: root }).flatMap((page) =>
     [...readFileSync(join(root, page), 'utf8').matchAll(/\]\((?!https?:)([^)#:\s]+)/g)]
       .filter(([, target = '']) => !existsSync(join(root, dirname(page), target)))
+      .filter(([, target = '']) => !(FOR_DEVELOPERS.includes(page) && target.startsWith('../')))
       .map(([, target]) => `${page}: ${target}`),
   )
 

@@ -27,14 +27,14 @@ export MUSTER_LAUNCHER="\${self%/agent-provider-muster}/muster"
 exec "$MUSTER_LAUNCHER" kairos-provider "$@"
 `
 
-/** Beside the program; docs/protocol.md is about the sources, and stays with them. */
+/** The manual, and the examples that it links to. */
 const PAGES = [
   'README.md',
   'LICENSE',
   'docs/*.md',
   'config/{,examples/,kubernetes/,prometheus/}*.{yaml,cfg,json}',
   'config/kairos/*',
-  'config/debian/Dockerfile',
+  'config/debian/{Dockerfile,packages/firmware.txt}',
 ]
 
 export const LICENCES_PLACE = 'share/doc/muster/THIRD-PARTY-LICENCES.txt'
@@ -64,7 +64,7 @@ export function packageFiles(root: string): PackageFile[] {
     ...found('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
     copy('config/muster.initd', 'share/muster/muster.initd', 0o755),
     ...system,
-    ...found(PAGES, ['docs/protocol.md']).map((file) => copy(file, `share/doc/muster/${file}`)),
+    ...found(PAGES).map((file) => copy(file, `share/doc/muster/${file}`)),
     copy(`dist/${basename(LICENCES_PLACE)}`, LICENCES_PLACE),
   ]
 }
