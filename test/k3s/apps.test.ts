@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import type { ExecResult } from '../../lab/machines/host.ts'
+import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, startAll } from '../lab/cluster.ts'
 import { type AppCluster, appChecks, map } from './app-checks.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
@@ -35,32 +35,50 @@ afterAll(async () => {
 
 appChecks(() => apps)
 
-it('an app that takes the name of one whose objects k3s has kept says so first, on every machine', async () => {
-  const muster = (...words: string[]) => apps.server.muster(words, { timeoutMs: PATIENCE_MS })
-  expect((await muster('app', 'apply', apps.share('kept.yaml', map('kept')))).exitCode).toBe(0)
-  expect((await muster('config', 'remove', 'distribution.manifests', 'kept', '--yes')).exitCode).toBe(0)
-  const other = apps.share('other.yaml', map('other'))
-  for (const member of apps.members) {
-    const said = async () =>
-      (await member.muster(['app', 'apply', other, '--name', 'kept', '--dry-run'])).stdout
-    await expect.poll(said, { timeout: PATIENCE_MS, interval: 1_000 }).toContain('an earlier app named kept')
-  }
-})
+const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
+/** On the laptop. */
+const type = (words: string[], input = ''): Promise<ExecResult> =>
+  cluster.host(3).muster(words, { env, input, timeoutMs: PATIENCE_MS })
+
+/** Lets a new key in, and gives the laptop a context of this name that asks this member. */
+async function addContext(name: string, member: LabHost, ...right: string[]): Promise<void> {
+  const key = join(directory, `${name}.pem`)
+  const { stdout } = await type(['operator', 'new', key])
+  await apps.server.muster(['operator', 'add', stdout.trim(), ...right, '--yes'])
+  await type(['context', 'add', name, member.address, '--key', key, '--yes'])
+}
 
 it('from a laptop an operator applies the standard input, and a reader only lists', async () => {
-  const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
-  const type = (words: string[], input = ''): Promise<ExecResult> =>
-    cluster.host(3).muster(words, { env, input, timeoutMs: PATIENCE_MS })
-  for (const [name, ...right] of [['boss'], ['guest', '--read-only']] as const) {
-    const key = join(directory, `${name}.pem`)
-    const { stdout } = await type(['operator', 'new', key])
-    await apps.server.muster(['operator', 'add', stdout.trim(), ...right, '--yes'])
-    await type(['context', 'add', name, apps.server.address, '--key', key, '--yes'])
-  }
-
+  await addContext('boss', apps.server)
+  await addContext('guest', apps.server, '--read-only')
   const applied = await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'afar'], map('afar'))
   expect(applied.stdout, applied.stderr).toBe('afar is applied: 1 object')
   expect((await type(['--cluster', 'guest', 'app', 'list'])).stdout).toMatch(/^afar +applied /m)
   const denied = await type(['--cluster', 'guest', 'app', 'remove', 'afar', '--yes'])
   expect([denied.exitCode, denied.stderr]).toEqual([1, expect.stringContaining('a reader’s key')])
+})
+
+it('an app that takes the name of one whose objects k3s has kept says so first, through every machine', async () => {
+  expect(
+    (await type(['--cluster', 'boss', 'app', 'apply', '-', '--name', 'kept'], map('kept'))).exitCode,
+  ).toBe(0)
+  const removed = await type([
+    '--cluster',
+    'boss',
+    'config',
+    'remove',
+    'distribution.manifests',
+    'kept',
+    '--yes',
+  ])
+  expect(removed.exitCode, removed.stderr).toBe(0)
+  for (const member of apps.members) {
+    await addContext(member.name, member)
+    const said = async () => {
+      const words = ['--cluster', member.name, 'app', 'apply', '-', '--name', 'kept', '--dry-run']
+      const { stdout, stderr } = await type(words, map('other'))
+      return stdout + stderr
+    }
+    await expect.poll(said, { timeout: PATIENCE_MS, interval: 1_000 }).toContain('an earlier app named kept')
+  }
 })
