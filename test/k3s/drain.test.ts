@@ -33,6 +33,8 @@ describeNeeds(['double'], 'a node', () => {
       servers: [server.self],
     })
     await agent.untilReady()
+    // A server that takes itself for the only Node evicts nothing.
+    await server.until('it has seen the agent', ({ nodes }) => nodes.length === 2)
   })
   afterAll(async () => {
     await Promise.all([server.stop(), agent.stop()])
