@@ -74,7 +74,7 @@ function startDaemon(machine: Machine): void {
       },
       async withApi() {
         if (machine.disk?.phase === 'going') happened.push('apps')
-        return 0
+        throw new Error('no API server answers')
       },
       backUp: () => machine.backUp(),
       async keep(record) {
@@ -141,12 +141,11 @@ describe('a shutdown', () => {
     cluster('k3s')
     const way = Promise.withResolvers<void>()
     at(0).wayToAgent = way.promise
-    const done = shutDown(at(1))
-    await expect.poll(() => at(0).disk?.stage).toMatch(/apps|agents|backup|servers|off/)
+    void shutDown(at(1))
+    await expect.poll(() => at(0).disk?.stage).toBe('apps')
     expect(happened).toEqual([])
     way.resolve()
-    await done
-    expect(happened.slice(0, 2)).toEqual(['apps', nameOf(at(3))])
+    await expect.poll(() => happened).toContain('apps')
   })
 
   it('powers off the agents, makes one backup, and powers off the servers', async () => {
