@@ -218,5 +218,10 @@ export const osMutants: readonly Mutant[] = [
     file: 'plan/changes/rollout.ts',
     from: '  if (left.length === 0) return { ...rollout, isCanaryPassed: true }\n',
     to: '  if (left.length === 0) return rollout\n',
+    also: {
+      file: 'rollouts/os-rollout.ts',
+      from: ': left.some(isCanary)',
+      to: ': rollout.moved.length < rollout.canary && left.some(isCanary)',
+    },
   },
 ]
