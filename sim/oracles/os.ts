@@ -9,7 +9,7 @@ import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
 import type { Copies } from './copies.ts'
 import type { Quorums } from './quorums.ts'
-import { LATELY_MS, type Turns } from './turns.ts'
+import { isOutOfRestored, LATELY_MS, type Turns } from './turns.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])
@@ -126,6 +126,7 @@ export function createOsOracle(
     const plan = machine.disk.durable?.certified?.plan
     if (plan === undefined || isAccepted(plan) || turns.isHeldUp(machine) || !plan.voters.includes(to)) return
     if (plan.settings.distribution === 'none' || plan.settings.k3s?.external === true) return
+    if (isOutOfRestored(plan, to)) return
     if (
       plan.datastore.clusterId === null ||
       !turns.isTold() ||

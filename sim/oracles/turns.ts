@@ -41,6 +41,10 @@ export interface Turns extends Oracle {
   isTold(): boolean
 }
 
+/** A server that has not joined again after a restore takes nothing from the datastore, whatever its own data says. */
+export const isOutOfRestored = (plan: Plan | undefined, id: NodeId): boolean =>
+  plan?.os?.restore?.isBegun === true && !plan.datastore.members.includes(id)
+
 export function createTurns(violate: Violate, world: () => World, copies: Copies): Turns {
   const down = new Map<NodeId, Step>()
   const declined = new Set<string>()
@@ -84,6 +88,7 @@ export function createTurns(violate: Violate, world: () => World, copies: Copies
       }
       down.set(id, { name, era, kind, attempt, since: disk.durable?.certified?.index ?? 0 })
       if (isAccepted || isHeldUp(machine) || !isTold()) return
+      if (isOutOfRestored(disk.durable?.certified?.plan, id)) return
       const voters = datastore.data?.store?.members.filter(({ voter }) => voter) ?? []
       const well = voters.filter((member) => member.machine !== machine && serves(member.machine))
       if (voters.length > 0 && well.length * 2 <= voters.length)
