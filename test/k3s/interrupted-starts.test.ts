@@ -1,12 +1,15 @@
 /** No configuration names a role or an address. */
 import { describe, expect, it, type TestContext } from 'vitest'
+import { blankLog } from '../../lab/machines/etcd-log.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { pathOn } from '../../lab/machines/stalling-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import {
   type Cluster,
   type ClusterOptions,
   genesisOf,
+  logged,
   startAll,
   statusOf,
   untilView,
@@ -42,7 +45,7 @@ describeNeeds(['node'], 'five machines that expect five', () => {
 
 /** In order. An initialiser never passes `member-added`. */
 const STAGES = ['start', 'member-added', 'etcd-started', 'api-ready'] as const
-type Stage = (typeof STAGES)[number]
+type Stage = (typeof STAGES)[number] | 'voter'
 
 /** k3s stops once at each of these stages, so that the test can cut the power there. */
 class Standstills {
@@ -87,8 +90,27 @@ class Standstills {
 
 const stagesIn = (log: string): Stage[] =>
   [...log.matchAll(/told to hang at ([a-z-]+)/g)].flatMap(
-    ([, name]) => STAGES.find((stage) => stage === name) ?? [],
+    ([, name]) => [...STAGES, 'voter' as const].find((stage) => stage === name) ?? [],
   )
+
+itNeeds(
+  ['double'],
+  'a single machine that loses power before its etcd has members begins anew',
+  async (test) => {
+    const cluster = await make(test, { name: 'k3s-blank-log', hosts: 1 })
+    const { lab } = cluster
+    const standstills = await Standstills.of(cluster, ['voter'])
+    await startAll(lab.hosts)
+    const { host } = await standstills.next()
+    await lab.powerOff(host)
+    await lab.powerOn(host)
+    blankLog(pathOn(host, '/var/lib/rancher/k3s/server/db/etcd'))
+    await standstills.end()
+    await host.startDaemon()
+    await expectOneCluster(cluster, lab.hosts, 1)
+    expect(logged(host, 'datastore.moved-aside')).toHaveLength(1)
+  },
+)
 
 describe('three machines', () => {
   itNeeds(
