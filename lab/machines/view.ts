@@ -50,8 +50,15 @@ export function isDistributed(view: LabView, hosts: number): boolean {
   })
 }
 
+/** A server is ready once its datastore runs, a moment before the plan records how it got there. */
+function isUnrecorded(view: LabView, { act }: StatusDocument): boolean {
+  if (act === null || !['initialise', 'join', 'reset'].includes(act.kind)) return false
+  return [...view.values()].some(({ self }) => self.name === act.node)
+}
+
 export function isReady(view: LabView, hosts: number): boolean {
-  return all(view, hosts, (status) => status.self.stage === 'ready') && commonLeader(view) !== null
+  const isDone = (status: StatusDocument) => status.self.stage === 'ready' && !isUnrecorded(view, status)
+  return all(view, hosts, isDone) && commonLeader(view) !== null
 }
 
 /** By host number. */
