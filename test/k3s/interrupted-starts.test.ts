@@ -45,7 +45,8 @@ describeNeeds(['node'], 'five machines that expect five', () => {
 
 /** In order. An initialiser never passes `member-added`. */
 const STAGES = ['start', 'member-added', 'etcd-started', 'api-ready'] as const
-type Stage = (typeof STAGES)[number] | 'voter'
+const ALL_STAGES = [...STAGES, 'voter'] as const
+type Stage = (typeof ALL_STAGES)[number]
 
 /** k3s stops once at each of these stages, so that the test can cut the power there. */
 class Standstills {
@@ -90,7 +91,7 @@ class Standstills {
 
 const stagesIn = (log: string): Stage[] =>
   [...log.matchAll(/told to hang at ([a-z-]+)/g)].flatMap(
-    ([, name]) => [...STAGES, 'voter' as const].find((stage) => stage === name) ?? [],
+    ([, name]) => ALL_STAGES.find((stage) => stage === name) ?? [],
   )
 
 itNeeds(

@@ -20,7 +20,7 @@ import { SERVER_PASSWORD, wasReset } from '../../host/distribution/k3s/cluster-r
 import { readData } from '../../host/distribution/k3s/data.ts'
 import { k3sExitReason } from '../../host/distribution/k3s/exit-reason.ts'
 import { etcdCredentials } from '../../host/distribution/k3s/observe.ts'
-import { k3sPaths } from '../../host/distribution/k3s/paths.ts'
+import { k3sPaths, serverPaths } from '../../host/distribution/k3s/paths.ts'
 import { caHash } from '../../host/distribution/k3s/tokens.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../host/distribution/kubernetes/paths.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.ts'
@@ -63,9 +63,10 @@ const END_MS = 30_000
 
 export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSnapshot> {
   const { data, work } = existing
-  const server = join(data, 'server')
+  const paths = serverPaths(data)
+  const { server } = paths
   await checkReadable(server)
-  const { marker, hasLog } = readData(server)
+  const { marker, hasLog } = readData(paths)
   if (marker !== null)
     throw new BackupError(
       `the k3s in ${server} already belongs to muster`,
@@ -79,7 +80,7 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
     ...(await taken(from, join(work, 'snapshot'), dropped)),
     version: program.version,
   })
-  if (await isOpen(isSqlite ? sqlite : join(server, 'db/etcd/member/snap/db'))) {
+  if (await isOpen(isSqlite ? sqlite : join(paths.etcd, 'member/snap/db'))) {
     if (isSqlite)
       throw new BackupError(
         'k3s is running, and muster can copy its SQLite database only while k3s is stopped',

@@ -1,18 +1,17 @@
 /** A detached process's output, in a file that the daemon rotates and reads. */
 import {
   appendFileSync,
-  closeSync,
   constants,
   fstatSync,
   openSync,
   readFileSync,
   readlinkSync,
-  readSync,
   rmSync,
   statSync,
   truncateSync,
   writeFileSync,
 } from 'node:fs'
+import { readPart } from '../files/file-part.ts'
 
 /** Of a program's output; one older file is kept. */
 const LOG_MAX_BYTES = 4 * 1024 * 1024
@@ -46,10 +45,10 @@ export class OutputLog {
       // Frees the space first.
       rmSync(before, { force: true })
       const start = Math.max(0, size - LOG_MAX_BYTES)
-      const end = this.#bytesFrom(start)
+      const end = readPart(this.path, start)
       writeFileSync(before, end, { mode: 0o600 })
       // The child has gone on meanwhile, perhaps with its last words.
-      const more = this.#bytesFrom(start + end.length)
+      const more = readPart(this.path, start + end.length)
       truncateSync(this.path)
       appendFileSync(before, more)
       return
@@ -62,29 +61,12 @@ export class OutputLog {
   tail(offset: number): string {
     const size = this.size()
     const start = Math.max(offset <= size ? offset : 0, size - LOG_TAIL_BYTES)
-    return this.#bytesFrom(start).toString('utf8')
+    return readPart(this.path, start).toString('utf8')
   }
 
   /** The end of all output, also just after a rotation. */
   lastWords(): string {
     return `${new OutputLog(`${this.path}.1`).tail(0)}${this.tail(0)}`.slice(-LOG_TAIL_BYTES)
-  }
-
-  #bytesFrom(offset: number): Buffer {
-    let file: number
-    try {
-      file = openSync(this.path, 'r')
-    } catch {
-      return Buffer.alloc(0)
-    }
-    try {
-      const { size } = fstatSync(file)
-      const start = Math.max(0, offset)
-      const bytes = Buffer.alloc(Math.max(0, size - start))
-      return bytes.subarray(0, readSync(file, bytes, 0, bytes.length, start))
-    } finally {
-      closeSync(file)
-    }
   }
 }
 

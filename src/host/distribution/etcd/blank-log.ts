@@ -2,8 +2,8 @@
  * etcd makes its write-ahead log first, and then writes into it who the members are. After a power cut between the
  * two it starts as part of a cluster without members, and waits for a leader for ever.
  */
-import { closeSync, openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
+import { readPart } from '../../base/files/file-part.ts'
 import { namesIn } from '../data-directory.ts'
 
 const FIRST_SEGMENT = '0000000000000000-0000000000000000.wal'
@@ -19,7 +19,7 @@ export function isLogBlank(etcdDirectory: string): boolean {
   const wal = join(etcdDirectory, 'member/wal')
   const segments = namesIn(wal).filter((name) => name.endsWith('.wal'))
   if (segments.join() !== FIRST_SEGMENT) return false
-  const log = beginningOf(join(wal, FIRST_SEGMENT))
+  const log = readPart(join(wal, FIRST_SEGMENT), 0, LOOKED_AT_BYTES)
   for (let at = 0; at + FRAME_BYTES + 2 <= log.length; ) {
     const bytes = log.readUInt32LE(at)
     if (bytes === 0) return log.subarray(at).every((byte) => byte === 0)
@@ -27,17 +27,4 @@ export function isLogBlank(etcdDirectory: string): boolean {
     at += FRAME_BYTES + bytes + (log.readUInt8(at + FRAME_BYTES - 1) & 7)
   }
   return false
-}
-
-function beginningOf(path: string): Buffer {
-  const buffer = Buffer.alloc(LOOKED_AT_BYTES)
-  let file: number | null = null
-  try {
-    file = openSync(path, 'r')
-    return buffer.subarray(0, readSync(file, buffer))
-  } catch {
-    return Buffer.alloc(0)
-  } finally {
-    if (file !== null) closeSync(file)
-  }
 }

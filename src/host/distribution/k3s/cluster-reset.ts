@@ -39,9 +39,9 @@ export async function resetDatastore(
   const { server } = paths
   const backup = order.backup === undefined ? null : await readOpenedBackup(paths.state, order.backup)
   // A restore that was cut off may have left half of a backup.
-  await undoRestore(server, readData(server).marker, order)
+  await undoRestore(server, readData(paths).marker, order)
   const kept = copyNameBeforeRestore(order)
-  const { hasLog, marker } = readData(server)
+  const { hasLog, marker } = readData(paths)
   if (marker === null || (!hasLog && order.source === null)) throw noData(server, order)
   if (context.machine.interface === null) throw addressMissing('k3s', order.self.address)
   if (!isEarlierEpoch(marker, order, order.made)) throw foreignData(server, marker, order)
@@ -71,7 +71,7 @@ export async function resetDatastore(
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
   // Without a snapshot etcd keeps its log, and there marks the former members as removed.
-  const why = snapshot === null ? null : await renewClusterId(join(server, 'db/etcd'), order)
+  const why = snapshot === null ? null : await renewClusterId(paths.etcd, order)
   if (why !== null) note('datastore.cluster-id-kept', { why })
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })

@@ -12,9 +12,9 @@ import { join } from 'node:path'
 import { namesIn } from '../data-directory.ts'
 import type { KubernetesData } from '../kubernetes/distro.ts'
 import { readMarker } from '../marker.ts'
+import type { ServerPaths } from './paths.ts'
 
-export function readData(server: string): KubernetesData {
-  const etcd = join(server, 'db/etcd')
+export function readData({ server, etcd, marker }: ServerPaths): KubernetesData {
   // k3s looks for the directory itself, even an empty one.
   const wal = join(etcd, 'member/wal')
   const hasLog = existsSync(wal) || namesIn(wal).length > 0
@@ -26,7 +26,7 @@ export function readData(server: string): KubernetesData {
   return {
     hasLog,
     isPresent,
-    marker: readMarker(join(server, 'muster.json')),
+    marker: readMarker(marker),
     isTombstone: existsSync(join(etcd, 'tombstone')),
   }
 }

@@ -87,7 +87,7 @@ export function k3sDistro(options: K3sOptions): Distro {
   }
   return {
     paths,
-    readData: () => readData(paths.server),
+    readData: () => readData(paths),
     setAside: (epoch) => moveAside(paths.server, epoch),
     // A half-restored backup still has the old marker, and is moved aside like old data.
     undoRestore: async () => false,

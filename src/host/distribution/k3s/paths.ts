@@ -10,6 +10,13 @@ export interface K3sPaths extends KubernetesPaths {
   readonly agentToken: string
 }
 
+export type ServerPaths = Pick<KubernetesPaths, 'server' | 'etcd' | 'marker'>
+
+export function serverPaths(dataDirectory: string): ServerPaths {
+  const server = join(dataDirectory, 'server')
+  return { server, etcd: join(server, 'db/etcd'), marker: join(server, 'muster.json') }
+}
+
 export function k3sPaths({
   directory,
   runDirectory,
@@ -17,7 +24,7 @@ export function k3sPaths({
   dataDirectory,
   binDirectory,
 }: PathOptions): K3sPaths {
-  const server = join(dataDirectory, 'server')
+  const { server, etcd, marker } = serverPaths(dataDirectory)
   const agent = join(dataDirectory, 'agent')
   return {
     program: K3S,
@@ -25,8 +32,8 @@ export function k3sPaths({
     run: join(runDirectory, 'k3s'),
     data: dataDirectory,
     server,
-    etcd: join(server, 'db/etcd'),
-    marker: join(server, 'muster.json'),
+    etcd,
+    marker,
     agent,
     images: join(agent, 'images'),
     manifests: join(server, 'manifests'),

@@ -37,7 +37,7 @@ export function existingKubernetes(
     return findExistingCluster(places, readDataOfK0s(places), root)
   }
   const places = placesOfK3s(options)
-  return findExistingCluster(places, readDataOfK3s(places.server), root)
+  return findExistingCluster(places, readDataOfK3s(places), root)
 }
 
 /** Empty if muster downloads the program, or a cluster ran here before, whose own settings count. */

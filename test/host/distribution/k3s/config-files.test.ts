@@ -244,6 +244,6 @@ describe('data on the disk', () => {
     ['db/etcd/tombstone', { isPresent: false, isTombstone: true }],
   ])('%s', (file, state) => {
     put(join(paths.server, file), 'x')
-    expect(readData(paths.server)).toMatchObject({ marker: null, ...state })
+    expect(readData(paths)).toMatchObject({ marker: null, ...state })
   })
 })
