@@ -3,7 +3,7 @@
  * the network, and form their cluster with k3s' double. The machine that has the address loses power, and all three are
  * upgraded, while a client asks there all the time. The system is one like Kairos', with musl and busybox.
  *
- * It takes an hour on two cores, and so is for the night. What it plays is in CI in two parts: the installation, with a small
+ * It takes 45 minutes on two cores, and so is for the night. What it plays is in CI in two parts: the installation, with a small
  * system (install.test.ts), and the address, on machines in namespaces (test/k3s/address.test.ts).
  */
 import { createHash } from 'node:crypto'
@@ -34,7 +34,7 @@ const SLOW_MS = 8 * 3_600_000
 const STEADY = 5
 /** By the machines' clocks; as for those in namespaces. */
 const GAP_MAX_MS = 30_000
-const time = new SlowTime(4)
+const time = new SlowTime(3)
 
 let directory: string
 let lan: InstallLan
