@@ -5,7 +5,7 @@
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -99,6 +99,16 @@ export class QemuMachine implements AsyncDisposable {
   get console(): string {
     const path = join(this.#directory, 'console.log')
     return existsSync(path) ? readFileSync(path, 'utf8') : ''
+  }
+
+  /** Grows with each block that is written for the first time. */
+  get writtenBytes(): number {
+    return statSync(this.#disk).size
+  }
+
+  /** Until the power is cut. For the default disk. */
+  async limitWrites(bytesPerSecond: number): Promise<void> {
+    await this.#monitor(`block_set_io_throttle virtio0 0 0 ${bytesPerSecond} 0 0 0`)
   }
 
   /** Powers on. @returns the guest program's first message */
@@ -248,7 +258,10 @@ export class QemuMachine implements AsyncDisposable {
     this.#process = process
     const socket = await this.#connect(at('line'), process)
     this.#line = socket
-    this.#words = createInterface({ input: socket })[Symbol.asyncIterator]()
+    const lines = createInterface({ input: socket })
+    // A destroyed socket has no end, and who listens through a power cut would wait on.
+    socket.once('close', () => lines.close())
+    this.#words = lines[Symbol.asyncIterator]()
   }
 
   async #connect(path: string, process: ChildProcess): Promise<Socket> {

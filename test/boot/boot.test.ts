@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { gatherParts, makeDisk, makeRootImage } from '../../lab/boot/disk.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
+import { until } from '../../lab/machines/until.ts'
 import type { PreparedImage, SlotStatus } from '../../src/host/os/slot-engine.ts'
 import { leaveOut } from '../left-out.ts'
 
@@ -216,9 +217,12 @@ describe('the power is cut', () => {
   itUsually('while an image is written: boots, and the upgrade can be had again', async () => {
     await using on = await machine()
     await upgradeUntil(on, 5)
-    const next = on.ask({ verb: 'go' })
-    await Promise.race([next, on.cutPower()])
-    await next.catch(() => undefined)
+    await on.limitWrites(Math.round(v2.size / 40))
+    const before = on.writtenBytes
+    const next = on.ask({ verb: 'go' }).catch((error: unknown) => String(error))
+    await until('a tenth of the image is on the disk', () => on.writtenBytes - before > v2.size / 10)
+    await on.cutPower()
+    expect(await next).toContain('the machine went off')
     expect((await on.boot()).version).toBe('v1')
     await armed(on, v2, 2)
     expect((await on.reboot()).version).toBe('v2')
