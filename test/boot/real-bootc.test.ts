@@ -8,13 +8,13 @@ import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { makeBootcDisk } from '../../lab/boot/bootc-disk.ts'
+import { ConsoleListener } from '../../lab/boot/console-listener.ts'
 import { type Lan, REGISTRY, startLan } from '../../lab/boot/lan.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { membersIn } from '../../lab/boot/rack.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
   type BuiltContainer,
@@ -76,7 +76,7 @@ function play(base: string): void {
   let machine: QemuMachine
   let founded: StatusDocument
   /** Where the console was when the present test began. */
-  let since = 0
+  let listener: ConsoleListener
 
   beforeAll(async () => {
     directory = mkdtempSync('/var/tmp/muster-real-bootc-')
@@ -108,7 +108,7 @@ function play(base: string): void {
     machine = await QemuMachine.on(directory, disk, { memoryMiB: 2_048, diskGiB: null, devices })
   }, SLOW_MS)
   beforeEach(({ onTestFailed }) => {
-    since = machine.console.length
+    listener = new ConsoleListener(machine, SLOW_MS)
     onTestFailed(() => void process.stderr.write(machine.console.slice(-8_000)))
   })
   afterAll(async () => {
@@ -118,12 +118,6 @@ function play(base: string): void {
     rmSync(directory, { recursive: true, force: true })
   })
 
-  /** Reading the console costs the machine nothing, unlike a question. */
-  const hear = (words: RegExp): Promise<unknown> =>
-    until(`${words} on the console`, () => words.test(machine.console.slice(since)), {
-      timeoutMs: SLOW_MS,
-      everyMs: 2_000,
-    })
   const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>
     shell.untilStatus(what, holds, SLOW_MS)
   const ended = (): Promise<StatusDocument> =>
@@ -139,7 +133,7 @@ function play(base: string): void {
 
   it('founds a cluster of one, and knows the image that it runs', async () => {
     await machine.powerOn()
-    await hear(/slots\.found/)
+    await listener.hear(/slots\.found/)
     founded = await statusWhen(
       'a ready cluster',
       ({ nodes }) => nodes[0]?.stage === 'ready' && nodes[0].os.slot !== null,
@@ -149,19 +143,19 @@ function play(base: string): void {
 
   it('upgrades to an image of a registry', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:v2 ${ORDER}`)
-    await hear(/slots\.confirmed|"event":"os\.halted"/)
+    await listener.endOfTurn()
     await expectToRun('v2')
   })
 
   it('goes back', async () => {
     await shell.run(`muster rollout rollback ${ORDER}`)
-    await hear(/slots\.found|"event":"os\.halted"/)
+    await listener.endOfTurn()
     await expectToRun('v1')
   })
 
   it('refuses an image in which nothing starts muster, and leaves nothing staged', async () => {
     await shell.run(`muster upgrade docker://${REGISTRY}/os/test:idle ${ORDER}`)
-    await hear(/slots\.rebooting|"event":"os\.halted"/)
+    await listener.endOfTurn()
     const { rollout } = await ended()
     expect(rollout).toMatchObject({
       state: 'halted',
@@ -180,7 +174,7 @@ function play(base: string): void {
   it('upgrades to an archive, although somebody has queued a rollback', async () => {
     await shell.run('bootc rollback')
     await shell.run(`muster upgrade /var/data/v3.tar --named v3 ${ORDER}`)
-    await hear(/slots\.confirmed|"event":"os\.halted"/)
+    await listener.endOfTurn()
     await expectToRun('v3')
   })
 }

@@ -6,6 +6,7 @@ import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync 
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { ConsoleListener } from '../../lab/boot/console-listener.ts'
 import { makeRealKairosRoot, makeSlotImage, setVersion } from '../../lab/boot/kairos/real.ts'
 import { type Lan, startLan } from '../../lab/boot/lan.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
@@ -13,7 +14,6 @@ import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { membersIn } from '../../lab/boot/rack.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/host/os/factory-reset/ways.ts'
 import { leaveOut } from '../left-out.ts'
@@ -55,7 +55,7 @@ function play(base: string): void {
   let machine: QemuMachine
   let founded: StatusDocument
   /** Where the console was when the present test began. */
-  let since = 0
+  let listener: ConsoleListener
 
   beforeAll(async () => {
     directory = mkdtempSync('/var/tmp/muster-real-kairos-')
@@ -98,7 +98,7 @@ function play(base: string): void {
     machine = await QemuMachine.on(directory, at('disk'), { memoryMiB: 2_048, diskGiB: DISK_GIB, devices })
   }, SLOW_MS)
   beforeEach(({ onTestFailed }) => {
-    since = machine.console.length
+    listener = new ConsoleListener(machine, SLOW_MS)
     onTestFailed(() => void process.stderr.write(machine.console.slice(-8_000)))
   })
   afterAll(async () => {
@@ -107,10 +107,6 @@ function play(base: string): void {
     rmSync(directory, { recursive: true, force: true })
   })
 
-  const said = (): string => machine.console.slice(since)
-  /** Reading the console costs the machine nothing, unlike a question. */
-  const hear = (words: RegExp): Promise<unknown> =>
-    until(`${words} on the console`, () => words.test(said()), { timeoutMs: SLOW_MS, everyMs: 5_000 })
   const statusWhen = (what: string, holds: (status: StatusDocument) => boolean): Promise<StatusDocument> =>
     shell.untilStatus(what, holds, SLOW_MS)
   const ready = (): Promise<StatusDocument> =>
@@ -118,13 +114,13 @@ function play(base: string): void {
 
   async function upgradeTo(version: string): Promise<StatusDocument> {
     await shell.run(`muster upgrade file:${STICK}/${version} --accept-downtime --yes`)
-    await hear(/slots\.confirmed|"event":"os\.halted"/)
+    await listener.endOfTurn()
     return statusWhen('the end of the rollout', ({ rollout }) => rollout?.state !== 'running')
   }
 
   it('founds a cluster of one from a `p2p:` block, and grows /usr/local', async () => {
     await machine.powerOn()
-    await hear(/daemon\.started/)
+    await listener.hear(/daemon\.started/)
     founded = await ready()
     expect(founded.nodes).toMatchObject([
       {
@@ -143,12 +139,12 @@ function play(base: string): void {
     expect(status.rollout).toMatchObject({ state: 'done', reason: null })
     expect(status.nodes).toMatchObject([{ os: { slot: 'active', version: 'v2' } }])
     expect(membersIn(status)).toEqual(membersIn(founded))
-    expect(said()).toMatch(/^stage before-upgrade\s.*^stage after-upgrade-chroot in v2\s/ms)
+    expect(listener.said).toMatch(/^stage before-upgrade\s.*^stage after-upgrade-chroot in v2\s/ms)
   })
 
   it('falls back from an image whose kernel panics, and halts the rollout', async () => {
     const status = await upgradeTo('v3')
-    expect(said()).toContain('Kernel panic')
+    expect(listener.said).toContain('Kernel panic')
     expect(status.rollout).toMatchObject({ state: 'halted', reason: expect.stringContaining('died') })
     expect(status.nodes).toMatchObject([{ os: { slot: 'passive', version: 'v2' } }])
     expect(membersIn(status)).toEqual(membersIn(founded))
@@ -159,7 +155,7 @@ function play(base: string): void {
     await shell.run(`echo ${Buffer.from(KAIROS_ORDER_TEXT).toString('base64')} | base64 -d >/${KAIROS_ORDER}`)
     await shell.run('touch /usr/local/data && kairos-agent bootentry --select statereset')
     await shell.run('systemd-run --on-active=1 systemctl reboot')
-    await hear(/daemon\.started/)
+    await listener.hear(/daemon\.started/)
     const status = await ready()
     expect(status.self.id).not.toBe(founded.self.id)
     expect(status.nodes).toMatchObject([{ os: { slot: 'active' } }])
