@@ -8,6 +8,7 @@ import { musterKeys } from '../schema.ts'
 import { holdsToken } from '../secrecy.ts'
 import { RECIPE_KEYS } from '../system-recipe.ts'
 import { networkSchema } from './network.ts'
+import { isShadowField, passwordOf } from './password.ts'
 import {
   between,
   cardAddress,
@@ -52,8 +53,8 @@ const account = mapOf({
   uid: between(1, 60_000).transform(Number).optional(),
   system: flag.optional(),
   passwd: text.optional(),
-  hashed_passwd: matching(
-    /^\$\S+\$\S+$/,
+  hashed_passwd: textThat(
+    isShadowField,
     'is not the hash of a password',
     'make one with `openssl passwd -6`',
   ).optional(),
@@ -185,14 +186,10 @@ export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[
   return { config: machineSchema.parse(written), written }
 }
 
-export const passwordOf = (given: Account): string | undefined =>
-  given.hashed_passwd ?? given.plain_text_passwd ?? given.passwd
-
 /** Whether somebody can log in, by SSH or at the machine. */
 export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [] }: MachineConfig): boolean =>
   keys.length > 0 ||
   users.some(
     (user) =>
-      (user.ssh_authorized_keys ?? []).length > 0 ||
-      (passwordOf(user) !== undefined && user.lock_passwd !== true),
+      (user.ssh_authorized_keys ?? []).length > 0 || (passwordOf(user) !== null && user.lock_passwd !== true),
   )

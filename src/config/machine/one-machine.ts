@@ -1,6 +1,7 @@
 /** What a cloud-config for all machines means for one of them: its name, and what netplan and cloud-init get. */
-import { type Account, type MachineConfig, passwordOf } from './machine-config.ts'
+import type { Account, MachineConfig } from './machine-config.ts'
 import { entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
+import { passwordOf } from './password.ts'
 
 export interface NetworkCard {
   readonly name: string
@@ -93,14 +94,14 @@ export function cloudInitOf(config: MachineConfig, ids: UserIds): object {
   return { ...rest, users: users.map((user) => ({ ...accountOf(user), uid: idOf(user) })) }
 }
 
-/** A password works as in Kairos. By itself cloud-init would lock it, and take `passwd` only as a hash. */
+/** By itself cloud-init would lock a password. An account without one is always locked, and its SSH keys still work. */
 function accountOf(account: Account): object {
-  const { passwd, sudo, groups, ...rest } = account
-  const kind = /^\$\S+\$\S+$/.test(passwd ?? '') ? 'hashed_passwd' : 'plain_text_passwd'
+  const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account
+  const password = passwordOf(account)
   return {
     shell: '/bin/bash',
-    lock_passwd: !passwordOf(account),
-    [kind]: passwd,
+    lock_passwd: password === null || lock_passwd === true,
+    ...password,
     ...rest,
     groups: groups?.join(','),
     sudo: sudo?.filter((rule) => rule !== 'false'),

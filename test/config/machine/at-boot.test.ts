@@ -126,6 +126,24 @@ describe('what cloud-init gets', () => {
     ])
   })
 
+  it.each(['*', '!', '!!', '!*', '*LK*', '!$6$salt$hash', '*\n', ''])('lets nobody in by %j', (mark) => {
+    for (const key of ['passwd', 'hashed_passwd']) {
+      boot(`${HEAD}users: [{name: a, ${key}: ${JSON.stringify(mark)}, lock_passwd: false}]`)
+      expect(written(CLOUD_INIT).users).toEqual([
+        { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true },
+      ])
+    }
+  })
+
+  it.each([
+    ['passwd', '$6$salt$hash', 'hashed_passwd'],
+    ['hashed_passwd', '$6$salt$hash', 'hashed_passwd'],
+    ['passwd', '!Secret7', 'plain_text_passwd'],
+  ])('takes %s in a block, %s, as %s', (key, value, kind) => {
+    boot(`${HEAD}users:\n  - name: a\n    ${key}: |\n      ${value}\n`)
+    expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
+  })
+
   it('gives an account the ID of its home, and a new one not that of somebody who left', () => {
     const ids = {
       system: new Map([['root', 0]]),

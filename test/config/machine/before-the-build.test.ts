@@ -89,6 +89,7 @@ describe('the machine’s part of a cloud-config', () => {
     ['users: [anna]', false],
     ['users: [{name: anna, passwd: x, lock_passwd: yes}]', false],
     ['users: [{name: anna, passwd: x}]', true],
+    ['users: [{name: anna, passwd: "*"}]', false],
     [`ssh_authorized_keys: [${SSH_KEY}]`, true],
   ])('knows whether %j lets somebody in', (text, hasLogin) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({ machineFaults: [], hasLogin })
