@@ -6,31 +6,41 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { templateWarnings } from './config/cloud-init.ts'
-import { readDocuments } from './config/config-documents.ts'
+import type { LocalManifest } from './config/cluster/manifests.ts'
+import {
+  publicFileWarnings,
+  readToken,
+  readTokenFile,
+  type TokenText,
+} from './config/cluster/network-token.ts'
+import { readSettings } from './config/cluster/settings.ts'
+import { unsetSettings } from './config/cluster/unset-settings.ts'
 import { ConfigError, type ConfigFault, locationText, NOWHERE } from './config/config-error.ts'
-import { isAbsence } from './config/config-files.ts'
-import type { ConfigDocument } from './config/document.ts'
-import { publicDatabaseWarnings } from './config/external-db.ts'
-import { type HostFlags, type HostSettings, nonEmpty, readHostSettings } from './config/host-settings.ts'
-import { type KairosReading, readKairosBlocks } from './config/kairos-blocks.ts'
-import type { LocalManifest } from './config/manifests.ts'
-import { type MergedConfig, mergeBlocks } from './config/merged-config.ts'
-import { readMusterBlock, TOKEN_HINT } from './config/muster-block.ts'
-import { publicFileWarnings, readToken, readTokenFile, type TokenText } from './config/network-token.ts'
-import { forOtherProvider, oldToken, remoteConfig } from './config/overlooked.ts'
-import { lookalike, stray } from './config/pasted-text.ts'
-import { readSettings } from './config/settings.ts'
-import { unsetSettings } from './config/unset-settings.ts'
+import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
+import { publicDatabaseWarnings } from './config/local/external-db.ts'
+import {
+  type HostFlags,
+  type HostSettings,
+  nonEmpty,
+  readHostSettings,
+} from './config/local/host-settings.ts'
+import { readDocuments } from './config/merging/config-documents.ts'
+import { type MergedConfig, mergeBlocks } from './config/merging/merged-config.ts'
+import { readMusterBlock, TOKEN_HINT } from './config/merging/muster-block.ts'
+import { forOtherProvider, oldToken, remoteConfig } from './config/merging/overlooked.ts'
+import { templateWarnings } from './config/reading/cloud-init.ts'
+import { isAbsence } from './config/reading/config-files.ts'
+import type { ConfigDocument } from './config/reading/document.ts'
+import { lookalike, stray } from './config/reading/pasted-text.ts'
 import type { HostProblem } from './core/base/problem.ts'
 import type { Settings } from './core/base/settings.ts'
 import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigFault } from './config/config-error.ts'
-export { isKairos } from './config/config-files.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'
+export { isKairos } from './config/reading/config-files.ts'
 
 export interface NodeConfig extends HostSettings {
   readonly token: Token

@@ -2,8 +2,9 @@
  * Mesh throughput between two of three machines: direct, through the third, and over TCP; compared with plain
  * WireGuard between the same two, and with EdgeVPN on two others.
  */
+
+import { MESH_PORT } from '../../src/core/base/mesh-defaults.ts'
 import type { StatusNode } from '../../src/core/status/status.ts'
-import { MESH_PORT } from '../../src/host/net/mesh/mesh.ts'
 import type { LabHost } from '../machines/host.ts'
 import { nodeOf } from '../machines/view.ts'
 import { withEdgevpn } from './edgevpn.ts'

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path'
 import { ConfigError, type ConfigFault } from '../../src/config/config-error.ts'
-import { proxiesIn } from '../../src/config/host-settings.ts'
-import { readReleaseSource } from '../../src/config/k3s-release.ts'
+import { proxiesIn } from '../../src/config/local/host-settings.ts'
+import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
 import { replaceFile } from '../../src/host/distribution/kubernetes/program/program.ts'

@@ -1,5 +1,5 @@
 /** A NAT router between a site and the network outside. */
-import { MESH_PORT } from '../../src/host/net/mesh/mesh.ts'
+import { MESH_PORT } from '../../src/core/base/mesh-defaults.ts'
 import { inNetworkOf, type Lease, type Switch } from './switch.ts'
 
 /**

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { Random } from '../../sim/random.ts'
-import { musterKeys, musterSchema } from '../../src/config/schema.ts'
+import { musterKeys, musterSchema } from '../../src/config/merging/schema.ts'
 import { keysWhere } from '../../src/core/base/setting-keys.ts'
 import { ANY_WORDS, FOR_KEYS, samplesFor } from './samples.ts'
 

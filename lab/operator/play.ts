@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseDocument, stringify } from 'yaml'
-import { DEFAULTS } from '../../src/config/schema.ts'
+import { DEFAULTS } from '../../src/config/merging/schema.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
 import { askText } from '../machines/api.ts'
 import type { ExecResult, LabHost } from '../machines/host.ts'

@@ -3,7 +3,7 @@ import type { Argument, Command, Option } from 'commander'
 import type { Random } from '../../sim/random.ts'
 import { wholeCommand } from '../../src/cli/command.ts'
 import { processIo } from '../../src/cli/terminal/io.ts'
-import { musterKeys } from '../../src/config/schema.ts'
+import { musterKeys } from '../../src/config/merging/schema.ts'
 import { clusterKeys, isList, rightValue } from './keys.ts'
 import { ANY_WORDS, CONTEXT, FOR_VERBS, samplesFor, WRONG_WORDS } from './samples.ts'
 

@@ -1,7 +1,7 @@
 /** `muster k3s upgrade` and `muster k0s upgrade`. */
 import { resolve } from 'node:path'
 import type { Command as Verb } from 'commander'
-import { applyEdits, type SettingEdit } from '../config/cluster-edits.ts'
+import { applyEdits, type SettingEdit } from '../config/cluster/cluster-edits.ts'
 import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
 import { k3sVersion } from '../core/kubernetes/settings.ts'
 import type { StatusDocument } from '../core/status/status.ts'

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { DEFAULTS } from '../config/schema.ts'
+import { DEFAULTS } from '../config/merging/schema.ts'
 import { type Context, collectValues } from './framework/context.ts'
 
 interface Options {

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { DEFAULTS } from '../config/schema.ts'
+import { DEFAULTS } from '../config/merging/schema.ts'
 import { ConfigError, readConfig } from '../config.ts'
 import { departureLines } from '../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../core/status/status.ts'

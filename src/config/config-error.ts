@@ -1,5 +1,5 @@
 /** Faults in a configuration, with place and cure. Readers add theirs to a list, and return null. */
-import { mayBeSecret } from './secrecy.ts'
+import { mayBeSecret } from './reading/secrecy.ts'
 
 export interface ConfigLocation {
   /** Null for flags, variables, and missing values. */

@@ -9,8 +9,8 @@ import {
   orNothing,
   settingsKeys,
   vpnKeys,
-} from './cluster-keys.ts'
-import { holdsSecrets, withoutPasswords, withoutSecrets } from './secrecy.ts'
+} from './cluster/cluster-keys.ts'
+import { holdsSecrets, withoutPasswords, withoutSecrets } from './reading/secrecy.ts'
 
 export function printableConfig(config: NodeConfig): string {
   const { settings, discovery, token } = config

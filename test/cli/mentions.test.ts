@@ -2,7 +2,7 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Visitor } from 'oxc-parser'
 import { expect, it } from 'vitest'
-import { musterKeys } from '../../src/config/schema.ts'
+import { musterKeys } from '../../src/config/merging/schema.ts'
 import { readSources, type SourceFile } from '../house/source.ts'
 import { run } from './run.ts'
 

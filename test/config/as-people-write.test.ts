@@ -1,7 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import { afterAll, describe, expect, it } from 'vitest'
-import { applyEdits, type SettingEdit } from '../../src/config/cluster-edits.ts'
-import { readDiskConfig } from '../../src/config/disk-config.ts'
+import { applyEdits, type SettingEdit } from '../../src/config/cluster/cluster-edits.ts'
+import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { asFounded } from '../../src/config.ts'
 import { EDGEVPN_YAML, faultsOf, makeFiles, read, TOKEN } from './config-files.ts'
 

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
-import { musterKeys } from '../../src/config/schema.ts'
+import { musterKeys } from '../../src/config/merging/schema.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { read } from './config-files.ts'
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import type { ConfigFault } from '../../src/config/config-error.ts'
-import { readReleaseSource } from '../../src/config/k3s-release.ts'
+import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { OFFICIAL_K3S, releaseUrl } from '../../src/core/kubernetes/k3s-release.ts'
 
 function read(env: Record<string, string>) {

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { KAIROS_TABLE } from '../../src/config/kairos.ts'
+import { KAIROS_TABLE } from '../../src/config/kairos/kairos.ts'
 import { ConfigError, type NodeConfig } from '../../src/config.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { EDGEVPN, EDGEVPN_YAML, faultsOf, makeFiles, read, short, TOKEN, tokenFor } from './config-files.ts'

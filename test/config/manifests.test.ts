@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { afterAll, describe, expect, it } from 'vitest'
-import { applyEdits, clusterText } from '../../src/config/cluster-edits.ts'
+import { applyEdits, clusterText } from '../../src/config/cluster/cluster-edits.ts'
 import { faultsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { cidrFault, isPrivate, kubernetesFault, overlaps } from '../../src/config/mesh-range.ts'
+import { cidrFault, isPrivate, kubernetesFault, overlaps } from '../../src/config/cluster/mesh-range.ts'
 
 describe('the range of the mesh', () => {
   it.each([

@@ -38,7 +38,6 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     from: orOfHost(/^src\/(core|host\/base)\//, [
       'distribution/backups/s3-address',
       'distribution/backups/s3-keys',
-      'net/mesh/mesh',
       'net/p2p/addresses/addresses',
       'net/p2p/errors',
       'observe/notices/webhook-payload',

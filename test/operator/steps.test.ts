@@ -4,7 +4,7 @@ import { clusterKeys, NOT_IN_FILES, rightValue } from '../../lab/operator/keys.t
 import { drawSteps, type Step, stepText } from '../../lab/operator/steps.ts'
 import { allVerbs, NOT_DRAWN } from '../../lab/operator/verbs.ts'
 import { randomFrom } from '../../sim/random.ts'
-import { musterKeys } from '../../src/config/schema.ts'
+import { musterKeys } from '../../src/config/merging/schema.ts'
 
 const linesOf = (steps: readonly Step[]): string[] =>
   steps.flatMap((step) =>

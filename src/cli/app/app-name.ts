@@ -1,5 +1,5 @@
 /** Which app a file is meant for. The next version of shop-1.4.yaml is an update, not a second app. */
-import { manifestName } from '../../config/manifests.ts'
+import { manifestName } from '../../config/cluster/manifests.ts'
 import { UsageError } from '../framework/errors.ts'
 
 const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i

@@ -1,6 +1,7 @@
 /** What a change of the cluster's settings deletes in Kubernetes, for the verbs of `muster config`. */
+
+import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import { readManifest } from '../../config/manifest/read-manifest.ts'
-import type { LocalManifest } from '../../config/manifests.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'

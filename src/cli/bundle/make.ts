@@ -1,6 +1,6 @@
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { ARCHES } from '../../config/k3s.ts'
+import { ARCHES } from '../../config/cluster/k3s.ts'
 import { inManual } from '../../config/manual.ts'
 import { type NodeConfig, readConfig } from '../../config.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'

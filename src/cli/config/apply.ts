@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as Verb } from 'commander'
-import { withoutSecrets } from '../../config/secrecy.ts'
+import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/base/settings.ts'

@@ -1,8 +1,8 @@
 /** Changes the cluster's settings: shows the difference, asks, sends. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as Verb } from 'commander'
-import { FIXED_KEYS } from '../../config/cluster-edits.ts'
-import type { LocalManifest } from '../../config/manifests.ts'
+import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
+import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { authorizedKeysIn, type ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'

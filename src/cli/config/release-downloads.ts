@@ -2,9 +2,10 @@
  * Finds the downloads of a new k3s or k0s by its version: puts it into the old addresses, and reads the
  * release's checksums.
  */
-import { fileNameOf } from '../../config/checksums.ts'
-import type { SettingEdit } from '../../config/cluster-edits.ts'
-import { proxiesIn } from '../../config/host-settings.ts'
+
+import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
+import { proxiesIn } from '../../config/local/host-settings.ts'
+import { fileNameOf } from '../../config/reading/checksums.ts'
 import { readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'

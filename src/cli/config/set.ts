@@ -1,6 +1,6 @@
 /** `muster config set`, `unset`, `add` and `remove`. */
 import type { Command as Verb } from 'commander'
-import { applyEdits, type SettingEdit } from '../../config/cluster-edits.ts'
+import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'

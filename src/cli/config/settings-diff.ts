@@ -1,8 +1,8 @@
 /** The difference between two settings of a cluster, by the configuration's keys. */
 import { isDeepStrictEqual } from 'node:util'
 import { stringify } from 'yaml'
-import { clusterKeys } from '../../config/cluster-keys.ts'
-import { withoutSecrets } from '../../config/secrecy.ts'
+import { clusterKeys } from '../../config/cluster/cluster-keys.ts'
+import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 
 export interface SettingChange {

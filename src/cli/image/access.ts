@@ -1,8 +1,8 @@
 /** Sees to it that somebody can get into the cluster of a disk image: nobody logs in to its machines to set that up. */
 import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { withOperators } from '../../config/disk-operator.ts'
-import { DEFAULTS } from '../../config/schema.ts'
+import { withOperators } from '../../config/image/disk-operator.ts'
+import { DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { authorizedKeysIn } from '../../core/base/settings.ts'

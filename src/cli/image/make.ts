@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { readDiskConfig } from '../../config/disk-config.ts'
+import { readDiskConfig } from '../../config/image/disk-config.ts'
 import type { Context } from '../framework/context.ts'
 import { lockedOut } from './access.ts'
 import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'

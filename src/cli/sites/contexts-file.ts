@@ -29,7 +29,7 @@ import {
   type YAMLSeq,
 } from 'yaml'
 import * as z from 'zod'
-import { lineAt, repeated } from '../../config/document.ts'
+import { lineAt, repeated } from '../../config/reading/document.ts'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { nodeIdSchema } from '../../core/base/record.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'

@@ -87,7 +87,7 @@ export function processIo(): Io {
         return await runDaemon(inputs, version)
       } catch (error) {
         const { afterFailedStart } = await import('../../host/os/turn/failed-start.ts')
-        const { stateDirectoryOf } = await import('../../config/host-settings.ts')
+        const { stateDirectoryOf } = await import('../../config/local/host-settings.ts')
         throw await afterFailedStart(error, inputs.env, stateDirectoryOf(inputs))
       }
     },

@@ -1,6 +1,6 @@
+import { readToken, readTokenFile } from '../../config/cluster/network-token.ts'
 import { ConfigError, type ConfigFault, type ConfigLocation, NOWHERE } from '../../config/config-error.ts'
-import { readToken, readTokenFile } from '../../config/network-token.ts'
-import { withoutComments } from '../../config/pasted-text.ts'
+import { withoutComments } from '../../config/reading/pasted-text.ts'
 import { readConfig } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Token } from '../../core/base/token.ts'

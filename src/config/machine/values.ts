@@ -4,9 +4,9 @@
  */
 import * as z from 'zod'
 import { type ConfigFault, KEYS_TOLD } from '../config-error.ts'
-import type { ConfigDocument } from '../document.ts'
 import { inManual } from '../manual.ts'
-import { suggestion } from '../suggestion.ts'
+import type { ConfigDocument } from '../reading/document.ts'
+import { suggestion } from '../reading/suggestion.ts'
 
 const MISSING = 'is missing or empty'
 const mustBe = (kind: string) => ({

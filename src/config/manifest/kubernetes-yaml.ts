@@ -4,7 +4,7 @@
  */
 import { type Document, isCollection, isScalar, Lexer, LineCounter, parseDocument, visit } from 'yaml'
 import { shown } from '../config-error.ts'
-import { whyInvalid } from '../document.ts'
+import { whyInvalid } from '../reading/document.ts'
 
 /** The message goes on after the name of the file. */
 export interface Remark {

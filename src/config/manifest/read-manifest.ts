@@ -1,7 +1,7 @@
 /** Reads a manifest as Kubernetes' programs do, and says beforehand what they will not take. */
 import { decodeText } from '../../host/base/files/text-encoding.ts'
-import { notText } from '../config-files.ts'
-import { stray } from '../pasted-text.ts'
+import { notText } from '../reading/config-files.ts'
+import { stray } from '../reading/pasted-text.ts'
 import { type Remark, yamlDocuments } from './kubernetes-yaml.ts'
 import { at, objectRemarks } from './object-checks.ts'
 

@@ -1,5 +1,5 @@
 import { afterAll, describe, expect, it } from 'vitest'
-import { readDiskConfig } from '../../../src/config/disk-config.ts'
+import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
 import { makeFiles, TOKEN } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
 

@@ -1,0 +1,108 @@
+/** Checks arguments and environment of k3s and k0s: the driver would refuse them only after the founding. */
+
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { KubernetesKind } from '../../core/base/settings.ts'
+import {
+  parseFlags,
+  RESERVED,
+  type ReservedWord,
+  reservedFlag,
+  reservedOfKubelet,
+  reservedReason,
+  reservedVariable,
+} from '../../core/kubernetes/reserved-flags.ts'
+import type { K3sArguments } from '../../core/kubernetes/settings.ts'
+import { type ConfigFault, type ConfigLocation, locationText, shown } from '../config-error.ts'
+import { withoutSecrets } from '../reading/secrecy.ts'
+
+const ARGUMENT_MAX = 512
+
+export function argumentFault(argument: string): string | null {
+  if (argument.length > ARGUMENT_MAX) return `has more than ${ARGUMENT_MAX} characters`
+  // The rest would become a line of its own in the service file.
+  if (/\p{Cc}/u.test(argument))
+    return 'contains a line break or another control character: write it on one line'
+  const flag = /^--?([A-Za-z][A-Za-z0-9-]*)\s/.exec(argument)?.[1]
+  return flag === undefined
+    ? null
+    : `contains a space: write ${shown(`--${flag}=…`)}, or put the value into the next item`
+}
+
+export const variableFault = (name: string): string | null =>
+  /^[A-Za-z_][A-Za-z0-9_]{0,127}$/.test(name) ? null : 'is not a valid name for an environment variable'
+
+export interface ArgumentLocations {
+  argument(index: number): ConfigLocation
+  variable(name: string): ConfigLocation
+}
+
+export function startFaults(
+  kind: KubernetesKind,
+  { args, env }: Pick<K3sArguments, 'args' | 'env'>,
+  places: ArgumentLocations,
+): ConfigFault[] {
+  const faults: ConfigFault[] = []
+  for (const [index, argument] of args.entries()) {
+    const place = places.argument(index)
+    const before = args[index - 1] ?? ''
+    if (!argument.startsWith('-') && !LONE_FLAG.test(before)) {
+      const message = `must begin with --, or be the value of the item before it, not ${shown(argument)}`
+      faults.push({ ...place, message, hint: `write it as ${kind} expects it, such as --disable=traefik` })
+    }
+    const mine = before === '--kubelet-extra-args' ? null : reserved(kind, argument, args[index + 1])
+    if (mine === null) continue
+    const message = `--${mine.name} cannot be set here: ${mine.why}`
+    faults.push({ ...place, message, hint: 'remove it' })
+  }
+  const variable = reservedVariable(kind, env)
+  if (variable !== null) {
+    const message = `cannot be set here: ${variable.why}`
+    faults.push({ ...places.variable(variable.name), message, hint: 'remove it' })
+  }
+  return faults
+}
+
+export function secretWarnings(
+  kind: KubernetesKind,
+  given: Pick<K3sArguments, 'args' | 'env'>,
+  places: ArgumentLocations,
+): HostProblem[] {
+  const { args, env } = withoutSecrets(given)
+  const at = [
+    ...args.flatMap((argument, index) => (argument === given.args[index] ? [] : [places.argument(index)])),
+    ...Object.keys(env).flatMap((name) => (env[name] === given.env[name] ? [] : [places.variable(name)])),
+  ]
+  return at.map((place) => ({
+    code: 'config.secret-in-plan',
+    severity: 'warning',
+    message: `${locationText(place)}: contains a secret, and every member of the cluster can read it`,
+    hint:
+      kind === 'k3s'
+        ? 'keep it on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
+        : 'keep it on the servers, in a file that the argument names',
+  }))
+}
+
+const LONE_FLAG = /^--?[A-Za-z][A-Za-z0-9-]*$/
+
+function reserved(kind: KubernetesKind, argument: string, next: string | undefined): ReservedWord | null {
+  const words = argument === '--kubelet-extra-args' ? [argument, next ?? ''] : [argument]
+  const [flag] = parseFlags([argument], RESERVED[kind].letters)
+  // Running clusters may have these, so the driver accepts them.
+  if (kind === 'k3s' && flag?.name === 'kubelet-arg') return reservedOfKubelet(flag.value ?? next ?? '')
+  const why = flag === undefined ? null : reservedReason(kind, flag.name)
+  return flag !== undefined && why !== null ? { name: flag.name, why } : reservedFlag(kind, words)
+}
+
+/** The last one counts. */
+export function flagValue(
+  args: readonly string[],
+  flag: string,
+): { readonly value: string; readonly index: number } | null {
+  let found: { readonly value: string; readonly index: number } | null = null
+  for (const [index, argument] of args.entries()) {
+    if (argument === `--${flag}`) found = { value: args[index + 1] ?? '', index }
+    else if (argument.startsWith(`--${flag}=`)) found = { value: argument.slice(flag.length + 3), index }
+  }
+  return found
+}

@@ -1,0 +1,157 @@
+/** Changes single settings of a running cluster, with all checks of a configuration. */
+import { resolve } from 'node:path'
+import { isMap, parseDocument, stringify } from 'yaml'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { keysWhere } from '../../core/base/setting-keys.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import { ConfigError, type ConfigFault, keyText, NOWHERE } from '../config-error.ts'
+import { readKairosBlocks } from '../kairos/kairos-blocks.ts'
+import { checkTopKeys } from '../merging/config-documents.ts'
+import { mergeBlocks } from '../merging/merged-config.ts'
+import { readMusterBlock } from '../merging/muster-block.ts'
+import { musterKeys } from '../merging/schema.ts'
+import { ConfigDocument, keepTexts } from '../reading/document.ts'
+import { suggestion } from '../reading/suggestion.ts'
+import { clusterKeys } from './cluster-keys.ts'
+import { listWith, nodeFor } from './edit-values.ts'
+import type { LocalManifest } from './manifests.ts'
+import { readCluster } from './settings.ts'
+
+/** `key` is a path below `muster`. */
+export type SettingEdit =
+  | { readonly kind: 'set'; readonly key: string; readonly value: string }
+  | { readonly kind: 'unset'; readonly key: string }
+  /** For lists. */
+  | { readonly kind: 'add' | 'remove'; readonly key: string; readonly value: string }
+
+export interface EditedSettings {
+  readonly settings: ClusterSettings
+  readonly manifests: readonly LocalManifest[]
+  /** Only what the change brings. */
+  readonly advice: readonly HostProblem[]
+}
+
+/** Includes secrets. */
+export const clusterText = (cluster: ClusterSettings): string =>
+  stringify({ muster: clusterKeys(cluster, (given) => given) }, { lineWidth: 0 })
+
+export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit[]): EditedSettings {
+  const faults = edits.flatMap(({ key }) => keyFault(key, cluster) ?? [])
+  if (faults.length > 0) throw new ConfigError(faults)
+  const document = parseDocument(clusterText(cluster))
+  for (const edit of edits) {
+    const path = ['muster', ...edit.key.split('.')]
+    if (edit.kind === 'unset') document.deleteIn(path)
+    else if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
+    else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
+  }
+  if (isMap(document.contents)) keepTexts(document.contents)
+  return readClusterText(String(document), null, cluster)
+}
+
+/** Faults that existed before, by an earlier release's rules, do not prevent the change. */
+export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
+  const was = read(clusterText(before), before)
+  const old = was.faults.map(({ key, message }) => `${key} ${message}`)
+  const { cluster, manifests, faults, advice } = read(text, before)
+  const fresh = faults.filter(({ key, message }) => !old.includes(`${key} ${message}`))
+  // If the k3s settings are unreadable, an existing fault says why.
+  if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
+    return {
+      settings: cluster,
+      manifests,
+      advice: advice.filter(({ code }) => was.advice.every((known) => known.code !== code)),
+    }
+  throw new ConfigError(
+    (fresh.length > 0 ? fresh : faults).map((fault) => ({
+      ...fault,
+      file,
+      line: file === null ? null : fault.line,
+    })),
+  )
+}
+
+interface Reading {
+  readonly cluster: ClusterSettings | null
+  readonly manifests: readonly LocalManifest[]
+  readonly faults: readonly ConfigFault[]
+  readonly advice: readonly HostProblem[]
+}
+
+function read(text: string, before: ClusterSettings): Reading {
+  const faults: ConfigFault[] = []
+  const brought: LocalManifest[] = []
+  const advice: HostProblem[] = []
+  // Relative paths start at the current directory.
+  const source = { file: resolve('settings.yaml'), text, isFound: false, isPublic: false, brokenLine: null }
+  const document = ConfigDocument.parse(source, ['muster'], faults)
+  if (document === null) return { cluster: null, manifests: [], faults, advice }
+  checkTopKeys(document, faults)
+  const block = readMusterBlock(document, faults)
+  const muster = mergeBlocks(block === null ? [] : [block], false, faults)
+  for (const key of musterKeys()) {
+    const fault = muster.isNamed(key) && !isOfCluster(key) ? ownKeyFault(key) : null
+    if (fault !== null) faults.push({ ...fault, ...muster.place(key) })
+  }
+  const kairos = readKairosBlocks([], () => true, [])
+  const cluster = readCluster({
+    muster,
+    kairos,
+    faults,
+    foundingFaults: faults,
+    warnings: [],
+    advice,
+    brought,
+  })
+  if (cluster === null || cluster.k3s === null) return { cluster, manifests: brought, faults, advice }
+  const k3s = { ...cluster.k3s, external: before.k3s?.external ?? false }
+  return { cluster: { ...cluster, k3s }, manifests: brought, faults, advice }
+}
+
+const OF_CLUSTER = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
+  key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'),
+)
+
+const isOfCluster = (key: string): boolean => OF_CLUSTER.some((known) => `${key}.`.startsWith(`${known}.`))
+
+/** Fixed at the founding. */
+export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
+
+function keyFault(key: string, { distribution }: ClusterSettings): ConfigFault | null {
+  const known = musterKeys()
+  const fault = (message: string, hint: string): ConfigFault => ({
+    ...NOWHERE,
+    key: keyText(['muster', ...key.split('.')]),
+    message,
+    hint,
+  })
+  const below = known.filter((each) => each.startsWith(`${key}.`))
+  const above = known.find((each) => key.startsWith(`${each}.`))
+  if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above)))
+    return above === undefined
+      ? fault('unknown key', suggestion(key.split('.'), known, 'muster'))
+      : fault('unknown key', `muster.${above} is a single value: set it as a whole`)
+  if (FIXED_KEYS.includes(key))
+    return fault('cannot change after founding', 'create a new cluster with the other value, and move to it')
+  if (distribution === 'etcd' && key.startsWith('distribution.download'))
+    return { ...fault('', ''), ...ownKeyFault(key) }
+  if (isOfCluster(key)) return null
+  const [example] = below.filter(isOfCluster).filter((each) => !FIXED_KEYS.includes(each))
+  if (example !== undefined) return fault('is a group of settings', `name one of them, such as ${example}`)
+  return { ...fault('', ''), ...ownKeyFault(key) }
+}
+
+function ownKeyFault(key: string): Pick<ConfigFault, 'message' | 'hint'> {
+  const message = 'is set on each machine, not for the whole cluster'
+  const [first = ''] = key.split('.')
+  if (first.startsWith('token'))
+    return { message, hint: '`muster token rotate` gives the cluster a new token' }
+  if (['expect', 'founders', 'settle'].includes(first))
+    return { message: 'had an effect only when the cluster was founded', hint: 'nothing needs to be done' }
+  if (key === 'distribution.bin')
+    return { message, hint: '`muster k3s upgrade FILE` installs another program on all machines' }
+  return {
+    message,
+    hint: 'set it in that machine’s own file, such as /etc/muster/muster.yaml, then run `systemctl restart muster` there',
+  }
+}

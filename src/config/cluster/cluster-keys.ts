@@ -1,0 +1,93 @@
+/** The cluster's settings as keys below `muster:`. */
+
+import { durationOrNever, PLAIN_SETTINGS, SETTINGS, writtenValue } from '../../core/base/setting-keys.ts'
+import type { ClusterSettings, DistributionKind } from '../../core/base/settings.ts'
+import { failoverAfterMs, withFailover } from '../../core/kubernetes/failover-setting.ts'
+import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/settings.ts'
+
+type Show = (given: K3sArguments) => K3sArguments
+
+/** @param show hides secrets, or does not */
+export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Record<string, unknown>> => ({
+  ...membershipKeys(cluster),
+  vpn: vpnKeys(cluster),
+  distribution: {
+    kind: cluster.distribution,
+    ...(cluster.k3s === null ? {} : settingsKeys(cluster.distribution, cluster.k3s, show)),
+  },
+})
+
+/** Those directly below `muster:`. */
+export function membershipKeys(cluster: ClusterSettings): object {
+  const failoverMs = failoverAfterMs(cluster.k3s)
+  return {
+    ...plainKeys(cluster, ''),
+    ...(failoverMs !== null && { failover_after: durationOrNever(failoverMs) }),
+  }
+}
+
+export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 'vpn.')
+
+const plainKeys = (cluster: ClusterSettings, section: string): object =>
+  Object.fromEntries(
+    PLAIN_SETTINGS.flatMap((name) => {
+      const [[key], value] = [SETTINGS[name].keys, writtenValue(cluster, name)]
+      const below = key.slice(section.length)
+      return key.startsWith(section) && !below.includes('.') && value !== undefined ? [[below, value]] : []
+    }),
+  )
+
+export const downloadKeys = (artefacts: KubernetesSettings['artefacts']): object =>
+  Object.fromEntries(
+    artefacts.map(({ arch, url, sha256 }) => [arch, { ...orNothing({ url }), checksum: sha256 }]),
+  )
+
+export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, show: Show): object {
+  const isK3s = kind === 'k3s'
+  const {
+    version,
+    artefacts,
+    images,
+    manifests,
+    server,
+    agent,
+    flannel,
+    registry,
+    kubevip,
+    rules,
+    ...others
+  } = withFailover(k3s, null)
+  // The compiler asks here for a new setting. An external datastore is named in each server's own file.
+  const { external: _, ...unprinted } = others
+  unprinted satisfies Record<string, never>
+  return {
+    ...orNothing({ version }),
+    ...(artefacts.length === 0 ? {} : { download: downloadKeys(artefacts) }),
+    images: images.map(fileKeys),
+    ...(manifests === undefined ? {} : { manifests: manifests.map(fileKeys) }),
+    ...argumentKeys(show(server), isK3s),
+    agent: argumentKeys(show(agent), isK3s),
+    ...(isK3s ? { flannel, registry } : {}),
+    ...(kubevip === null ? {} : { kubevip: orNothing(kubevip) }),
+    rules: rules.map(({ match: { names, role }, labels, taints }) => ({
+      ...orNothing({ names, role }),
+      labels,
+      taints,
+    })),
+  }
+}
+
+const fileKeys = ({ name, url, sha256 }: KubernetesSettings['images'][number]): object => ({
+  name,
+  ...orNothing({ url }),
+  checksum: sha256,
+})
+
+const argumentKeys = ({ args, env, replaceArgs, replaceEnv }: K3sArguments, isK3s: boolean): object => ({
+  args,
+  env,
+  ...(isK3s ? { replace_args: replaceArgs, replace_env: replaceEnv } : {}),
+})
+
+export const orNothing = (keys: Readonly<Record<string, unknown>>): object =>
+  Object.fromEntries(Object.entries(keys).filter(([, value]) => value !== null))

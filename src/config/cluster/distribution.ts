@@ -1,0 +1,165 @@
+import ipaddr from 'ipaddr.js'
+import * as z from 'zod'
+import type { DistributionKind } from '../../core/base/settings.ts'
+import { FILE_NAME_PATTERN, k3sVersion } from '../../core/kubernetes/settings.ts'
+import { shown } from '../config-error.ts'
+import { externalDbFault } from '../local/external-db.ts'
+import { withoutQuotes } from '../reading/shell-words.ts'
+import {
+  absolutePath,
+  checked,
+  item,
+  oneOf,
+  section,
+  text,
+  texts,
+  trueOrFalse,
+  wants,
+} from '../reading/values.ts'
+import { argumentFault, variableFault } from './argument-checks.ts'
+
+export const DISTRIBUTION_DEFAULTS = {
+  kind: 'k3s',
+  /** Works across any network. host-gw needs the mesh, or a common one. */
+  flannel: 'vxlan',
+  kubevip: {
+    mode: 'manifest',
+    /** Kairos' default. */
+    version: 'v1.2.3',
+    image: 'ghcr.io/kube-vip/kube-vip',
+  },
+} as const
+
+const KINDS: readonly DistributionKind[] = ['k3s', 'k0s', 'etcd', 'none']
+
+const ARGUMENTS_MAX = 64
+const LABEL = /^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$/
+const LABEL_VALUE = /^([A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?)?$/
+const TAINT = /^([^=:]+)(?:=([^=:]*))?:(NoSchedule|PreferNoSchedule|NoExecute)$/
+
+const labelFault = (name: string): string | null => (LABEL.test(name) ? null : 'is not a valid label name')
+
+function taintFault(value: string): string | null {
+  const [, name = '', content = ''] = TAINT.exec(value) ?? []
+  return LABEL.test(name) && LABEL_VALUE.test(content)
+    ? null
+    : `must be key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute, not ${shown(value)}`
+}
+
+/** `- app.yaml` stands for `- file: app.yaml`, and an address for `url`. */
+export const manifestEntry = (value: unknown): unknown =>
+  typeof value !== 'string' || value.includes('\n')
+    ? value
+    : { [/^https?:\/\//.test(value) ? 'url' : 'file']: value }
+
+export function distributionKeys() {
+  const argument = z.preprocess(
+    (value) => (typeof value === 'string' ? withoutQuotes(value) : value),
+    checked('an argument such as --disable=traefik', argumentFault),
+  )
+  const args = z
+    .array(argument, wants('a list of arguments'))
+    .max(ARGUMENTS_MAX, `has more than ${ARGUMENTS_MAX} items`)
+  const roleArguments = {
+    args,
+    env: texts('a string', variableFault),
+    replace_args: trueOrFalse,
+    replace_env: trueOrFalse,
+  }
+
+  /** URLs go into the plan, which every member can read. */
+  const url = checked('a URL', (value) => {
+    if (!/^https?:\/\//.test(value) || !URL.canParse(value)) return 'must begin with https:// or http://'
+    if (value.length > 1_024) return 'has more than 1024 characters'
+    const { username, password } = new URL(value)
+    return username === '' && password === '' ? null : 'must not contain a user name or password'
+  })
+  const checksum = text('a SHA-256 checksum, or a file of them')
+  const binary = section({ url, checksum })
+
+  const ARCHITECTURES = { amd64: binary, arm64: binary, arm: binary }
+
+  const image = item({
+    url,
+    checksum,
+    name: text('a name').regex(FILE_NAME_PATTERN, wants('the name of a file')),
+  })
+
+  const manifest = z.preprocess(
+    manifestEntry,
+    item({
+      url,
+      checksum,
+      file: text('a path'),
+      content: text('the text of a manifest'),
+      name: text('a name').max(200, wants('a short name')),
+    }),
+  )
+
+  const kubevip = {
+    eip: checked('an IP address', (value) =>
+      ipaddr.isValid(value) ? null : `is not an IP address: ${shown(value)}`,
+    ),
+    interface: text('the name of an interface').max(15, wants('the name of an interface')),
+    mode: oneOf(['manifest', 'static-pod'], 'manifest or static-pod'),
+    version: text('a version').max(64, wants('a version')),
+    image: text('an image').max(256, wants('an image')),
+  }
+
+  const glob = text('a name with * and ?').max(63, wants('a name with * and ?'))
+  const rule = item({
+    names: z.array(glob, wants('a list of names')).min(1, 'is empty').max(64, 'has more than 64 items'),
+    role: oneOf(['server', 'agent'], 'server or agent'),
+    labels: texts('a string', labelFault).superRefine((labels, context) => {
+      for (const [name, value] of Object.entries(labels)) {
+        if (!LABEL_VALUE.test(value)) {
+          context.addIssue({
+            code: 'custom',
+            path: [name],
+            message: `is not a valid label value: ${shown(value)}`,
+          })
+        }
+      }
+    }),
+    taints: z
+      .array(checked('a taint', taintFault), wants('a list of taints'))
+      .max(32, 'has more than 32 items'),
+  })
+
+  const hook = text('a command').max(4_096, wants('a command'))
+  const hookList = z.array(hook, wants('a list of commands')).max(32, 'has more than 32 items')
+
+  const sections = {
+    agent: roleArguments,
+    kubevip,
+    hooks: { before: hookList, after: hookList },
+    download: ARCHITECTURES,
+    ...Object.fromEntries(Object.keys(ARCHITECTURES).map((arch) => [`download.${arch}`, { url, checksum }])),
+  }
+
+  const distribution = {
+    kind: oneOf(KINDS, 'k3s, k0s, etcd or none'),
+    version: checked('a release such as v1.33.10+k3s1', (value) =>
+      k3sVersion(value) === null
+        ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${shown(value)}`
+        : null,
+    ),
+    bin: absolutePath,
+    bin_dir: absolutePath,
+    data_dir: absolutePath,
+    download: section(ARCHITECTURES),
+    images: z.array(image, wants('a list of archives')).max(16, 'has more than 16 items'),
+    manifests: z.array(manifest, wants('a list of manifests')).max(32, 'has more than 32 items'),
+    ...roleArguments,
+    agent: section(roleArguments),
+    flannel: oneOf(['vxlan', 'host-gw', 'none'], 'vxlan, host-gw or none'),
+    registry: trueOrFalse,
+    external_db: checked('the address of a datastore', externalDbFault),
+    external_db_file: text('a path'),
+    kubevip: section(kubevip),
+    rules: z.array(rule, wants('a list of rules')).max(64, 'has more than 64 items'),
+    hooks: section(sections.hooks),
+  }
+
+  return { distribution, sections }
+}

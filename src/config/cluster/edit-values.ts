@@ -1,0 +1,81 @@
+/** Reads the words of `muster config set`, `add` and `remove` as values. */
+import { basename } from 'node:path'
+import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, YAMLSeq } from 'yaml'
+import { ConfigError, NOWHERE, shown } from '../config-error.ts'
+import { musterSchema } from '../merging/schema.ts'
+import { fileNameOf } from '../reading/checksums.ts'
+import { manifestName } from './manifests.ts'
+
+function refuse(key: string, message: string, hint: string): never {
+  throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message, hint }])
+}
+
+/** Whether the key has values of this type, whatever else is wrong with this one. */
+function takes(key: string, value: unknown): boolean {
+  const nested = key.split('.').reduceRight<unknown>((inside, name) => ({ [name]: inside }), value)
+  const issues = musterSchema().safeParse(nested).error?.issues ?? []
+  return !issues.some(({ code }) => ['invalid_type', 'invalid_value', 'invalid_union'].includes(code))
+}
+
+/**
+ * Only lists and maps are written as YAML. Any other word is the value itself, so that a password such as
+ * `!s3cret` stays what it is; the schema reads numbers and booleans from texts.
+ */
+export function nodeFor(key: string, word: string): Node {
+  const isList = takes(key, [])
+  if (!isList && !takes(key, {})) return new Scalar(word)
+  const node = yamlOf(key, word)
+  if (!isList || !isScalar(node) || word.trim() === '') return node
+  return refuse(
+    key,
+    'is a list: write it in [ ], with commas between the items',
+    `\`muster config add ${key} ITEM\` adds one item, and keeps the others`,
+  )
+}
+
+/** Text that only looks like YAML, such as `*.example`, is taken literally. */
+function yamlOf(key: string, word: string): Node {
+  const { contents, errors, comment } = parseDocument(word, { logLevel: 'error' })
+  const isWhole = errors.length === 0 && comment === null && !contents?.comment
+  if (isWhole && contents !== null && !isAlias(contents) && !isScalar(contents)) return contents
+  if (!/^\s*[[{]/.test(word)) return new Scalar(word)
+  const hint = 'write a list as [a, b] and a map as {a: b}, with shell quotes around the whole value'
+  return refuse(key, 'the value is not valid YAML', hint)
+}
+
+export function listWith(kind: 'add' | 'remove', key: string, word: string, before: unknown): YAMLSeq {
+  if (!takes(key, [])) return refuse(key, 'is not a list', `\`muster config set ${key} VALUE\` changes it`)
+  const items = isSeq(before) ? (before.items as Node[]) : []
+  const isText = !takes(key, [{}]) && !word.trimStart().startsWith('[')
+  const node = isText ? new Scalar(word) : yamlOf(key, word)
+  const given = isSeq(node) ? (node.items as Node[]) : [node]
+  const list = new YAMLSeq()
+  if (kind === 'add') {
+    list.items = [...items, ...given.filter((item) => !items.map(textOf).includes(textOf(item)))]
+    return list
+  }
+  const names = items.map((item) => nameOf(key, item))
+  const gone = given.map((item) => nameOf(key, item))
+  const missing = gone.find((name) => !names.includes(name))
+  if (missing !== undefined)
+    return refuse(
+      key,
+      `does not contain ${missing === '' ? shown(word) : missing}`,
+      items.length === 0 ? 'the list is empty' : `it contains ${names.join(', ')}`,
+    )
+  list.items = items.filter((item) => !gone.includes(nameOf(key, item)))
+  return list
+}
+
+const textOf = (item: Node): string => (isScalar(item) ? String(item.value) : String(item))
+
+/** Manifests and images are known by their names, which may follow from a file or an address. */
+function nameOf(key: string, item: Node): string {
+  const isManifest = key === 'distribution.manifests'
+  if (!isManifest && key !== 'distribution.images') return textOf(item)
+  const word = isMap(item)
+    ? String(item.get('name') ?? item.get('url') ?? item.get('file') ?? '')
+    : textOf(item)
+  const name = /^https?:/.test(word) && URL.canParse(word) ? fileNameOf(word) : basename(word)
+  return isManifest ? manifestName(name) : name
+}

@@ -1,0 +1,66 @@
+import type { VpnMode } from '../../core/base/settings.ts'
+import { type KubernetesSettings, plainKubernetes } from '../../core/kubernetes/settings.ts'
+import { NOWHERE } from '../config-error.ts'
+import {
+  checkArguments,
+  checkedKubernetes,
+  type KubernetesInputs,
+  readArtefacts,
+  readImages,
+  readRules,
+  roleArguments,
+} from './k3s.ts'
+import { readManifests } from './manifests.ts'
+import { K0S_RANGES, overlaps } from './mesh-range.ts'
+
+/** For k3s alone, with the reason. */
+const NOT_OF_K0S: Readonly<Record<string, string>> = {
+  replace_args: 'k0s needs muster’s own arguments to form one cluster',
+  replace_env: 'set PATH in env instead',
+  'agent.replace_args': 'k0s needs muster’s own arguments to form one cluster',
+  'agent.replace_env': 'set PATH in env instead',
+  flannel: 'k0s comes with kube-router',
+  registry: 'k0s has no built-in registry mirror',
+  external_db: 'its servers run the datastore themselves',
+  external_db_file: 'its servers run the datastore themselves',
+  kubevip: 'k0s has keepalived for that, set in its own configuration',
+}
+
+export function readK0s(
+  inputs: KubernetesInputs,
+  vpn: { readonly mode: VpnMode; readonly cidr: string },
+): KubernetesSettings | null {
+  const { muster, faults } = inputs
+  const given = muster.values.distribution ?? {}
+  const before = faults.length
+  for (const [key, why] of Object.entries(NOT_OF_K0S)) {
+    if (!muster.isNamed(`distribution.${key}`)) continue
+    faults.push({
+      ...muster.place(`distribution.${key}`),
+      key: `muster.distribution.${key}`,
+      message: `cannot be used when distribution.kind is k0s: ${why}`,
+      hint: 'remove it, or set distribution.kind to k3s',
+    })
+  }
+  const settings: KubernetesSettings = {
+    ...plainKubernetes(),
+    version: given.version ?? null,
+    artefacts: readArtefacts(inputs, (arch) => `k0s-${given.version ?? ''}-${arch}`),
+    images: readImages(inputs),
+    ...readManifests(inputs),
+    server: { ...roleArguments(given), replaceArgs: false, replaceEnv: false },
+    agent: { ...roleArguments(given.agent ?? {}), replaceArgs: false, replaceEnv: false },
+    rules: readRules(inputs),
+  }
+  checkArguments(inputs, 'k0s', settings)
+  const taken = vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => overlaps(range, vpn.cidr))
+  if (taken !== undefined) {
+    const place = muster.place('vpn.cidr')
+    faults.push({
+      ...(place.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : place),
+      message: `${vpn.cidr} overlaps with ${taken.range}, which k0s uses for ${taken.what}`,
+      hint: 'use another range: the mesh and the cluster must not share addresses',
+    })
+  }
+  return checkedKubernetes(inputs, 'k0s', settings, before)
+}

@@ -1,0 +1,362 @@
+/** Reads k3s' settings for the plan from `muster.distribution:`, or else from Kairos' blocks. */
+import ipaddr from 'ipaddr.js'
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
+import { failoverAfterMs, withFailover } from '../../core/kubernetes/failover-setting.ts'
+import { K3S_FILES } from '../../core/kubernetes/k3s-release.ts'
+import { releasesWith } from '../../core/kubernetes/releases.ts'
+import {
+  type K3sArguments,
+  type KubernetesSettings,
+  k3sVersion,
+  kubernetesSettingsSchema,
+  plainKubernetes,
+} from '../../core/kubernetes/settings.ts'
+import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
+import { type ConfigFault, type ConfigLocation, keyText, NOWHERE, shown } from '../config-error.ts'
+import type { KairosArguments } from '../kairos/kairos.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import { listenFault } from '../local/addresses.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { fileNameOf, readChecksum } from '../reading/checksums.ts'
+import { type ArgumentLocations, flagValue, secretWarnings, startFaults } from './argument-checks.ts'
+import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
+import { type LocalManifest, readManifests } from './manifests.ts'
+import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
+
+export interface KubernetesInputs {
+  readonly muster: MergedConfig
+  readonly kairos: KairosReading
+  readonly faults: ConfigFault[]
+  /** A member follows the plan, whatever its file says. */
+  readonly foundingFaults: ConfigFault[]
+  readonly warnings: HostProblem[]
+  /** Warnings for whoever checks or applies the file. A daemon would show them for good, so it leaves them out. */
+  readonly advice: HostProblem[]
+  /** Their texts are in the configuration, or in files that it names. */
+  readonly brought: LocalManifest[]
+  /** If set, a manifest with an absolute path is not looked for on this computer. */
+  readonly inImage?: ReadonlyMap<string, Uint8Array> | undefined
+}
+
+type Arch = KubernetesSettings['artefacts'][number]['arch']
+
+export const ARCHES = ['amd64', 'arm64', 'arm'] as const satisfies readonly Arch[]
+
+export function readK3s(
+  inputs: KubernetesInputs,
+  vpn: { readonly mode: VpnMode; readonly cidr: string },
+): KubernetesSettings | null {
+  const { muster, kairos, faults } = inputs
+  const given = muster.values.distribution ?? {}
+  const fromKairos = kairos.draft.k3s
+  const before = faults.length
+  const settings: KubernetesSettings = {
+    ...plainKubernetes(),
+    version: given.version ?? null,
+    artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
+    images: readImages(inputs),
+    ...readManifests(inputs),
+    server: roleArguments(given, fromKairos.server),
+    agent: roleArguments(given.agent ?? {}, fromKairos.agent),
+    flannel: given.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,
+    registry: given.registry ?? fromKairos.registry ?? false,
+    external:
+      given.external_db !== undefined ||
+      given.external_db_file !== undefined ||
+      fromKairos.externalDb !== null,
+    kubevip: readKubevip(inputs, vpn.cidr),
+    rules: readRules(inputs),
+  }
+  checkRanges(inputs, settings.server.args, vpn)
+  checkArguments(inputs, 'k3s', settings)
+  inputs.warnings.push(...ingressWarnings(muster.values.listen ?? [], settings.server))
+  return checkedKubernetes(inputs, 'k3s', settings, before)
+}
+
+/** Of k3s' ingress on every node, even if another program listens there. */
+const OF_INGRESS: ReadonlySet<number | null> = new Set([80, 443])
+/** Without one of these the ports are free. */
+const LEFT_OUT = /traefik|servicelb/
+
+function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
+  const taken = listen.find(
+    (place) => listenFault(place) === null && OF_INGRESS.has(portOf(parseAddress(place))),
+  )
+  if (taken === undefined || args.some((argument) => LEFT_OUT.test(argument))) return []
+  return [
+    {
+      code: 'listen.ingress',
+      severity: 'warning',
+      message: `muster.listen: once k3s runs, its ingress takes the port of ${taken}, and nobody can reach muster there`,
+      hint: 'write `args: ["--disable=traefik"]` under muster.distribution, or let muster listen on another port',
+    },
+  ]
+}
+
+export function checkArguments(
+  { muster, kairos, foundingFaults, warnings }: KubernetesInputs,
+  kind: KubernetesKind,
+  { server, agent }: KubernetesSettings,
+): void {
+  const places = (under: string, fromKairos: string): ArgumentLocations => ({
+    argument: (index) =>
+      muster.isNamed(`${under}.args`)
+        ? muster.place(`${under}.args.${index}`)
+        : kairos.place(`${fromKairos}.args`),
+    variable: (name) =>
+      muster.isNamed(`${under}.env`)
+        ? muster.place(`${under}.env.${name}`)
+        : kairos.place(`${fromKairos}.env`),
+  })
+  const roles = [
+    [server, places('distribution', 'k3s')],
+    [agent, places('distribution.agent', 'k3s-agent')],
+  ] as const
+  for (const [given, where] of roles) {
+    foundingFaults.push(...startFaults(kind, given, where))
+    warnings.push(...secretWarnings(kind, given, where))
+  }
+}
+
+/** @param before the number of faults so far */
+/** `server.env.X` is `distribution.env.X` to people. */
+function keyInPlan(path: readonly PropertyKey[]): string {
+  const [first, ...rest] = path.map(String)
+  const own = first === 'server' ? rest : path.map(String)
+  return ['distribution', ...(first === 'artefacts' ? ['download'] : own)].join('.')
+}
+
+export function checkedKubernetes(
+  { muster, faults, foundingFaults }: KubernetesInputs,
+  kind: KubernetesKind,
+  settings: KubernetesSettings,
+  before: number,
+): KubernetesSettings | null {
+  const { version, artefacts } = settings
+  if (version !== null) {
+    const place = muster.place('distribution.version')
+    const fault = releaseFault(version, kind)
+    if (fault !== null) faults.push({ ...place, ...fault })
+    const age = ageFault(version)
+    if (age !== null) foundingFaults.push({ ...place, ...age })
+  }
+  if (artefacts.length > 0 && version === null && !muster.mayBeMeant('distribution.version')) {
+    faults.push({
+      ...muster.place('distribution.download'),
+      message: `says where to get ${kind}, but muster.distribution.version does not say which release it is`,
+      hint: 'set the version to that release: rollouts rely on it',
+    })
+  }
+  if (faults.length > before) return null
+  const parsed = kubernetesSettingsSchema.safeParse(
+    withFailover(settings, muster.values.failover_after ?? failoverAfterMs(settings)),
+  )
+  if (parsed.success) return parsed.data
+  const [issue] = parsed.error.issues
+  const key = keyInPlan(issue?.path ?? [])
+  const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
+  faults.push({
+    ...muster.place(key),
+    key: keyText(['muster', ...key.split('.')]),
+    message:
+      issue?.code === 'too_big'
+        ? `has more than ${issue.maximum} ${unit}`
+        : (issue?.message ?? 'does not fit into the cluster’s plan'),
+    hint: 'every member stores these settings: shorten arguments, variables, rules and URLs',
+  })
+  return null
+}
+
+type Said = Pick<ConfigFault, 'message' | 'hint'>
+const EXAMPLES = { k3s: 'v1.33.10+k3s1', k0s: 'v1.36.1+k0s.0' } as const
+
+const releaseFault = (version: string, kind: KubernetesKind): Said | null =>
+  k3sVersion(version)?.kind === kind
+    ? null
+    : {
+        message: `must be a release of ${kind} such as ${EXAMPLES[kind]}, not ${shown(version)}`,
+        hint: 'the names of k3s releases contain +k3s, those of k0s +k0s',
+      }
+
+/** Prevents only a founding: a member's file may still name an old release. */
+function ageFault(version: string): Said | null {
+  const releases = releasesWith('settings', version)
+  const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
+  if (releases === null) return null
+  return { message: `is too old: muster needs ${releases}`, hint: `use a newer release, such as ${example}` }
+}
+
+type GivenArguments = {
+  readonly args?: readonly string[] | undefined
+  readonly env?: Readonly<Record<string, string>> | undefined
+  readonly replace_args?: boolean | undefined
+  readonly replace_env?: boolean | undefined
+}
+
+export const roleArguments = (
+  given: GivenArguments,
+  fromKairos: Partial<KairosArguments> = {},
+): K3sArguments => ({
+  args: [...(given.args ?? fromKairos.args ?? [])],
+  env: { ...(given.env ?? fromKairos.env) },
+  replaceArgs: given.replace_args ?? fromKairos.replaceArgs ?? false,
+  replaceEnv: given.replace_env ?? fromKairos.replaceEnv ?? false,
+})
+
+/** @param releaseName the binary's name in the release's checksum files */
+export function readArtefacts(
+  { muster, faults }: Pick<KubernetesInputs, 'muster' | 'faults'>,
+  releaseName: (arch: Arch) => string,
+): KubernetesSettings['artefacts'] {
+  const download = muster.values.distribution?.download ?? {}
+  return ARCHES.flatMap((arch) => {
+    const { url, checksum } = download[arch] ?? {}
+    const key = `distribution.download.${arch}`
+    if (url === undefined && checksum === undefined) return []
+    if (checksum === undefined) return missingChecksum(muster.place(`${key}.url`), faults)
+    const name = url === undefined ? releaseName(arch) : fileNameOf(url)
+    const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), faults)
+    return sha256 === null ? [] : [{ arch, url: url ?? null, sha256 }]
+  })
+}
+
+export function readImages({ muster, faults }: KubernetesInputs): KubernetesSettings['images'] {
+  const images = muster.values.distribution?.images ?? []
+  const all = images.flatMap(({ url, checksum, name }, index) => {
+    const key = `distribution.images.${index}`
+    const called = name ?? (url === undefined ? undefined : fileNameOf(url))
+    if (called === undefined) {
+      const message = 'has neither url nor name'
+      faults.push({ ...muster.place(key), message, hint: 'write where the archive is, or its name' })
+      return []
+    }
+    if (checksum === undefined) return missingChecksum(muster.place(key), faults)
+    const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), faults)
+    // Members accept no other characters in file names; k0s' archives contain a +.
+    const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
+    return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
+  })
+  const twice = all.findIndex(({ name }, index) => all.some((other, at) => at < index && other.name === name))
+  if (twice !== -1) {
+    const message = `names ${shown(all[twice]?.name)} twice`
+    faults.push({
+      ...muster.place('distribution.images'),
+      message,
+      hint: 'give each archive its own name',
+    })
+  }
+  return all
+}
+
+/** Downloads run as root on every machine, so they need a checksum. */
+function missingChecksum(place: ConfigLocation, faults: ConfigFault[]): [] {
+  const hint = 'add checksum: the hash, or the checksum file that comes with the release'
+  faults.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
+  return []
+}
+
+function readKubevip(
+  { muster, kairos, faults }: KubernetesInputs,
+  vpnCidr: string,
+): KubernetesSettings['kubevip'] {
+  const given = muster.values.distribution?.kubevip
+  // Kairos' own block works without kube-vip (settings.ts).
+  if (given === undefined) return null
+  const fromKairos = kairos.draft.k3s.kubevip
+  const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)
+  if (eip === null || eip === undefined) {
+    const named = (['interface', 'mode', 'version', 'image'] as const).find((key) => given[key] !== undefined)
+    if (named !== undefined && !muster.mayBeMeant('distribution.kubevip.eip')) {
+      faults.push({
+        ...muster.place(`distribution.kubevip.${named}`),
+        message: 'has no effect without distribution.kubevip.eip',
+        hint: 'set eip to the address that moves between the servers',
+      })
+    }
+    return null
+  }
+  if (ipaddr.IPv4.isValid(eip) && overlaps(`${eip}/32`, vpnCidr)) {
+    faults.push({
+      ...(given.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
+      message: `is in ${vpnCidr}, the range of the mesh`,
+      hint: 'use a free address on the network through which people reach the servers',
+    })
+  }
+  const { mode, version, image } = DISTRIBUTION_DEFAULTS.kubevip
+  return {
+    eip,
+    interface: given.interface ?? fromKairos.interface,
+    mode: given.mode ?? (fromKairos.staticPod === true ? 'static-pod' : mode),
+    version: given.version ?? fromKairos.version ?? version,
+    image: given.image ?? fromKairos.image ?? image,
+  }
+}
+
+export function readRules({ muster, faults }: KubernetesInputs): KubernetesSettings['rules'] {
+  return (muster.values.distribution?.rules ?? []).map(({ names, role, labels = {}, taints = [] }, index) => {
+    if (Object.keys(labels).length === 0 && taints.length === 0) {
+      const place = muster.place(`distribution.rules.${index}`)
+      faults.push({
+        ...place,
+        message: 'has neither labels nor taints',
+        hint: 'add some, or remove the rule',
+      })
+    }
+    return { match: { names: names ?? null, role: role ?? null }, labels, taints }
+  })
+}
+
+function checkRanges(
+  { muster, kairos, faults, foundingFaults }: KubernetesInputs,
+  args: readonly string[],
+  { mode, cidr }: { readonly mode: VpnMode; readonly cidr: string },
+): void {
+  const isOwn = muster.values.distribution?.args !== undefined
+  const ranges = KUBERNETES_RANGES.map(({ flag, what, range }) => {
+    const found = flagValue(args, flag)
+    const place =
+      found === null
+        ? null
+        : isOwn
+          ? muster.place(`distribution.args.${found.index}`)
+          : kairos.place('k3s.args')
+    return { flag, what, place, ranges: found === null ? [range] : found.value.split(',') }
+  })
+  for (const { flag, place, ranges: own } of ranges) {
+    const wrong = own.find((range) => !ipaddr.isValidCIDR(range.trim()))
+    if (wrong === undefined || place === null) continue
+    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(wrong)}`
+    faults.push({ ...place, message, hint: `write --${flag}=PREFIX` })
+    return
+  }
+  for (const { flag, place, ranges: own } of ranges) {
+    const six = own.find((range) => range.includes(':'))
+    if (six === undefined || place === null || (mode === 'none' && own.every((range) => range.includes(':'))))
+      continue
+    const message = `--${flag} contains ${shown(six)}, but here k3s knows each machine only by an IPv4 address`
+    foundingFaults.push({ ...place, message, hint: 'use only IPv4 ranges' })
+  }
+  for (const { what, place, ranges: own } of mode === 'none' ? [] : ranges) {
+    const range = own.find((each) => overlaps(each.trim(), cidr))
+    if (range === undefined) continue
+    const mesh = muster.place('vpn.cidr')
+    faults.push({
+      ...(place ?? (mesh.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : mesh)),
+      message:
+        place === null
+          ? `${cidr} overlaps with ${range}, which k3s uses for ${what}`
+          : `${range} for ${what} overlaps with ${cidr}, the range of the mesh`,
+      hint: 'use another range: the mesh and the cluster must not share addresses',
+    })
+  }
+  const [pods, services] = ranges
+  const place = services?.place ?? pods?.place ?? null
+  if (pods === undefined || services === undefined || place === null) return
+  const both = pods.ranges.find((range) =>
+    services.ranges.some((other) => overlaps(range.trim(), other.trim())),
+  )
+  if (both === undefined) return
+  const message = `the ranges of pods and services overlap in ${both}`
+  faults.push({ ...place, message, hint: 'use two separate ranges, such as 10.52.0.0/16 and 10.53.0.0/16' })
+}

@@ -1,0 +1,116 @@
+/** The manifests under `muster.distribution:`. Other machines get the texts of local files from this one. */
+import { createHash } from 'node:crypto'
+import { basename, isAbsolute } from 'node:path'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { type ConfigLocation, shown } from '../config-error.ts'
+import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
+import { fileNameOf, readChecksum } from '../reading/checksums.ts'
+import { besideFile, readBytes } from '../reading/config-files.ts'
+import type { KubernetesInputs } from './k3s.ts'
+
+const NAME_MAX = 40
+
+export interface LocalManifest {
+  readonly name: string
+  readonly sha256: string
+  readonly text: string
+}
+
+type Manifests = NonNullable<KubernetesSettings['manifests']>
+
+/** No key if there are none: older releases cannot read a plan that has it. */
+export function readManifests(inputs: KubernetesInputs): { manifests?: Manifests } {
+  const { muster, faults, foundingFaults } = inputs
+  const given = muster.values.distribution?.manifests ?? []
+  const all = given.flatMap((item, index) => {
+    const place = muster.place(`distribution.manifests.${index}`)
+    const { url, file, content, checksum, name } = item
+    const refuse = (message: string, hint: string): [] => {
+      faults.push({ ...place, message, hint })
+      return []
+    }
+    if ([url, file, content].filter((each) => each !== undefined).length > 1)
+      return refuse('has more than one source', 'keep only one of url, file and content')
+    const called = name ?? (url !== undefined ? fileNameOf(url) : file && basename(file))
+    if (called === undefined) return refuse('has no name', 'add a short name, such as shop')
+    const kept = manifestName(called)
+    if (kept === '')
+      return refuse(`cannot be named ${shown(called)}`, 'use a name with letters, such as shop')
+    const at = muster.place(`distribution.manifests.${index}.checksum`)
+    if (file === undefined && content === undefined) {
+      if (checksum === undefined)
+        return refuse('has no checksum: muster verifies every download', 'add checksum: the hash of the file')
+      const sha256 = readChecksum(checksum, called, at, faults)
+      return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
+    }
+    // Only prevents a founding: a member follows the plan, even if the file is gone.
+    const own =
+      content === undefined
+        ? fromFile(file ?? '', place, inputs)
+        : { bytes: Buffer.from(content), source: `the content of ${kept}` }
+    if (own === null) return []
+    const reading = readManifest(own.bytes, own.source)
+    if (reading.kind === 'fault') {
+      foundingFaults.push({ ...place, message: reading.message, hint: reading.hint })
+      return []
+    }
+    for (const { message, hint } of reading.warnings)
+      inputs.advice.push({
+        code: 'config.manifest',
+        severity: 'warning',
+        message: `${place.key}: ${message}`,
+        hint,
+      })
+    const text = content ?? reading.text
+    const sha256 = sumOf(text)
+    const wanted =
+      checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, foundingFaults)
+    // `sha256sum` gives that of the file, and `muster config print --plan` that of its decoded text.
+    if (wanted !== null && wanted !== sha256 && wanted !== sumOf(own.bytes)) {
+      const message = `does not match: ${own.source} has the checksum ${sumOf(own.bytes)}`
+      const hint = 'if the text is the right one, correct the checksum or leave it out: only a url needs one'
+      foundingFaults.push({ ...at, message, hint })
+      return []
+    }
+    inputs.brought.push({ name: kept, sha256, text })
+    return [{ name: kept, url: null, sha256 }]
+  })
+  const twice = all.find(({ name }, index) => all.some((other, at) => at < index && other.name === name))
+  if (twice !== undefined)
+    faults.push({
+      ...muster.place('distribution.manifests'),
+      message: `names ${shown(twice.name)} twice`,
+      hint: 'give each manifest its own name; `muster app apply FILE` updates one that the cluster has',
+    })
+  return all.length === 0 ? {} : { manifests: all }
+}
+
+/** k3s names a Kubernetes object after the file, up to its first dot. */
+export const manifestName = (name: string): string =>
+  name
+    .replace(/\.(ya?ml|json)$/i, '')
+    .toLowerCase()
+    .replace(/[^a-z0-9]+/g, '-')
+    .slice(0, NAME_MAX)
+    .replace(/^-+|-+$/g, '')
+
+function fromFile(
+  file: string,
+  place: ConfigLocation,
+  { foundingFaults: faults, inImage }: KubernetesInputs,
+): Given | null {
+  if (inImage !== undefined && isAbsolute(file)) {
+    const bytes = inImage.get(file)
+    return bytes === undefined ? null : { bytes, source: `${file} of the system` }
+  }
+  const source = besideFile(place.file, file)
+  const read = readBytes(source, faults, place, MANIFEST_BYTES_MAX, TOO_LARGE)
+  return read === null ? null : { bytes: read.bytes, source }
+}
+
+interface Given {
+  readonly bytes: Uint8Array
+  readonly source: string
+}
+
+const sumOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex')

@@ -1,0 +1,157 @@
+import { createHash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
+import { foreignToken, parseToken, type Token, TokenError } from '../../core/base/token.ts'
+import { type ConfigFault, type ConfigLocation, locationText } from '../config-error.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { MusterBlock } from '../merging/muster-block.ts'
+import { besideFile, readConfigFile, TOKEN_BYTES_MAX } from '../reading/config-files.ts'
+import type { ConfigDocument } from '../reading/document.ts'
+import { type EdgevpnToken, networkLabel, readEdgevpnToken } from '../reading/edgevpn.ts'
+import { withoutComments } from '../reading/pasted-text.ts'
+import { bareToken, tokenAsWritten } from '../reading/pasted-token.ts'
+import { holdsToken } from '../reading/secrecy.ts'
+
+/** Kairos' networks may have no name. */
+const NETWORK_DEFAULT = 'kairos'
+
+/** As written. Secret. */
+export interface TokenText {
+  readonly text: string
+  readonly place: ConfigLocation
+  /** So that `p2p.network_id` is about the same network. */
+  readonly isKairos: boolean
+}
+
+export interface ConfiguredToken {
+  readonly token: Token
+  readonly isForeign: boolean
+  /**
+   * Earlier releases founded clusters with a part of a wrapped EdgeVPN token: 0536c11 with its first line,
+   * 3613af61 without the end of one that a mail program had encoded.
+   */
+  readonly former: readonly Token[]
+}
+
+/** Their secret is the hash of this. */
+const EXAMPLE_WORDS = 'muster: an example, not a secret'
+const isExample = (token: Token): boolean =>
+  Buffer.from(token.secret.reveal()).equals(createHash('sha256').update(EXAMPLE_WORDS).digest())
+
+/** An EdgeVPN token without its start. */
+const LONG_BASE64 = /^[A-Za-z0-9+/=\s]{100,}$/
+
+const HOW = 'make one with `muster token new --expect N --network NAME`'
+
+export function readTokenFile(
+  named: string,
+  place: ConfigLocation,
+  faults: ConfigFault[],
+  warnings: HostProblem[],
+): TokenText | null {
+  const file = besideFile(place.file, named)
+  if (holdsToken(named)) {
+    faults.push({
+      ...place,
+      message: 'is a token, not the name of a file',
+      hint: 'write the token into a file, and name that file here',
+    })
+    return null
+  }
+  const source = readConfigFile(file, false, faults, place, TOKEN_BYTES_MAX)
+  if (source === null) return null
+  const text = withoutComments(source.text)
+  if (text === '') {
+    const hint = 'write this network’s token into it, the same as on the other machines'
+    faults.push({ file, line: null, key: null, message: 'contains no token', hint })
+    return null
+  }
+  if (source.isPublic) warnings.push(readableByAll(file))
+  const line = source.text.split('\n').indexOf(text.split('\n')[0] ?? '') + 1
+  return { text, place: { file, line, key: null }, isKairos: false }
+}
+
+export function publicFileWarnings(
+  documents: readonly ConfigDocument[],
+  blocks: readonly MusterBlock[],
+  kairos: KairosReading,
+): HostProblem[] {
+  const holders = new Set<string | null>([
+    ...blocks.filter(({ values }) => values.token !== undefined).map(({ document }) => document.file),
+    kairos.place('p2p.network_token').file,
+  ])
+  return documents
+    .filter(({ file, isPublic }) => isPublic && holders.has(file))
+    .map(({ file }) => readableByAll(file))
+}
+
+const readableByAll = (file: string): HostProblem => ({
+  code: 'config.token-readable',
+  severity: 'warning',
+  message: `${file} holds the network token, and every user of this machine can read it`,
+  hint: `chmod 600 ${file}`,
+})
+
+/** @param kairos names the network if the token does not */
+export function readToken(
+  { text: written, place }: TokenText,
+  kairos: KairosReading | null,
+  faults: ConfigFault[],
+  warnings: HostProblem[],
+): ConfiguredToken | null {
+  const warn = (code: ProblemCode, message: string, hint: string, at: ConfigLocation = place): void => {
+    warnings.push({ code, severity: 'warning', message: `${locationText(at)}: ${message}`, hint })
+  }
+  const text = bareToken(written)
+  const foreign = readEdgevpnToken(text)
+  if (foreign === null) {
+    try {
+      const token = parseToken(text)
+      if (isExample(token))
+        warn('config.weak-token', 'this is the token from the examples, which everyone knows', HOW)
+      return { token, isForeign: false, former: [] }
+    } catch (error) {
+      if (!(error instanceof TokenError)) throw error
+      if (LONG_BASE64.test(text)) {
+        const message = 'is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
+        faults.push({ ...place, message, hint: 'copy the whole token again' })
+        return null
+      }
+      faults.push({ ...place, message: `is not a network token: ${error.message}`, hint: error.hint })
+      return null
+    }
+  }
+  warn(
+    'config.edgevpn-token',
+    'this is an EdgeVPN token: muster uses its secret, but cannot talk to nodes that run EdgeVPN',
+    `use it only for nodes that run muster, or ${HOW}`,
+  )
+  if (foreign.missing.length > 0) {
+    const message = `parts of the token are missing (${foreign.missing.join(', ')}): it was cut off`
+    warn(
+      'config.cut-token',
+      message,
+      'copy the whole token: machines that have all of it form another network',
+    )
+  }
+  if (foreign.isWeak) {
+    warn('config.weak-token', 'this token is not secret: it is too short, or comes from an example', HOW)
+  }
+  const networkId = kairos?.draft.networkId ?? null
+  const network = networkLabel(networkId ?? NETWORK_DEFAULT)
+  if (networkId !== null && network !== networkId) {
+    warn(
+      'config.network-name',
+      `muster calls this network ${network}: names can have only a-z, 0-9 and -, and at most 63 characters`,
+      'nothing needs to be done: every machine derives the same name',
+      kairos?.place('p2p.network_id'),
+    )
+  }
+  // Two networks' names may become the same label.
+  const more = networkId === null || network === networkId ? [] : [networkId]
+  const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
+  const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]
+    .flatMap((part) => readEdgevpnToken(part) ?? [])
+    .filter(({ material }) => !isDeepStrictEqual(material, foreign.material))
+  return { token: tokenOf(foreign), isForeign: true, former: former.map(tokenOf) }
+}

@@ -1,0 +1,246 @@
+import {
+  type ClusterSettings,
+  type DistributionKind,
+  isKubernetes,
+  MEMBERSHIP_DEFAULTS,
+  type Settings,
+} from '../../core/base/settings.ts'
+import { deriveKeys } from '../../core/base/token.ts'
+import { foundingQuorum } from '../../core/plan/genesis.ts'
+import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
+import { type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
+import { isOfK3s } from '../kairos/kairos.ts'
+import { DEFAULTS } from '../merging/schema.ts'
+import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
+import { readK0s } from './k0s.ts'
+import { type KubernetesInputs, readK3s } from './k3s.ts'
+import { isPrivate, kubernetesFault } from './mesh-range.ts'
+import type { ConfiguredToken, TokenText } from './network-token.ts'
+import { readSharedAddress } from './shared-address.ts'
+
+const FREE_RANGE = 'use a private range that none of your networks uses, such as 10.86.0.0/16'
+
+export interface SettingsInputs extends KubernetesInputs {
+  readonly text: TokenText | null
+  readonly token: ConfiguredToken | null
+}
+
+export function readSettings(inputs: SettingsInputs): Settings | null {
+  const { muster, token, faults, warnings } = inputs
+  const { values } = muster
+  const expect = expectedMachines(inputs)
+  checkNetworkId(inputs)
+  const cluster = readCluster(inputs)
+  if (expect === null || cluster === null || token === null) return null
+  const { maxNodes, servers } = cluster
+  if (expect > maxNodes) {
+    const isOwn = values.max_nodes !== undefined
+    faults.push({
+      ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
+      message: `leaves room for ${maxNodes} nodes, but ${expect} are expected on the first day`,
+      hint: isOwn ? 'raise it' : 'use a larger range',
+    })
+  }
+  if (typeof servers === 'number' && servers > expect) {
+    warnings.push({
+      code: 'config.servers',
+      severity: 'warning',
+      message: `${servers} servers are configured, but only ${expect} machines are expected on the first day: there will be fewer servers`,
+      hint: 'the servers are chosen from the machines of the first day: set a smaller number, or auto',
+    })
+  }
+  checkFounders(inputs, expect)
+  const { networkId } = deriveKeys(token.token)
+  return {
+    network: token.token.network,
+    networkId,
+    expect,
+    pin: token.token.pin,
+    settleMs: values.settle ?? defaultSettleMs(expect, (values.discovery?.rendezvous ?? []).length > 0),
+    founders: values.founders ?? null,
+    serverPreference: serverPreference(inputs),
+    allowEphemeral: values.allow_ephemeral ?? DEFAULTS.allowEphemeral,
+    cluster,
+  }
+}
+
+export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
+  const { muster, kairos, faults, warnings } = inputs
+  const { values } = muster
+  const kind = distributionKind(inputs)
+  const vpnCidr = values.vpn?.cidr ?? DEFAULTS.vpn.cidr
+  const vpnMode = values.vpn?.mode ?? kairos.draft.vpnMode ?? DEFAULTS.vpn.mode
+  const k3s = readKubernetes(inputs, kind, { mode: vpnMode, cidr: vpnCidr })
+  if (kind === 'k0s') warnOfK3s(inputs, kind)
+  if (kind !== null && !isKubernetes(kind)) {
+    checkUnused(inputs, kind)
+    const message = kubernetesFault(vpnCidr)
+    if (message !== null) faults.push({ ...muster.place('vpn.cidr'), message, hint: FREE_RANGE })
+  }
+  const maxNodes = values.max_nodes ?? Math.min(DEFAULTS.maxNodes, addressCapacity(vpnCidr))
+  if (!isPrivate(vpnCidr)) {
+    warnings.push({
+      code: 'config.public-range',
+      severity: 'warning',
+      message: `${locationText(muster.place('vpn.cidr'))}: ${vpnCidr} is not a private range: internet hosts with such addresses cannot be reached`,
+      hint: 'use a range within 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10',
+    })
+  }
+  if (maxNodes > addressCapacity(vpnCidr)) {
+    faults.push({
+      ...muster.place('max_nodes'),
+      message: `is ${maxNodes}, but ${vpnCidr} has addresses for ${addressCapacity(vpnCidr)}`,
+      hint: 'use a larger vpn.cidr, or a smaller max_nodes',
+    })
+  }
+  if (kind === null) return null
+  return {
+    servers: values.servers ?? kairos.draft.servers ?? DEFAULTS.servers,
+    admission: values.admission ?? DEFAULTS.admission,
+    maxNodes,
+    vpnMode,
+    vpnCidr,
+    distribution: kind,
+    k3s,
+    promote: values.promote ?? MEMBERSHIP_DEFAULTS.promote,
+    replaceAfterMs: values.replace_after ?? MEMBERSHIP_DEFAULTS.replaceAfterMs,
+    operators: values.operators ?? MEMBERSHIP_DEFAULTS.operators,
+    ...readSharedAddress(inputs, { kind, vpnCidr, k3s }),
+  }
+}
+
+function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
+  if (expect > 1) return DEFAULTS.settleMs
+  return hasRendezvous ? DEFAULTS.settleAfarMs : DEFAULTS.settleAloneMs
+}
+
+/** `role: agent` is binding; otherwise a machine only has a preference. */
+function serverPreference({ muster, kairos, faults }: SettingsInputs): Settings['serverPreference'] {
+  const { role, server_preference: wish } = muster.values
+  const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : DEFAULTS.role)) === 'agent'
+  if (!isAgent) return wish ?? kairos.draft.serverPreference ?? DEFAULTS.serverPreference
+  if (wish !== undefined && wish !== 'avoid') {
+    faults.push({
+      ...muster.place('server_preference'),
+      message: `is ${wish}, but ${locationText(role === undefined ? kairos.place('p2p.role') : muster.place('role'))} says that this machine is never a server`,
+      hint: 'keep one of the two',
+    })
+  }
+  return 'never'
+}
+
+function distributionKind({ muster, kairos }: KubernetesInputs): DistributionKind | null {
+  const kind = muster.values.distribution?.kind
+  if (kind !== undefined) return kind
+  if (muster.mayBeMeant('distribution.kind')) return null
+  return kairos.draft.kind ?? DISTRIBUTION_DEFAULTS.kind
+}
+
+function readKubernetes(
+  inputs: KubernetesInputs,
+  kind: DistributionKind | null,
+  vpn: Parameters<typeof readK3s>[1],
+): ReturnType<typeof readK3s> {
+  if (kind === 'k3s') return readK3s(inputs, vpn)
+  return kind === 'k0s' ? readK0s(inputs, vpn) : null
+}
+
+/** Our own block has a fault then, Kairos' a warning. */
+function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
+  const { muster, faults } = inputs
+  const { distribution = {}, failover_after: failover } = muster.values
+  const keys = Object.keys(distribution)
+    .filter((key) => key !== 'kind' && !(key === 'download' && kind === 'etcd'))
+    .map((key) => `distribution.${key}`)
+  for (const key of failover === undefined ? keys : [...keys, 'failover_after']) {
+    faults.push({
+      ...muster.place(key),
+      message: `cannot be used when distribution.kind is ${kind}`,
+      hint: 'remove it, or set distribution.kind to k3s',
+    })
+  }
+  warnOfK3s(inputs, kind)
+}
+
+function warnOfK3s({ kairos, warnings }: KubernetesInputs, kind: DistributionKind): void {
+  for (const key of kairos.given.filter(isOfK3s)) {
+    if (kairos.warnings.some(({ message }) => message.startsWith(`${locationText(kairos.place(key))}: `)))
+      continue
+    warnings.push({
+      code: 'config.ignored',
+      severity: 'warning',
+      message: `${locationText(kairos.place(key))}: is ignored, because distribution.kind is ${kind}`,
+      hint: 'remove it, or write `muster: {distribution: {kind: k3s}}`',
+    })
+  }
+}
+
+function expectedMachines(inputs: SettingsInputs): number | null {
+  const { muster, kairos, text, token, faults, warnings } = inputs
+  const own = muster.values.expect
+  const theirs = kairos.draft.expect
+  if (text === null || token === null) return null
+  const fromToken = token.token.expect
+  if (fromToken !== null) {
+    const place = own !== undefined ? muster.place('expect') : kairos.place('p2p.minimum_nodes')
+    const other = own ?? (text.isKairos && theirs?.isFrom === 'minimum_nodes' ? theirs.count : fromToken)
+    if (other !== fromToken) {
+      faults.push({
+        ...place,
+        message: `is ${other}, but the token in ${locationText(text.place)} expects ${fromToken} machines`,
+        hint: 'remove it here, or make a token with the right number for all machines',
+      })
+    }
+    return fromToken
+  }
+  if (own !== undefined) return own
+  if (theirs === null) {
+    if (!muster.mayBeMeant('expect')) {
+      faults.push({
+        ...NOWHERE,
+        key: 'muster.expect',
+        message: `is missing: the token in ${locationText(text.place)} does not say how many machines there are on the first day`,
+        hint: 'set it, the same on every machine, or use a token from `muster token new`, which contains it',
+      })
+    }
+    return null
+  }
+  const isMasters = theirs.isFrom === 'master_nodes'
+  const place: ConfigLocation = kairos.place(isMasters ? 'p2p.auto.ha.master_nodes' : 'p2p.minimum_nodes')
+  const meaning = `"${theirs.count} machines on the first day"; further machines join as agents`
+  const said = {
+    minimum_nodes: 'is read as',
+    master_nodes: 'together with the first server, it is read as',
+    default: `is not set: Kairos’ default of ${theirs.count} is read as`,
+  }[theirs.isFrom]
+  warnings.push({
+    code: 'config.minimum-nodes',
+    severity: 'warning',
+    message: `${locationText(place)}: ${said} ${meaning}`,
+    hint: 'set muster.expect to the number of machines that boot together',
+  })
+  return theirs.count
+}
+
+/** muster's tokens name their network: another name was meant to keep two clusters apart. */
+function checkNetworkId({ kairos, text, token, faults }: SettingsInputs): void {
+  const id = kairos.draft.networkId
+  if (text?.isKairos !== true || token === null || token.isForeign || id === null) return
+  if (id === token.token.network) return
+  faults.push({
+    ...kairos.place('p2p.network_id'),
+    message: `differs from the token’s network, ${token.token.network}`,
+    hint: 'remove it here, or make a token for this network: `muster token new --network NAME`',
+  })
+}
+
+function checkFounders({ muster, faults }: SettingsInputs, expect: number): void {
+  const { founders } = muster.values
+  const quorum = foundingQuorum(expect)
+  if (founders === undefined || new Set(founders).size >= quorum) return
+  faults.push({
+    ...muster.place('founders'),
+    message: `names ${new Set(founders).size}, but ${quorum} are needed to found a cluster of ${expect}`,
+    hint: 'name more of the machines of the first day, or leave it out',
+  })
+}

@@ -1,0 +1,81 @@
+/** `address`: the one that a healthy server has. */
+import { isIP } from 'node:net'
+import ipaddr from 'ipaddr.js'
+import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { shown } from '../config-error.ts'
+import { checked } from '../reading/values.ts'
+import { flagValue } from './argument-checks.ts'
+import type { KubernetesInputs } from './k3s.ts'
+import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
+
+/** People copy it as `ip address` shows it. The prefix is dropped: a server uses that of its card. */
+export const addressKey = () =>
+  checked('an IP address', addressFault).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
+
+const withoutPrefix = (value: string): string =>
+  ipaddr.isValidCIDR(value) ? value.replace(/\/\d+$/, '') : value
+
+function addressFault(value: string): string | null {
+  if (!isShareable(withoutPrefix(value)))
+    return `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`
+  if (!value.includes('/')) return null
+  const [address, bits] = ipaddr.parseCIDR(value)
+  const family = address.kind() === 'ipv4' ? ipaddr.IPv4 : ipaddr.IPv6
+  const isRange = bits < address.toByteArray().length * 8 - 1
+  return isRange && family.networkAddressFromCIDR(value).toString() === address.toString()
+    ? `is the whole network ${value}: write one free address in it, without /${bits}`
+    : null
+}
+
+/** For a machine, and reachable by others. */
+const isShareable = (value: string): boolean =>
+  isIP(value) !== 0 &&
+  ['private', 'unicast', 'uniqueLocal', 'carrierGradeNat', 'reserved'].includes(ipaddr.parse(value).range())
+
+interface Cluster {
+  readonly kind: DistributionKind
+  readonly vpnCidr: string
+  readonly k3s: KubernetesSettings | null
+}
+
+/** Kairos' files ask kube-vip for such an address; muster moves it without kube-vip. */
+export function readSharedAddress(
+  { muster, kairos, faults, foundingFaults, advice }: KubernetesInputs,
+  cluster: Cluster,
+): { address?: string } {
+  const { values } = muster
+  const { eip, enabled } = kairos.draft.k3s.kubevip
+  const theirs = enabled === false || values.distribution?.kubevip !== undefined ? null : eip
+  const address = values.address ?? theirs
+  if (address === null) return {}
+  const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
+  const hint = 'use a free address on the network through which people reach the servers'
+  if (overlaps(`${address}/32`, cluster.vpnCidr))
+    faults.push({ ...place, message: `is in ${cluster.vpnCidr}, the range of the mesh`, hint })
+  const taken = rangesOf(cluster).find(({ range }) => overlaps(`${address}/32`, range))
+  if (taken !== undefined)
+    foundingFaults.push({
+      ...place,
+      message: `is in ${taken.range}, which ${cluster.kind} uses for ${taken.what}`,
+      hint,
+    })
+  if (isIP(address) === 6 && isKubernetes(cluster.kind))
+    advice.push({
+      code: 'config.address-ipv6',
+      severity: 'warning',
+      message: `${place.key}: kubectl works at an IPv6 address, but no app answers there, because pods and Services have IPv4 only`,
+      hint: 'for apps, use an IPv4 address',
+    })
+  return { address }
+}
+
+function rangesOf({ kind, k3s }: Cluster): readonly { readonly what: string; readonly range: string }[] {
+  if (kind === 'k0s') return K0S_RANGES
+  if (k3s === null) return []
+  return KUBERNETES_RANGES.flatMap(({ flag, what, range }) =>
+    (flagValue(k3s.server.args, flag)?.value ?? range)
+      .split(',')
+      .map((each) => ({ what, range: each.trim() })),
+  )
+}

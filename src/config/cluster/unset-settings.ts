@@ -1,0 +1,15 @@
+/** Settings that no file sets: `muster config apply` resets them. */
+import { type SettingName, settingsWhere } from '../../core/base/setting-keys.ts'
+import { KAIROS_TABLE } from '../kairos/kairos.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+
+export function unsetSettings(muster: MergedConfig, kairos: KairosReading): SettingName[] {
+  const theirs = new Set(
+    KAIROS_TABLE.flatMap(({ key, becomes }) =>
+      becomes === null || kairos.place(key).file === null ? [] : [becomes],
+    ),
+  )
+  const isSaid = (key: string): boolean => muster.isNamed(key) || theirs.has(key)
+  return settingsWhere(({ keys }) => !keys.some(isSaid))
+}

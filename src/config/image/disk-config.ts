@@ -1,0 +1,121 @@
+/** Reads the configuration for a disk image (`muster image make`). */
+import { isAbsolute } from 'node:path'
+import { type NodeConfig, readConfig } from '../../config.ts'
+import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
+import { manifestEntry } from '../cluster/distribution.ts'
+import { ConfigError, type ConfigFault, NOWHERE } from '../config-error.ts'
+import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
+import { proxiesIn } from '../local/host-settings.ts'
+import { hasLogin, readMachineConfig } from '../machine/machine-config.ts'
+import { checkAddresses } from '../machine/network.ts'
+import { readConfigFile } from '../reading/config-files.ts'
+import { ConfigDocument } from '../reading/document.ts'
+import { takeManifests } from './disk-manifests.ts'
+
+interface ForDisk {
+  readonly config: NodeConfig
+  readonly text: string
+  readonly blocks: CloudConfig
+  readonly others: readonly string[]
+  /** For muster's own Debian: keys that nothing reads there, and faults in those about the machine. */
+  readonly machineFaults: readonly ConfigFault[]
+  /** There somebody can log in, with a key or a password. */
+  readonly hasLogin: boolean
+  /** To be read on each machine. */
+  readonly files: readonly string[]
+  /** Those of `files` that are manifests. */
+  readonly manifests: readonly string[]
+  /** Throws their faults, once they were read from the system. */
+  checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
+  /** Manifests that lay beside the cloud-config, by their paths below /oem. */
+  readonly oemFiles: ReadonlyMap<string, string>
+}
+
+/** Also refuses what several machines cannot share. */
+export function readDiskConfig(
+  path: string,
+  isAlone: boolean,
+  env: Readonly<Record<string, string | undefined>>,
+): ForDisk {
+  const faults: ConfigFault[] = []
+  const source = readConfigFile(path, false, faults)
+  const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
+  const named = filesIn(document?.block('muster', faults), ['muster'])
+  // The files are looked for once the operating system is unpacked.
+  const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
+    readConfig({ files: [path], env: proxiesIn(env), flags: {}, isForOthers: true, inImage })
+  const config = readWith(new Map())
+  if (source === null || document === null) throw new ConfigError(faults)
+  const { file, isCloudConfig } = document
+  if (!isCloudConfig) {
+    const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
+    faults.push({ ...NOWHERE, file, line: 1, message, hint: 'write #cloud-config as its first line' })
+  }
+  const { text, files: oemFiles, taken } = takeManifests(source.text, config.manifests)
+  const others = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
+  for (const { at, file } of others) {
+    const isToken = isTokenFile(at)
+    if (!isToken && isAbsolute(file)) continue
+    faults.push({
+      ...document.place(at),
+      message: 'names a file that the machines will not have',
+      hint: isToken
+        ? 'write the token itself: `token: muster1…`'
+        : isManifest(at)
+          ? 'write the entry out in the list itself, without a YAML alias'
+          : 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password',
+    })
+  }
+  if (config.settings.expect === 1 && config.token.pin === null && !isAlone) {
+    const message =
+      'is for one machine (`expect` is 1): each machine that boots from this disk would form its own cluster'
+    const hint = `make a new token: \`muster token new --expect 3 --network ${config.settings.network}\`; if there will be only one machine, add --one-machine`
+    faults.push({ ...document.place(['muster', 'token']), message, hint })
+  }
+  if (faults.length > 0) throw new ConfigError(faults)
+  const ours = ['muster', ...KAIROS_BLOCKS]
+  const machineFaults: ConfigFault[] = []
+  const machine = readMachineConfig(document, machineFaults).config
+  if (machine.network !== undefined && !isAlone)
+    checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
+      machineFaults.push({ ...document.place(['network', ...at]), message, hint })
+    })
+  return {
+    machineFaults: machineFaults.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
+    hasLogin: hasLogin(machine),
+    config,
+    text,
+    oemFiles,
+    blocks: Object.fromEntries(CLUSTER_BLOCKS.map((key) => [key, document.block(key, [])])),
+    others: document.topKeys().filter((key) => !ours.includes(key)),
+    files: others.map(({ file }) => file),
+    manifests: others.filter(({ at }) => isManifest(at)).map(({ file }) => file),
+    checkManifests: (inImage) =>
+      readWith(inImage).advice.filter(({ message }) =>
+        config.advice.every((told) => told.message !== message),
+      ),
+  }
+}
+
+const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'token_file'
+
+const isManifest = (at: readonly PropertyKey[]): boolean => at[2] === 'manifests'
+
+interface NamedFile {
+  readonly at: readonly PropertyKey[]
+  readonly file: string
+}
+
+/** Such as `password_file`; a manifest's is `file`. */
+function filesIn(value: unknown, at: readonly PropertyKey[]): readonly NamedFile[] {
+  // The names of variables and labels are people's own.
+  if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
+  const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
+  return keys.flatMap((key): readonly NamedFile[] => {
+    const given: unknown = Reflect.get(value, key)
+    const inside = at.at(-1) === 'manifests' ? manifestEntry(given) : given
+    const path = [...at, key]
+    if (typeof inside === 'string' && /(^|_)file$/.test(String(key))) return [{ at: path, file: inside }]
+    return filesIn(inside, path)
+  })
+}

@@ -1,0 +1,140 @@
+/**
+ * Reads k3s' arguments and environment from Kairos' blocks. Flags that muster sets itself become its
+ * settings, or are dropped with a warning.
+ */
+import {
+  parseFlags,
+  RESERVED,
+  reservedReason,
+  reservedVariable,
+} from '../../core/kubernetes/reserved-flags.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { argumentFault, variableFault } from '../cluster/argument-checks.ts'
+import { shown } from '../config-error.ts'
+import { externalDbFault } from '../local/external-db.ts'
+import { holdsToken } from '../reading/secrecy.ts'
+import { splitShellWords } from '../reading/shell-words.ts'
+import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './kairos.ts'
+
+const isScalar = (value: unknown): value is string | number | boolean =>
+  typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean'
+
+/** Kairos joins the items with spaces. */
+const allWords = (value: readonly unknown[]): string[] | null => {
+  const words = value.map((item) => splitShellWords(String(item)))
+  return words.every((each) => each !== null) ? words.flat() : null
+}
+
+/** Null if Kairos ignores them. */
+type Role = (k3s: KairosK3s) => KairosArguments | null
+
+export const argumentsEntry = (key: string, becomes: string, role: Role): KairosEntry => ({
+  key,
+  becomes,
+  isIdle: ({ k3s }) => role(k3s) === null,
+  fault: (value) => {
+    if (!Array.isArray(value) || !value.every(isScalar))
+      return `must be a list of arguments, not ${shown(value)}`
+    const words = allWords(value)
+    if (words === null) return 'has an unclosed quote'
+    if (words.some((word) => holdsToken(word))) return 'contains a network token'
+    const datastore = separated(words).mine.find(({ name }) => name === 'datastore-endpoint')?.value
+    return (
+      words.map(argumentFault).find((fault) => fault !== null) ??
+      (datastore ? externalDbFault(datastore) : null)
+    )
+  },
+  take: (value, { k3s }, warn) => {
+    const words = Array.isArray(value) ? (allWords(value) ?? []) : []
+    const { kept, mine } = separated(words)
+    const target = role(k3s)
+    if (target === null || words.length === 0) return
+    if (kept.length > 0) target.args = kept
+    for (const flag of mine) takeFlag(flag, key, k3s, warn)
+  },
+})
+
+interface MusterFlag {
+  readonly name: string
+  readonly value: string | null
+  readonly why: string
+}
+
+/** Flags with an empty value, as in Kairos' reference, are ignored. */
+function separated(words: readonly string[]): { readonly kept: string[]; readonly mine: MusterFlag[] } {
+  const kept: string[] = []
+  const mine: MusterFlag[] = []
+  for (let at = 0; at < words.length; at++) {
+    const word = words[at] ?? ''
+    const isFlag = /^--?[A-Za-z][A-Za-z0-9-]*(=|$)/.test(word)
+    const [flag] = isFlag ? parseFlags(words.slice(at, at + 2), RESERVED.k3s.letters) : []
+    const why = flag === undefined ? null : reservedReason('k3s', flag.name)
+    if (flag === undefined || (why === null && flag.value !== '')) {
+      kept.push(word)
+      continue
+    }
+    if (why !== null && flag.value !== '') mine.push({ ...flag, why })
+    // The next word is the flag's value.
+    if (flag.value !== null && !word.includes('=')) at++
+  }
+  return { kept, mine }
+}
+
+/** WireGuard in flannel becomes vxlan, because the mesh encrypts already. */
+const FLANNEL: Readonly<Record<string, KubernetesSettings['flannel']>> = {
+  vxlan: 'vxlan',
+  'host-gw': 'host-gw',
+  none: 'none',
+  'wireguard-native': 'vxlan',
+  wireguard: 'vxlan',
+}
+
+function takeFlag({ name, why, value }: MusterFlag, key: string, k3s: KairosK3s, warn: Warn): void {
+  const flannel = name === 'flannel-backend' ? FLANNEL[value ?? ''] : undefined
+  if (flannel !== undefined) k3s.flannel = flannel
+  else if (name === 'embedded-registry') k3s.registry ??= value !== 'false'
+  else if (name === 'data-dir' && value?.startsWith('/')) k3s.dataDirectory = value
+  else if (name === 'datastore-endpoint' && value !== null) takeDatabase(value, key, k3s)
+  else warn('config.ignored', `--${name} has no effect here: ${why}`, 'remove it')
+}
+
+function takeDatabase(value: string, key: string, k3s: KairosK3s): void {
+  k3s.externalDb = value
+  k3s.externalDbKey = key
+}
+
+export const environmentEntry = (key: string, becomes: string, role: Role): KairosEntry => ({
+  key,
+  becomes,
+  isIdle: ({ k3s }) => role(k3s) === null,
+  fault: (value) => {
+    const isMap = typeof value === 'object' && value !== null && !Array.isArray(value)
+    if (!isMap || !Object.values(value).every((each) => each === null || isScalar(each)))
+      return `must be a map of strings, not ${shown(value)}`
+    const texts = textsOf(value)
+    if (Object.values(texts).some((each) => holdsToken(each))) return 'contains a network token'
+    for (const name of Object.keys(texts)) {
+      const fault = variableFault(name)
+      if (fault !== null) return `${shown(name)} ${fault}`
+    }
+    const datastore = texts.K3S_DATASTORE_ENDPOINT
+    return datastore ? externalDbFault(datastore) : null
+  },
+  take: (value, { k3s }, warn) => {
+    const target = role(k3s)
+    if (target === null || typeof value !== 'object' || value === null) return
+    const kept: Record<string, string> = {}
+    for (const [name, text] of Object.entries(textsOf(value))) {
+      const mine = reservedVariable('k3s', { [name]: text })
+      if (mine === null) kept[name] = text
+      else if (text === '') continue
+      else if (name === 'K3S_DATASTORE_ENDPOINT') takeDatabase(text, key, k3s)
+      else if (name === 'K3S_DATA_DIR' && text.startsWith('/')) k3s.dataDirectory = text
+      else warn('config.ignored', `${name} has no effect here: ${mine.why}`, 'remove it')
+    }
+    if (Object.keys(kept).length > 0) target.env = kept
+  },
+})
+
+const textsOf = (value: object): Record<string, string> =>
+  Object.fromEntries(Object.entries(value).map(([name, each]) => [name, each === null ? '' : String(each)]))

@@ -1,0 +1,178 @@
+/** Merges Kairos' blocks of all files as it does: maps by key, lists joined, else the later file wins. */
+import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
+import {
+  type ConfigFault,
+  type ConfigLocation,
+  KEYS_TOLD,
+  keyText,
+  locationText,
+  shown,
+} from '../config-error.ts'
+import type { ConfigDocument } from '../reading/document.ts'
+import { suggestion } from '../reading/suggestion.ts'
+import { numberOf } from '../reading/values.ts'
+import {
+  asksForNothing,
+  emptyDraft,
+  KAIROS_BLOCKS,
+  KAIROS_SYNONYMS,
+  KAIROS_TABLE,
+  type KairosDraft,
+} from './kairos.ts'
+
+interface Given {
+  readonly value: unknown
+  readonly place: ConfigLocation
+}
+
+export interface KairosReading {
+  readonly draft: KairosDraft
+  readonly warnings: readonly HostProblem[]
+  /** Only keys with an effect. */
+  readonly given: readonly string[]
+  place(key: string): ConfigLocation
+  isFaulty(key: string): boolean
+  /** Where an unknown key probably meant this one. */
+  meant(key: string): ConfigLocation | null
+}
+
+/** @param named `muster:` sets the same thing, and wins */
+export function readKairosBlocks(
+  documents: readonly ConfigDocument[],
+  named: (musterKey: string) => boolean,
+  faults: ConfigFault[],
+): KairosReading {
+  const warnings: HostProblem[] = []
+  const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
+    warnings.push({ code, severity: 'warning', message: `${locationText(place)}: ${message}`, hint })
+  }
+  const before = faults.length
+  const given = new Map<string, Given>()
+  const unknown: { readonly place: ConfigLocation; readonly hint: string }[] = []
+  let hasP2p = false
+  // In muster's own files these blocks already are a fault.
+  for (const document of documents.filter(({ isCloudConfig }) => isCloudConfig)) {
+    const blocks = document.topKeys().filter((key) => KAIROS_BLOCKS.includes(key))
+    for (const block of new Set(blocks)) {
+      hasP2p ||= block === 'p2p'
+      const collect = new Collector(document, given, faults, (place, name, hint) => {
+        unknown.push({ place, hint })
+        warn(place, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
+      })
+      collect.section(document.block(block, faults), [block])
+      if (collect.passedOver > 0) {
+        const message = `has ${collect.passedOver} more keys that are not Kairos keys`
+        warn(document.place([block]), 'config.ignored', message, 'is this the right file?')
+      }
+    }
+  }
+  const draft = emptyDraft()
+  for (const entry of KAIROS_TABLE) {
+    const { key, becomes } = entry
+    const found = given.get(key)
+    if (found === undefined && !(hasP2p && key.startsWith('p2p.'))) continue
+    if (becomes !== null && named(becomes)) continue
+    const place = found?.place ?? { file: null, line: null, key }
+    if (entry.isIdle?.(draft)) {
+      if (!asksForNothing(found?.value))
+        warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
+      continue
+    }
+    // In Go, an empty string is no value.
+    const isSaid = found !== undefined && found.value !== ''
+    const message = isSaid ? entry.fault(found.value) : null
+    if (message !== null)
+      faults.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
+    const value = isSaid && message === null ? found.value : undefined
+    entry.take(value, draft, (code, text, hint) => warn(place, code, text, hint))
+  }
+  countMasters(draft, given)
+  return {
+    draft,
+    warnings,
+    given: KAIROS_TABLE.map(({ key }) => key).filter((key) => !asksForNothing(given.get(key)?.value)),
+    place: (key) => given.get(key)?.place ?? { file: null, line: null, key },
+    isFaulty: (key) =>
+      faults.slice(before).some((fault) => fault.key !== null && `${key}.`.startsWith(`${fault.key}.`)),
+    meant: (key) => unknown.find(({ hint }) => hint === `did you mean ${key}?`)?.place ?? null,
+  }
+}
+
+/** Kairos assigns roles only when the first server and all of master_nodes exist. */
+function countMasters(draft: KairosDraft, given: ReadonlyMap<string, Given>): void {
+  const masters = numberOf(given.get('p2p.auto.ha.master_nodes')?.value)
+  if (draft.expect === null || typeof masters !== 'number') return
+  if (draft.servers === 1 || masters < draft.expect.count) return
+  draft.expect = { count: masters + 1, isFrom: 'master_nodes' }
+}
+
+function joined(under: unknown, over: unknown): unknown {
+  if (Array.isArray(under) && Array.isArray(over)) {
+    const before = new Set<unknown>(under)
+    return [...under, ...over.filter((item) => !before.has(item))]
+  }
+  if (!isMap(under) || !isMap(over)) return over
+  const keys = [...new Set([...Object.keys(under), ...Object.keys(over)])]
+  return Object.fromEntries(
+    keys.map((key) => [key, key in over ? joined(under[key], over[key]) : under[key]]),
+  )
+}
+
+const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+
+class Collector {
+  readonly #document: ConfigDocument
+  readonly #given: Map<string, Given>
+  readonly #faults: ConfigFault[]
+  readonly #unknown: (place: ConfigLocation, name: string, hint: string) => void
+  #told = 0
+  passedOver = 0
+
+  constructor(
+    document: ConfigDocument,
+    given: Map<string, Given>,
+    faults: ConfigFault[],
+    unknown: (place: ConfigLocation, name: string, hint: string) => void,
+  ) {
+    this.#document = document
+    this.#given = given
+    this.#faults = faults
+    this.#unknown = unknown
+  }
+
+  section(data: unknown, path: readonly string[]): void {
+    if (data === undefined || data === null) return
+    const place = this.#document.place(path)
+    if (typeof data !== 'object' || Array.isArray(data)) {
+      this.#faults.push({
+        ...place,
+        message: `must be a map of settings, not ${shown(data)}`,
+        hint: 'see the Kairos documentation for this block',
+      })
+      return
+    }
+    for (const [name, value] of Object.entries(data)) this.#key(value, [...path, name])
+  }
+
+  #key(value: unknown, path: readonly string[]): void {
+    const written = path.join('.')
+    const key = KAIROS_SYNONYMS.get(written) ?? written
+    if (KAIROS_TABLE.some((candidate) => candidate.key === key)) {
+      if (value === null) return
+      const place = this.#document.place(path)
+      this.#given.set(key, { value: joined(this.#given.get(key)?.value, value), place })
+    } else if (KAIROS_TABLE.some((candidate) => candidate.key.startsWith(`${key}.`))) {
+      this.section(value, path)
+    } else if (this.#told === KEYS_TOLD) this.passedOver += 1
+    else {
+      this.#told += 1
+      // Kairos ignores unknown keys, so a file with such keys must work here too.
+      const [block = '', ...rest] = path
+      const known = KAIROS_TABLE.flatMap((entry) =>
+        entry.key.startsWith(`${block}.`) ? [entry.key.slice(block.length + 1)] : [],
+      )
+      this.#unknown(this.#document.place(path), keyText(path.slice(-1)), suggestion(rest, known, block))
+    }
+  }
+}

@@ -1,0 +1,366 @@
+/** Translates Kairos' blocks of a cloud-config. `muster:` wins over them. */
+
+import ipaddr from 'ipaddr.js'
+import * as z from 'zod'
+import type { ProblemCode } from '../../core/base/problem.ts'
+import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { shown } from '../config-error.ts'
+import { externalDbFault } from '../local/external-db.ts'
+import { holdsToken } from '../reading/secrecy.ts'
+import { numberOf, truthOf } from '../reading/values.ts'
+import { argumentsEntry, environmentEntry } from './kairos-arguments.ts'
+
+/** Null: not set. */
+export interface KairosArguments {
+  args: readonly string[] | null
+  env: Readonly<Record<string, string>> | null
+  replaceArgs: boolean | null
+  replaceEnv: boolean | null
+}
+
+export interface KairosK3s {
+  readonly server: KairosArguments
+  /** Kairos ignores these unless `enabled` is true. */
+  readonly agent: KairosArguments & { enabled: boolean }
+  registry: boolean | null
+  externalDb: string | null
+  externalDbKey: string
+  flannel: KubernetesSettings['flannel'] | null
+  dataDirectory: string | null
+  readonly kubevip: {
+    eip: string | null
+    enabled: boolean | null
+    staticPod: boolean | null
+    interface: string | null
+    version: string | null
+    image: string | null
+  }
+}
+
+/** In muster's terms; null: not set. */
+export interface KairosDraft {
+  token: string | null
+  /** As written; becomes a DNS label as a network's name. */
+  networkId: string | null
+  /** On the first day. */
+  expect: { readonly count: number; readonly isFrom: 'minimum_nodes' | 'master_nodes' | 'default' } | null
+  servers: ServerTarget | null
+  vpnMode: VpnMode | null
+  dht: boolean | null
+  /** The file enables Kairos' DHT, which connects machines of several sites. */
+  wantsInternet: boolean
+  names: boolean | null
+  serverPreference: 'prefer' | null
+  isAgent: boolean
+  readonly k3s: KairosK3s
+  /** What Kairos would start. */
+  kind: 'k3s' | 'k0s' | null
+}
+
+const noArguments = (): KairosArguments => ({ args: null, env: null, replaceArgs: null, replaceEnv: null })
+
+export const emptyDraft = (): KairosDraft => ({
+  token: null,
+  networkId: null,
+  expect: null,
+  servers: null,
+  vpnMode: null,
+  dht: null,
+  wantsInternet: false,
+  names: null,
+  serverPreference: null,
+  isAgent: false,
+  k3s: {
+    server: noArguments(),
+    agent: { ...noArguments(), enabled: false },
+    registry: null,
+    externalDb: null,
+    externalDbKey: 'p2p.auto.ha.external_db',
+    flannel: null,
+    dataDirectory: null,
+    kubevip: { eip: null, enabled: null, staticPod: null, interface: null, version: null, image: null },
+  },
+  kind: null,
+})
+
+export type Warn = (code: ProblemCode, message: string, hint: string) => void
+
+export interface KairosEntry {
+  readonly key: string
+  /** The key under `muster:`, which wins. */
+  readonly becomes: string | null
+  /** Kairos ignores the key. */
+  isIdle?(draft: KairosDraft): boolean
+  fault(value: unknown): string | null
+  /** @param value undefined: no such key */
+  take(value: unknown, draft: KairosDraft, warn: Warn): void
+}
+
+function entry<T>(
+  key: string,
+  becomes: string | null,
+  what: string,
+  schema: z.ZodType<T>,
+  take: (value: T | undefined, draft: KairosDraft, warn: Warn) => void,
+): KairosEntry {
+  return {
+    key,
+    becomes,
+    fault: (value) => (schema.safeParse(value).success ? null : `must be ${what}, not ${shown(value)}`),
+    take: (value, draft, warn) =>
+      take(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
+  }
+}
+
+/** Go's YAML parser accepts numbers and booleans as strings. */
+const words = z.preprocess(
+  (value) => (typeof value === 'number' || typeof value === 'boolean' ? String(value) : value),
+  z.string(),
+)
+
+/** Go's YAML parser accepts YAML 1.1's booleans, such as `yes`. */
+const bool = z.preprocess(truthOf, z.boolean())
+const flag = (
+  key: string,
+  becomes: string | null,
+  take: (value: boolean | undefined, draft: KairosDraft, warn: Warn) => void,
+) => entry(key, becomes, 'true or false', bool, take)
+
+/** Values without an effect, such as false or an empty list, need no warning. */
+const ignored = (key: string, hint: string): KairosEntry =>
+  entry(key, null, 'any value', z.unknown(), (value, _draft, warn) => {
+    if (asksForNothing(value)) return
+    warn('config.ignored', 'has no effect in muster and is ignored', hint)
+  })
+
+export function asksForNothing(value: unknown): boolean {
+  if (typeof value === 'object' && value !== null) return Object.values(value).every(asksForNothing)
+  return value === undefined || value === null || value === false || value === ''
+}
+
+const OWN_WORDS =
+  'use muster.distribution.args and .env instead, and the same keys under muster.distribution.agent'
+
+const DISTRIBUTION_KEYS = ['env', 'args', 'replace_env', 'replace_args']
+
+/** Kairos starts the first enabled block in this order. */
+const ENABLED = [
+  ['k3s', 'k3s'],
+  ['k3s-agent', 'k3s'],
+  ['k0s', 'k0s'],
+  ['k0s-worker', 'k0s'],
+] as const
+
+/** Renamed keys; files may have either. */
+export const KAIROS_SYNONYMS: ReadonlyMap<string, string> = new Map([
+  ['p2p.auto.enabled', 'p2p.auto.enable'],
+  ['p2p.auto.ha.enabled', 'p2p.auto.ha.enable'],
+  ['kubevip.enabled', 'kubevip.enable'],
+])
+
+const enabledAgent = ({ agent }: KairosK3s): KairosArguments | null => (agent.enabled ? agent : null)
+
+const kubevipText = (key: 'interface' | 'version' | 'image', longest: number): KairosEntry =>
+  entry(
+    `kubevip.${key}`,
+    `distribution.kubevip.${key}`,
+    'a string',
+    words.refine((value) => value.length <= longest && !holdsToken(value)),
+    (value, draft) => {
+      if (value !== undefined && value !== '') draft.k3s.kubevip[key] = value
+    },
+  )
+
+/** The order matters: entries see what earlier ones left in the draft. */
+export const KAIROS_TABLE: readonly KairosEntry[] = [
+  entry('p2p.network_token', 'token', 'a token', words, (value, draft) => {
+    draft.token = value ?? null
+  }),
+  entry(
+    'p2p.network_id',
+    null,
+    'a name',
+    words.refine((name) => !holdsToken(name)),
+    (value, draft) => {
+      draft.networkId = value ?? null
+    },
+  ),
+  entry(
+    'p2p.minimum_nodes',
+    'expect',
+    'a whole number from 1 to 512',
+    z.preprocess(numberOf, z.int().min(0).max(512)),
+    (value, draft) => {
+      // To Kairos, 0 means not set.
+      draft.expect = { count: value || 2, isFrom: value ? 'minimum_nodes' : 'default' }
+    },
+  ),
+  entry(
+    'p2p.role',
+    'role',
+    'master, worker or none',
+    z.enum(['master', 'worker', 'none', '']),
+    (value, draft, warn) => {
+      // To Kairos, none means that the machine has no fixed role.
+      if (value === undefined || value === '' || value === 'none') return
+      if (value === 'worker') {
+        draft.isAgent = true
+        return
+      }
+      draft.serverPreference = 'prefer'
+      if (draft.expect?.isFrom === 'default') {
+        warn(
+          'config.role',
+          'in Kairos, a machine with this role does not wait for others; in muster, it waits for a second one',
+          'for a cluster of this machine alone, set p2p.minimum_nodes: 1',
+        )
+      }
+      warn(
+        'config.role',
+        `role ${value} is only a preference here (${draft.serverPreference}): the founders agree on the roles`,
+        'write muster.server_preference instead, or leave both out',
+      )
+    },
+  ),
+  flag('p2p.disable_dht', 'discovery.dht', (value, draft) => {
+    draft.dht = value !== true
+    draft.wantsInternet = value === false
+  }),
+  flag('p2p.dht_enabled', 'discovery.dht', (value, draft) => {
+    if (value === undefined) return
+    draft.dht = value
+    draft.wantsInternet = value
+  }),
+  flag('p2p.vpn.create', 'vpn.mode', (value, draft) => {
+    if (value === false) draft.vpnMode = 'none'
+  }),
+  flag('p2p.vpn.use', 'vpn.mode', (value, draft, warn) => {
+    if (value !== false || draft.vpnMode === 'none') return
+    draft.vpnMode = 'none'
+    warn(
+      'config.vpn',
+      'in Kairos there is still a VPN, which Kubernetes does not use; in muster there is none',
+      'remove it to get a VPN that Kubernetes uses too, or set p2p.vpn.create: false',
+    )
+  }),
+  ignored(
+    'p2p.vpn.env',
+    'it configures EdgeVPN, which muster does not use: see muster.vpn and muster.discovery instead',
+  ),
+  entry(
+    'p2p.auto.ha.master_nodes',
+    'servers',
+    'a whole number from 0 to 64',
+    z.preprocess(numberOf, z.int().min(0).max(64)),
+    (value, draft, warn) => {
+      if (value === undefined) return
+      // Kairos does not count the first server.
+      const wanted = value + 1
+      const servers = serverTarget(wanted)
+      draft.servers = servers
+      if (servers === wanted) return
+      warn(
+        'config.servers',
+        `${value} and the first server make ${wanted}; muster uses ${servers}: an odd number, at most 7`,
+        'set muster.servers to auto, 1, 3, 5 or 7',
+      )
+    },
+  ),
+  flag('p2p.auto.ha.enable', 'servers', (value, draft, warn) => {
+    if (value === false) draft.servers = 1
+    if (draft.servers !== null) return
+    draft.servers = value === true ? 'auto' : 1
+    if (value !== true) return
+    warn(
+      'config.servers',
+      'master_nodes is not set: muster derives the number of servers from the number of machines',
+      'set muster.servers to auto, 1, 3, 5 or 7',
+    )
+  }),
+  {
+    key: 'p2p.auto.ha.external_db',
+    becomes: 'distribution.external_db',
+    fault: (value) =>
+      typeof value === 'string' ? externalDbFault(value) : 'must be the address of a datastore',
+    take: (value, draft) => {
+      if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
+    },
+  },
+  flag('p2p.auto.enable', null, (value, _draft, warn) => {
+    if (value !== false) return
+    warn(
+      'config.ignored',
+      'has no effect in muster: muster always forms the cluster automatically',
+      'remove it',
+    )
+  }),
+  ignored('p2p.dynamic_roles', 'in muster, the servers agree on every change of role'),
+  flag('p2p.dns', 'vpn.names', (value, draft) => {
+    draft.names = value ?? null
+  }),
+  ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
+  ...ENABLED.map(([block, kind]) =>
+    // It also enables the agents' arguments, which muster.distribution.kind does not overrule.
+    flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
+      if (value !== true) return
+      draft.kind ??= kind
+      if (block === 'k3s-agent') draft.k3s.agent.enabled = true
+    }),
+  ),
+  argumentsEntry('k3s.args', 'distribution.args', ({ server }) => server),
+  environmentEntry('k3s.env', 'distribution.env', ({ server }) => server),
+  flag('k3s.replace_args', 'distribution.replace_args', (value, { k3s }) => {
+    k3s.server.replaceArgs = value ?? null
+  }),
+  flag('k3s.replace_env', 'distribution.replace_env', (value, { k3s }) => {
+    k3s.server.replaceEnv = value ?? null
+  }),
+  flag('k3s.embedded_registry', 'distribution.registry', (value, { k3s }) => {
+    k3s.registry = value ?? null
+  }),
+  argumentsEntry('k3s-agent.args', 'distribution.agent.args', enabledAgent),
+  environmentEntry('k3s-agent.env', 'distribution.agent.env', enabledAgent),
+  flag('k3s-agent.replace_args', 'distribution.agent.replace_args', (value, { k3s }) => {
+    if (k3s.agent.enabled) k3s.agent.replaceArgs = value ?? null
+  }),
+  flag('k3s-agent.replace_env', 'distribution.agent.replace_env', (value, { k3s }) => {
+    if (k3s.agent.enabled) k3s.agent.replaceEnv = value ?? null
+  }),
+  ...['k0s', 'k0s-worker'].flatMap((block) =>
+    DISTRIBUTION_KEYS.map((key) => ignored(`${block}.${key}`, OWN_WORDS)),
+  ),
+  entry(
+    'kubevip.eip',
+    'address',
+    'an IP address',
+    z.string().refine((value) => value === '' || ipaddr.isValid(value)),
+    (value, draft) => {
+      if (value !== undefined && value !== '') draft.k3s.kubevip.eip = ipaddr.parse(value).toString()
+    },
+  ),
+  flag('kubevip.enable', null, (value, { k3s }, warn) => {
+    k3s.kubevip.enabled = value ?? null
+    if (value !== true || k3s.kubevip.eip !== null) return
+    warn('config.ignored', 'has no effect in muster without an address', 'set kubevip.eip')
+  }),
+  flag('kubevip.static_pod', 'distribution.kubevip.mode', (value, { k3s }) => {
+    k3s.kubevip.staticPod = value ?? null
+  }),
+  kubevipText('interface', 15),
+  kubevipText('version', 64),
+  kubevipText('image', 256),
+  ignored('kubevip.args', 'muster writes kube-vip’s manifest itself'),
+  ignored('kubevip.manifest_url', 'muster writes kube-vip’s manifest itself'),
+]
+
+export const KAIROS_BLOCKS: readonly string[] = [
+  ...new Set(KAIROS_TABLE.map(({ key }) => key.split('.')[0] ?? '')),
+]
+
+export const isOfK3s = (key: string): boolean =>
+  /^(k3s|k3s-agent)\./.test(key) || key === 'p2p.auto.ha.external_db'
+
+function serverTarget(wanted: number): 1 | 3 | 5 | 7 {
+  return wanted >= 7 ? 7 : wanted >= 5 ? 5 : wanted >= 3 ? 3 : 1
+}

@@ -1,0 +1,38 @@
+import { peerIdFromString } from '@libp2p/peer-id'
+import { multiaddr } from '@multiformats/multiaddr'
+import { ipOf, parseAddress, peerIdOf } from '../../host/net/p2p/addresses/addresses.ts'
+import { NetworkError } from '../../host/net/p2p/errors.ts'
+import { shown } from '../config-error.ts'
+
+export function peerFault(text: string): string | null {
+  try {
+    parseAddress(text)
+    return null
+  } catch (error) {
+    if (!(error instanceof NetworkError)) throw error
+    return `is not a valid address: ${shown(text)}`
+  }
+}
+
+export function rendezvousFault(text: string): string | null {
+  let names: readonly string[]
+  try {
+    const address = multiaddr(text)
+    names = address.getComponents().map(({ name }) => name)
+    peerIdFromString(peerIdOf(address) ?? '')
+  } catch {
+    return `is not a multiaddr with a peer ID: ${shown(text)}`
+  }
+  // TCP only: hourly meetings do not justify a second transport.
+  return /^(dnsaddr|(ip4|ip6|dns|dns4|dns6),tcp),p2p$/.test(names.join())
+    ? null
+    : `uses ${names.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`
+}
+
+export function listenFault(text: string): string | null {
+  const fault = peerFault(text)
+  if (fault !== null) return fault
+  return ipOf(parseAddress(text)) === null
+    ? `must be an IP address of this machine, not ${shown(text)}`
+    : null
+}

@@ -1,0 +1,147 @@
+/** The keys under `muster.backups:`. The plan knows no schedule, so that releases can be mixed. */
+import { statSync } from 'node:fs'
+import ipaddr from 'ipaddr.js'
+import type { BackupSchedule } from '../../core/backup-schedule.ts'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { possibleBuckets, regionIn } from '../../host/distribution/backups/s3-address.ts'
+import { keysRemark } from '../../host/distribution/backups/s3-keys.ts'
+import type { ConfigFault } from '../config-error.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { absolutePath, checked, duration, text, whole } from '../reading/values.ts'
+
+export interface BackupConfig {
+  /** Null: only people make backups. */
+  readonly schedule: BackupSchedule | null
+  /** No `every`: the cluster's habit counts (host/distribution/backups/default-schedule.ts). */
+  readonly usesDefault: boolean
+  readonly keep: number
+  readonly folder: string | null
+  readonly s3: { readonly address: string; readonly region: string; readonly credentialsFile: string } | null
+}
+
+const BACKUP_DEFAULTS = {
+  /** A week of daily ones, and one more while the newest is being made. */
+  keep: 8,
+  /** Most providers other than AWS accept it. */
+  region: 'us-east-1',
+} as const
+
+const DAY_MS = 86_400_000
+const EVERY_LEAST_MS = 60_000
+const CLOCK = /^([01]\d|2[0-3]):([0-5]\d)$/
+
+export const backupKeys = () => ({
+  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= EVERY_LEAST_MS, {
+    error: 'must be at least a minute, or 0s for no schedule',
+  }),
+  at: checked('a time of day such as 03:00', (value) =>
+    CLOCK.test(value) ? null : 'must be a time of day in UTC, such as 03:00',
+  ).transform((value) => {
+    const [hours = 0, minutes = 0] = value.split(':').map(Number)
+    return (hours * 60 + minutes) * 60_000
+  }),
+  keep: whole(1, 100),
+  folder: absolutePath,
+  s3: checked('an address', addressFault),
+  s3_region: text('the name of a region'),
+  s3_credentials_file: absolutePath,
+})
+
+function addressFault(value: string): string | null {
+  if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isOfBucket(value))
+    return 'is not the address of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
+  const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
+  const isLinkLocal = ipaddr.isValid(host) && ipaddr.process(host).range() === 'linkLocal'
+  return isLinkLocal
+    ? 'has a link-local host: such addresses belong to services of the machine or the cloud, not to S3'
+    : null
+}
+
+function isOfBucket(address: string): boolean {
+  try {
+    return possibleBuckets(address).length > 0
+  } catch {
+    return false
+  }
+}
+
+interface Inputs {
+  readonly muster: MergedConfig
+  readonly faults: ConfigFault[]
+  readonly warnings: HostProblem[]
+}
+
+export function readBackups({ muster, faults, warnings }: Inputs): BackupConfig {
+  const { every: given, at, keep, folder, s3, s3_region, s3_credentials_file } = muster.values.backups ?? {}
+  const every = given ?? 0
+  const fault = (key: string, message: string, hint: string): void => {
+    faults.push({ ...muster.place(`backups.${key}`), message, hint })
+  }
+  if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0)))
+    fault(
+      'at',
+      'needs an `every` that divides a day evenly or is a number of whole days',
+      'write every: 24h, 12h, 8h, 6h or 48h, for example',
+    )
+  if (s3 !== undefined && s3_credentials_file === undefined)
+    fault(
+      's3',
+      'needs credentials',
+      'write s3_credentials_file: a file (0600) with aws_access_key_id = … and aws_secret_access_key = …',
+    )
+  if (!muster.isNamed('backups.s3') && (s3_credentials_file ?? s3_region) !== undefined)
+    fault(
+      s3_credentials_file === undefined ? 's3_region' : 's3_credentials_file',
+      'has no effect without s3',
+      'set s3 too: the address of the bucket',
+    )
+  if (s3_credentials_file !== undefined) warnings.push(...keysWarnings(s3_credentials_file))
+  return {
+    schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
+    usesDefault: given === undefined,
+    keep: keep ?? BACKUP_DEFAULTS.keep,
+    folder: folder ?? null,
+    s3:
+      s3 === undefined || s3_credentials_file === undefined
+        ? null
+        : {
+            address: s3,
+            region: s3_region ?? regionIn(s3) ?? BACKUP_DEFAULTS.region,
+            credentialsFile: s3_credentials_file,
+          },
+  }
+}
+
+/** May be missing: only servers need the file. */
+function keysWarnings(file: string): HostProblem[] {
+  const found = statSync(file, { throwIfNoEntry: false })
+  if (found === undefined) return []
+  const warnings: HostProblem[] = []
+  if ((found.mode & 0o004) !== 0)
+    warnings.push({
+      code: 'config.secret-readable',
+      severity: 'warning',
+      message: `${file} holds the credentials for the backups’ bucket, and every user of this machine can read it`,
+      hint: `chmod 600 ${file}`,
+    })
+  const remark = remarkOn(file)
+  if (remark !== null)
+    warnings.push({
+      code: 'config.backup-keys',
+      severity: 'warning',
+      message: remark,
+      hint: 'give muster a file (0600) of its own, with aws_access_key_id = … and aws_secret_access_key = …',
+    })
+  return warnings
+}
+
+function remarkOn(file: string): string | null {
+  try {
+    return keysRemark(file)
+  } catch (error) {
+    // The daemon may read what this person may not.
+    const isForbidden = error instanceof Error && errorCode(error.cause) === 'EACCES'
+    return isForbidden ? null : `${errorText(error)}: backups do not reach the bucket`
+  }
+}

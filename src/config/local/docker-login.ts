@@ -1,0 +1,39 @@
+/** Docker's config.json, which people name where a registry's password is wanted. */
+import * as z from 'zod'
+import { parseReference } from '../../host/os/images/registry/reference.ts'
+
+export interface Login {
+  readonly registry: string | null
+  readonly username: string | undefined
+}
+
+const entrySchema = z.object({ auth: z.string(), username: z.string(), password: z.string() }).partial()
+const configSchema = z.object({ auths: z.record(z.string(), entrySchema) })
+
+/** @returns undefined for any other file; null if it lacks this login, as where a keychain holds the passwords */
+export function dockerPassword(text: string, { registry, username }: Login): string | null | undefined {
+  const auths = configSchema.safeParse(jsonIn(text)).data?.auths
+  if (auths === undefined) return undefined
+  for (const [address, entry] of Object.entries(auths)) {
+    // Docker Hub is written as https://index.docker.io/v1/.
+    const host = address
+      .replace(/^https?:\/\//, '')
+      .replace(/\/.*/, '')
+      .replace(/^index\.(?=docker\.io$)/, '')
+    if (parseReference(`${host}/any/image`)?.registry !== registry) continue
+    const both = entry.auth
+      ? Buffer.from(entry.auth, 'base64').toString('utf8')
+      : `${entry.username}:${entry.password ?? ''}`
+    const password = both.startsWith(`${username}:`) ? both.slice(`${username}:`.length) : ''
+    if (password !== '') return password
+  }
+  return null
+}
+
+function jsonIn(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return null
+  }
+}

@@ -1,0 +1,105 @@
+import type { HostProblem } from '../../core/base/problem.ts'
+import { Secret } from '../../core/base/secret.ts'
+import { EVENT_FORMATS, type EventFormat } from '../../host/observe/notices/webhook-payload.ts'
+import type { ConfigFault } from '../config-error.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import { secretOf } from '../reading/pasted-text.ts'
+import { checked, oneOf, text } from '../reading/values.ts'
+
+export interface EventSettings {
+  /** Whoever knows the URL can post there, as with chat services. */
+  readonly url: Secret<string>
+  /** Null: unsigned. */
+  readonly key: Secret<string> | null
+  readonly format: EventFormat
+}
+
+const URL_MAX = 2_048
+const KEY_BYTES_MAX = 4_096
+/** Shorter ones could be guessed. */
+const KEY_MIN = 16
+
+export const eventKeys = () => ({
+  webhook: checked('an http or https address', webhookFault),
+  key_file: text('a path'),
+  format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
+})
+
+function webhookFault(value: string): string | null {
+  const url = URL.canParse(value) ? new URL(value) : null
+  if (url === null || !['http:', 'https:'].includes(url.protocol) || value.length > URL_MAX)
+    return 'must be an address that begins with https:// or http://'
+  return url.username === '' && url.password === ''
+    ? null
+    : 'must not contain a user name or password: events are signed with the key in key_file'
+}
+
+interface Inputs {
+  readonly muster: MergedConfig
+  readonly faults: ConfigFault[]
+  readonly warnings: HostProblem[]
+}
+
+export function readEvents(inputs: Inputs): EventSettings | null {
+  const { muster, faults } = inputs
+  const { webhook, key_file: named, format: given } = muster.values.events ?? {}
+  if (webhook === undefined) {
+    const there = named === undefined ? 'format' : 'key_file'
+    if ((named ?? given) === undefined) return null
+    const hint = 'set webhook to the address that gets the events'
+    faults.push({ ...muster.place(`events.${there}`), message: 'needs webhook too', hint })
+    return null
+  }
+  const format = given ?? formatAt(webhook, named !== undefined)
+  if (format === 'ntfy' && new URL(webhook).pathname === '/') {
+    const hint = 'write it as in the app on your phone: https://ntfy.sh/TOPIC'
+    faults.push({ ...muster.place('events.webhook'), message: 'has no ntfy topic', hint })
+    return null
+  }
+  if (format === 'json' && named === undefined) {
+    faults.push({
+      ...muster.place('events.webhook'),
+      message: 'needs key_file too',
+      hint: 'with the key the receiver checks that an event comes from here; `openssl rand -hex 32` makes one. For a phone or a chat, set format to ntfy or slack instead',
+    })
+    return null
+  }
+  const key = named === undefined ? null : readKey(named, inputs)
+  return named !== undefined && key === null ? null : { url: new Secret(webhook), key, format }
+}
+
+/** Chat services accept only their own format. */
+function formatAt(webhook: string, hasKey: boolean): EventFormat {
+  const { hostname, pathname } = new URL(webhook)
+  const isChat =
+    ['hooks.slack.com', 'hooks.slack-gov.com', 'chat.googleapis.com'].includes(hostname) ||
+    (/^(?:[a-z]+\.)?discord(?:app)?\.com$/.test(hostname) && /\/slack\/?$/.test(pathname))
+  if (isChat) return 'slack'
+  return hostname === 'ntfy.sh' && !hasKey ? 'ntfy' : 'json'
+}
+
+function readKey(named: string, { muster, faults, warnings }: Inputs): Secret<string> | null {
+  const place = muster.place('events.key_file')
+  const file = besideFile(place.file, named)
+  const source = readConfigFile(file, false, faults, place, KEY_BYTES_MAX)
+  if (source === null) return null
+  const key = secretOf(source.text)
+  if (key === null || key.length < KEY_MIN) {
+    const message =
+      key === null
+        ? 'has several lines, but must contain only the key'
+        : `does not contain a key of at least ${KEY_MIN} characters`
+    faults.push({ file, line: null, key: null, message, hint: '`openssl rand -hex 32` makes a good one' })
+    return null
+  }
+  if (source.isPublic) {
+    warnings.push({
+      code: 'config.secret-readable',
+      severity: 'warning',
+      message: `${file} holds the key that signs events, and every user of this machine can read it`,
+      hint: `chmod 600 ${file}`,
+    })
+  }
+  return new Secret(key)
+}

@@ -1,0 +1,89 @@
+/** The address of an external k3s datastore. It contains a password, so no message quotes it. */
+
+import type { HostProblem } from '../../core/base/problem.ts'
+import { Secret } from '../../core/base/secret.ts'
+import { type ConfigFault, type ConfigLocation, locationText } from '../config-error.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import type { ConfigDocument } from '../reading/document.ts'
+import { bareValue, withoutComments } from '../reading/pasted-text.ts'
+
+const BYTES_MAX = 4_096
+const DATASTORES = /^(mysql|postgres|postgresql|https?|nats):\/\/./
+
+export function externalDbFault(value: string): string | null {
+  if (value === '' || value.split(',').every((part) => DATASTORES.test(part.trim()))) return null
+  return 'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)'
+}
+
+export interface ExternalDbInputs {
+  readonly muster: MergedConfig
+  readonly kairos: KairosReading
+  readonly faults: ConfigFault[]
+  readonly warnings: HostProblem[]
+}
+
+export function readExternalDb({
+  muster,
+  kairos,
+  faults,
+  warnings,
+}: ExternalDbInputs): Secret<string> | null {
+  const { external_db: own, external_db_file: named } = muster.values.distribution ?? {}
+  const place = muster.place('distribution.external_db_file')
+  if (own !== undefined && named !== undefined) {
+    const there = locationText(muster.place('distribution.external_db'))
+    faults.push({
+      ...place,
+      message: `names a file, but an address is also set in ${there}`,
+      hint: 'keep one of the two',
+    })
+    return null
+  }
+  if (named !== undefined) return readFrom(named, place, faults, warnings)
+  const text = own ?? kairos.draft.k3s.externalDb
+  return text === null ? null : new Secret(text)
+}
+
+function readFrom(
+  named: string,
+  place: ConfigLocation,
+  faults: ConfigFault[],
+  warnings: HostProblem[],
+): Secret<string> | null {
+  const file = besideFile(place.file, named)
+  const source = readConfigFile(file, false, faults, place, BYTES_MAX)
+  if (source === null) return null
+  const [line = ''] = withoutComments(source.text).split('\n')
+  const text = bareValue(line)
+  const message = text === '' ? 'does not contain the address of a datastore' : externalDbFault(text)
+  if (message !== null) {
+    const hint = 'write it as for k3s’ flag --datastore-endpoint'
+    faults.push({ file, line: null, key: null, message, hint })
+    return null
+  }
+  if (source.isPublic) warnings.push(readableByAll(file))
+  return new Secret(text)
+}
+
+export function publicDatabaseWarnings(
+  documents: readonly ConfigDocument[],
+  muster: MergedConfig,
+  kairos: KairosReading,
+): HostProblem[] {
+  const holders = [
+    muster.place('distribution.external_db').file,
+    kairos.place(kairos.draft.k3s.externalDbKey).file,
+  ]
+  return documents
+    .filter(({ file, isPublic }) => isPublic && holders.includes(file))
+    .map(({ file }) => readableByAll(file))
+}
+
+const readableByAll = (file: string): HostProblem => ({
+  code: 'config.secret-readable',
+  severity: 'warning',
+  message: `${file} holds the password of the datastore, and every user of this machine can read it`,
+  hint: `chmod 600 ${file}`,
+})

@@ -1,0 +1,202 @@
+/** Settings of this machine alone, from flags, else environment, files, defaults. */
+import { resolve } from 'node:path'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { Secret } from '../../core/base/secret.ts'
+import type { ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import { readArtefacts } from '../cluster/k3s.ts'
+import { type ConfigFault, locationText, NOWHERE, shown } from '../config-error.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.ts'
+import { isKairos } from '../reading/config-files.ts'
+import { listenFault } from './addresses.ts'
+import { type BackupConfig, readBackups } from './backups.ts'
+import { type EventSettings, readEvents } from './events.ts'
+import { readExternalDb } from './external-db.ts'
+import { readReleaseSource } from './k3s-release.ts'
+import { type OsSettings, readCaCertificates, readOs } from './os.ts'
+
+export interface HostFlags {
+  readonly state?: string
+  readonly socket?: string
+  readonly interfaceName?: string
+  readonly listen?: readonly string[]
+}
+
+export interface HostSettings {
+  readonly stateDirectory: string
+  readonly socketPath: string
+  readonly interfaceName: string
+  readonly listen: readonly string[]
+  /** UDP. */
+  readonly meshPort: number
+  /** Write machine names to /etc/hosts here, and on servers to the pods' DNS? */
+  readonly names: boolean
+  readonly discovery: {
+    readonly mdns: boolean
+    readonly dht: boolean
+    readonly peers: readonly string[]
+    /** Nodes of a public DHT, with peer IDs. */
+    readonly rendezvous: readonly string[]
+    readonly rendezvousProtocol: string
+  }
+  readonly origin: OriginSettings
+  /** Each way, in bytes per second; null: no limit. */
+  readonly contentRate: number | null
+  readonly backups: BackupConfig
+  readonly page: Listener
+  readonly remote: Listener
+  readonly os: OsSettings
+  readonly events: EventSettings | null
+  readonly k3s: LocalK3s
+  /** If muster is to download etcd. */
+  readonly etcd: KubernetesSettings['artefacts']
+}
+
+interface Listener {
+  /** TCP; 0: none. */
+  readonly port: number
+  readonly listen: readonly string[]
+}
+
+export interface OriginSettings {
+  /** PEM, trusted besides the system's. */
+  readonly caFile: string | null
+  /** URLs may contain passwords. */
+  readonly proxies: Secret<Readonly<Record<string, string>>>
+  /** So may that of a mirror. */
+  readonly k3s: Secret<ReleaseSource>
+}
+
+/** Never in the plan. */
+export interface LocalK3s {
+  /** Null: the one in PATH, or the plan's. */
+  readonly bin: string | null
+  /** Null: the state directory. */
+  readonly binDirectory: string | null
+  /** Null: the program's default. */
+  readonly dataDirectory: string | null
+  /** Shell commands before k3s first starts, and after it is ready. */
+  readonly hooks: { readonly before: readonly string[]; readonly after: readonly string[] }
+  /** Null if the servers run the datastore. */
+  readonly externalDb: Secret<string> | null
+}
+
+export interface HostInputs {
+  readonly flags: HostFlags
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly root: string
+  readonly muster: MergedConfig
+  readonly kairos: KairosReading
+  readonly faults: ConfigFault[]
+  readonly warnings: HostProblem[]
+}
+
+export const stateDirectoryOf = (
+  { flags, env, root = '/' }: Pick<HostInputs, 'flags' | 'env'> & { readonly root?: string },
+  configured?: string,
+): string =>
+  resolve(
+    flags.state ??
+      nonEmpty(env.MUSTER_STATE) ??
+      configured ??
+      (isKairos(root) ? DEFAULTS.stateOnKairos : DEFAULTS.state),
+  )
+
+/** In Kairos the token alone connects several sites, by a public DHT. Here somebody must name an address. */
+function warnOfOneLan({ muster, kairos, warnings }: HostInputs): void {
+  const { peers = [], rendezvous = [] } = muster.values.discovery ?? {}
+  if (!kairos.draft.wantsInternet || peers.length + rendezvous.length > 0) return
+  const place = ['p2p.dht_enabled', 'p2p.disable_dht'].map(kairos.place).find(({ file }) => file !== null)
+  warnings.push({
+    code: 'config.one-lan',
+    severity: 'warning',
+    message: `${locationText(place ?? NOWHERE)}: in Kairos, machines at several sites find each other this way; in muster, it works only on one LAN`,
+    hint: 'for several sites, set muster.discovery.peers or muster.discovery.rendezvous; for one LAN, remove this key',
+  })
+}
+
+export function readHostSettings(inputs: HostInputs): HostSettings {
+  const { flags, env, muster, kairos, faults } = inputs
+  const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
+  const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? DEFAULTS.socket)
+  const fault = (key: string, message: string, hint: string): void => {
+    faults.push({ ...NOWHERE, key, message, hint })
+  }
+  if (Buffer.byteLength(socketPath) > SOCKET_PATH_MAX) {
+    const key = flags.socket === undefined ? 'MUSTER_SOCKET' : '--socket'
+    fault(
+      key,
+      `must not be longer than ${SOCKET_PATH_MAX} bytes`,
+      'use a shorter path, such as /run/muster.sock',
+    )
+  }
+  if (flags.interfaceName !== undefined && !INTERFACE_PATTERN.test(flags.interfaceName)) {
+    const message = `is not a valid interface name: ${shown(flags.interfaceName)}`
+    fault('--interface', message, 'use 1 to 15 letters, digits, _, . and -')
+  }
+  for (const address of flags.listen ?? []) {
+    const message = listenFault(address)
+    if (message !== null) fault('--listen', message, 'write IP or IP:PORT, such as 0.0.0.0')
+  }
+  warnOfOneLan(inputs)
+  return {
+    stateDirectory: stateDirectoryOf(inputs, state),
+    socketPath,
+    interfaceName: flags.interfaceName ?? vpn?.interface ?? DEFAULTS.vpn.interface,
+    listen:
+      flags.listen !== undefined && flags.listen.length > 0 ? flags.listen : (listen ?? DEFAULTS.listen),
+    meshPort: vpn?.port ?? DEFAULTS.vpn.port,
+    names: vpn?.names ?? kairos.draft.names ?? DEFAULTS.vpn.names,
+    discovery: {
+      mdns: discovery?.mdns ?? DEFAULTS.discovery.mdns,
+      dht: discovery?.dht ?? kairos.draft.dht ?? DEFAULTS.discovery.dht,
+      peers: discovery?.peers ?? DEFAULTS.discovery.peers,
+      rendezvous: discovery?.rendezvous ?? DEFAULTS.discovery.rendezvous,
+      rendezvousProtocol: discovery?.rendezvous_protocol ?? DEFAULTS.discovery.rendezvousProtocol,
+    },
+    os: readOs(inputs),
+    events: readEvents(inputs),
+    origin: {
+      caFile: readCaFile(inputs),
+      proxies: new Secret(proxiesIn(env)),
+      k3s: new Secret(readReleaseSource(env, faults)),
+    },
+    contentRate: content?.rate ?? null,
+    backups: readBackups(inputs),
+    page: { port: page?.port ?? DEFAULTS.page.port, listen: page?.listen ?? DEFAULTS.page.listen },
+    remote: {
+      port: remote === undefined ? 0 : (remote.port ?? DEFAULTS.remote.port),
+      listen: remote?.listen ?? DEFAULTS.remote.listen,
+    },
+    // A release without a URL is found by its checksum.
+    etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
+    k3s: {
+      bin: distribution?.bin ?? null,
+      binDirectory: distribution?.bin_dir ?? null,
+      dataDirectory: distribution?.data_dir ?? kairos.draft.k3s.dataDirectory,
+      hooks: { before: distribution?.hooks?.before ?? [], after: distribution?.hooks?.after ?? [] },
+      externalDb: readExternalDb(inputs),
+    },
+  }
+}
+
+/** Otherwise a typo would show only at the next download, perhaps months later. */
+function readCaFile({ muster, faults }: HostInputs): string | null {
+  const path = muster.values.origin?.ca_file
+  return path === undefined ? null : readCaCertificates(path, muster.place('origin.ca_file'), faults)
+}
+
+const PROXY_VARIABLES = ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY'] as const
+
+/** Upper- and lower-case variables, as most programs read them. */
+export function proxiesIn(env: HostInputs['env']): Record<string, string> {
+  const names = PROXY_VARIABLES.flatMap((name) => [name, name.toLowerCase()])
+  return Object.fromEntries(names.flatMap((name) => ((value) => (value ? [[name, value]] : []))(env[name])))
+}
+
+/** Service managers write empty variables. */
+export function nonEmpty(variable: string | undefined): string | undefined {
+  return variable === '' ? undefined : variable
+}

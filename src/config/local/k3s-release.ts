@@ -1,0 +1,42 @@
+/** Reads from the environment where releases of k3s come from. */
+import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
+import { k3sVersion } from '../../core/kubernetes/settings.ts'
+import { type ConfigFault, NOWHERE } from '../config-error.ts'
+
+type Variables = Readonly<Record<string, string | undefined>>
+
+export function readReleaseSource(env: Variables, faults: ConfigFault[]): ReleaseSource {
+  // Service managers write empty variables.
+  const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
+  return {
+    address: mirror ? readMirror(mirror, faults) : OFFICIAL_K3S.address,
+    tested: tested ? readTested(tested, faults) : OFFICIAL_K3S.tested,
+  }
+}
+
+function readMirror(text: string, faults: ConfigFault[]): string | null {
+  if (text === 'off') return null
+  if (/^https?:\/\/[^\s?#]+$/.test(text) && URL.canParse(text)) return text.replace(/\/+$/, '')
+  faults.push({
+    ...NOWHERE,
+    key: 'MUSTER_K3S_MIRROR',
+    message: 'must be an http or https address without a query, or off',
+    hint: `write the address that takes the place of ${OFFICIAL_K3S.address}`,
+  })
+  return null
+}
+
+/** `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`, for those who build k3s themselves. */
+function readTested(text: string, faults: ConfigFault[]): ReleaseSource['tested'] {
+  const [version = '', ...words] = text.split(/\s+/)
+  const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))
+  if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null))
+    return { version, sha256: Object.fromEntries(pins.map(([, arch, sha256]) => [arch, sha256])) }
+  faults.push({
+    ...NOWHERE,
+    key: 'MUSTER_K3S_TESTED',
+    message: 'must be a release of k3s, followed by its checksums if they are known',
+    hint: `write "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"; distribution.version chooses the release of one cluster`,
+  })
+  return OFFICIAL_K3S.tested
+}

@@ -1,0 +1,233 @@
+/** The keys under `muster.os:`, for this machine alone. */
+import { accessSync, constants } from 'node:fs'
+import ipaddr from 'ipaddr.js'
+import * as z from 'zod'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { Secret } from '../../core/base/secret.ts'
+import { parseSigningKey } from '../../host/os/images/minisign.ts'
+import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
+import { type HealthSettings, SLOT_KINDS, type SlotsSettings } from '../../host/os/slot-settings.ts'
+import { type ConfigFault, type ConfigLocation, locationText } from '../config-error.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { besideFile, readConfigFile } from '../reading/config-files.ts'
+import { secretOf } from '../reading/pasted-text.ts'
+import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants } from '../reading/values.ts'
+import { dockerPassword, type Login } from './docker-login.ts'
+
+export interface OsSettings extends SlotsSettings {
+  /** Of minisign. With any, unsigned images are refused. */
+  readonly keys: readonly string[]
+  readonly health: HealthSettings
+  /** 0: do not drain. */
+  readonly drainTimeoutMs: number
+  /** Upgrades may take down servers that the cluster needs. */
+  readonly acceptDowntime: boolean
+  /** Disables other programs that would reboot this machine. */
+  readonly onlyMusterReboots: boolean
+  /** Kubernetes resources can order upgrades, too. */
+  readonly kubernetes: boolean
+  /** By host, as in a parsed image reference. */
+  readonly registries: ReadonlyMap<string, RegistrySettings>
+}
+
+const OS_DEFAULTS = {
+  slots: 'auto',
+  /** A check asks a local service; if it takes longer, it hangs. */
+  healthTimeoutMs: 30_000,
+  /** Twice Kubernetes' default grace period, and time for the replacement. */
+  drainTimeoutMs: 5 * 60_000,
+} as const
+
+const HEALTH_MAX_MS = 600_000
+/** Less than a whole turn (OS_TURN_MS). */
+const DRAIN_MAX_MS = 900_000
+const PASSWORD_BYTES_MAX = 64 * 1024
+
+export function osKeys() {
+  const host = checked('the host of a registry', (value) =>
+    parseReference(`${value}/any/image`)?.repository === 'any/image' && !value.includes('/')
+      ? null
+      : 'is not the host of a registry, such as registry.example.org:5000',
+  )
+
+  const mirror = checked('the host of a mirror', (value) =>
+    parseReference(`${value}/any/image`)?.registry === value.split('/')[0]
+      ? null
+      : 'is not a mirror, such as mirror.example.org:5000, or mirror.example.org/docker-hub if its images are under a path',
+  )
+
+  const registry = item({
+    host,
+    mirror,
+    username: text('a name'),
+    password_file: text('a path'),
+    ca_file: absolutePath,
+  })
+
+  return {
+    slots: oneOf(['auto', ...SLOT_KINDS], `auto or one of ${SLOT_KINDS.join(', ')}`),
+    exec: absolutePath,
+    talos_node: checked('an IP address', (value) => (ipaddr.isValid(value) ? null : 'is not an IP address')),
+    keys: z
+      .array(
+        checked('a public key of minisign', (value) =>
+          parseSigningKey(value) === null ? 'is not a minisign public key, which begins with RW' : null,
+        ),
+        wants('a list of public keys'),
+      )
+      .max(16, 'has more than 16 items'),
+    health: z
+      .array(text('a command').max(4_096, wants('a command')), wants('a list of commands'))
+      .max(16, 'has more than 16 items'),
+    health_timeout: duration(HEALTH_MAX_MS, '10m'),
+    drain_timeout: duration(DRAIN_MAX_MS, '15m'),
+    accept_downtime: trueOrFalse,
+    only_muster_reboots: trueOrFalse,
+    kubernetes: trueOrFalse,
+    registries: z.array(registry, wants('a list of registries')).max(32, 'has more than 32 items'),
+  }
+}
+
+interface OsInputs {
+  readonly muster: MergedConfig
+  readonly faults: ConfigFault[]
+  readonly warnings: HostProblem[]
+}
+
+export function readOs(inputs: OsInputs): OsSettings {
+  const { os: said } = inputs.muster.values
+  return {
+    ...readSlots(inputs),
+    keys: said?.keys ?? [],
+    health: {
+      commands: said?.health ?? [],
+      timeoutMs: said?.health_timeout || OS_DEFAULTS.healthTimeoutMs,
+    },
+    drainTimeoutMs: said?.drain_timeout ?? OS_DEFAULTS.drainTimeoutMs,
+    acceptDowntime: said?.accept_downtime ?? false,
+    onlyMusterReboots: said?.only_muster_reboots ?? false,
+    kubernetes: said?.kubernetes ?? true,
+    registries: readRegistries(inputs),
+  }
+}
+
+function readSlots({ muster, faults, warnings }: OsInputs): SlotsSettings {
+  const { slots = OS_DEFAULTS.slots, exec = null, talos_node: talosNode = null } = muster.values.os ?? {}
+  const settings = { slots, exec, talosNode }
+  const needs = [
+    { kind: 'exec', key: 'exec', value: exec, what: 'the path of your program' },
+    { kind: 'talos', key: 'talos_node', value: talosNode, what: 'this node’s address for talosctl' },
+  ] as const
+  for (const { kind, key, value, what } of needs) {
+    if (slots === kind && value === null) {
+      const message = `is ${kind}, but os.${key} is not set`
+      faults.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${what}` })
+    } else if (value !== null && !['auto', 'none', kind].includes(slots)) {
+      const message = `has no effect: os.slots is ${slots}`
+      const hint = `remove it, or set os.slots to ${kind}, which uses it`
+      faults.push({ ...muster.place(`os.${key}`), message, hint })
+    }
+  }
+  if (exec !== null && !isProgram(exec)) {
+    warnings.push({
+      code: 'config.no-program',
+      severity: 'warning',
+      message: `${locationText(muster.place('os.exec'))}: ${exec} is missing or not executable`,
+      hint: 'put it there and run `chmod +x` on it: until then, this machine gets no upgrades of its operating system',
+    })
+  }
+  return settings
+}
+
+/** It may be on a disk that is not mounted yet. */
+function isProgram(path: string): boolean {
+  try {
+    accessSync(path, constants.X_OK)
+    return true
+  } catch {
+    return false
+  }
+}
+
+/** Otherwise a typo would show only in the middle of an upgrade. */
+function readRegistries(inputs: OsInputs): ReadonlyMap<string, RegistrySettings> {
+  const { muster, faults } = inputs
+  const place = muster.place('os.registries')
+  const read = new Map<string, RegistrySettings>()
+  for (const { host, mirror, username, password_file: file, ca_file: caFile } of muster.values.os
+    ?.registries ?? []) {
+    const name = host === undefined ? null : (parseReference(`${host}/any/image`)?.registry ?? null)
+    const fault = (message: string, hint: string): void => void faults.push({ ...place, message, hint })
+    if (name === null) fault('has an entry without a host', 'add host: the registry that the entry is for')
+    else if (read.has(name)) fault(`has two entries for ${host}`, 'keep one of the two')
+    if ((username === undefined) !== (file === undefined)) {
+      fault(
+        `has ${file === undefined ? 'a user name without a password' : 'a password without a user name'}`,
+        'set both username and password_file, or neither',
+      )
+    }
+    const password =
+      file === undefined ? null : readPassword(file, { registry: name, username }, place, inputs)
+    if (name === null) continue
+    read.set(name, {
+      mirror: mirror ?? null,
+      username: username ?? null,
+      password,
+      caFile: caFile === undefined ? null : readCaCertificates(caFile, place, faults),
+    })
+  }
+  return read
+}
+
+const CA_BYTES_MAX = 4 * 1024 * 1024
+
+export function readCaCertificates(
+  path: string,
+  place: ConfigLocation,
+  faults: ConfigFault[],
+): string | null {
+  const found = readConfigFile(path, false, faults, place, CA_BYTES_MAX)?.text
+  if (found === undefined) return null
+  if (found.includes('-----BEGIN CERTIFICATE-----')) return path
+  const hint = 'name a PEM file with the certificate of your certificate authority'
+  faults.push({ ...place, message: `names a file without a certificate: ${path}`, hint })
+  return null
+}
+
+function readPassword(
+  named: string,
+  login: Login,
+  place: ConfigLocation,
+  { faults, warnings }: OsInputs,
+): Secret<string> | null {
+  const file = besideFile(place.file, named)
+  const source = readConfigFile(file, false, faults, place, PASSWORD_BYTES_MAX)
+  if (source === null) return null
+  const ofDocker = dockerPassword(source.text, login)
+  // A member with such a file has run before, and must go on starting.
+  if (ofDocker === null) {
+    warnings.push({
+      code: 'config.ignored',
+      severity: 'warning',
+      message: `${file} is Docker’s config.json, and has no password of ${login.username} for ${login.registry}`,
+      hint: 'write only the password into a file, and name that one as password_file',
+    })
+    return null
+  }
+  const password = ofDocker ?? secretOf(source.text)
+  if (password === null || password === '') {
+    const message =
+      password === null ? 'has several lines, but must contain only the password' : 'contains no password'
+    faults.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
+    return null
+  }
+  if (source.isPublic) {
+    warnings.push({
+      code: 'config.secret-readable',
+      severity: 'warning',
+      message: `${file} holds the password of a registry, and every user of this machine can read it`,
+      hint: `chmod 600 ${file}`,
+    })
+  }
+  return new Secret(password)
+}

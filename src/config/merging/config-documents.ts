@@ -1,0 +1,123 @@
+import { basename } from 'node:path'
+import { distance } from 'fastest-levenshtein'
+import { type ConfigFault, KEYS_TOLD, keyText, NOWHERE } from '../config-error.ts'
+import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
+import { MANIFEST_BYTES_MAX } from '../manifest/read-manifest.ts'
+import { inManual } from '../manual.ts'
+import { writtenLater } from '../reading/cloud-init.ts'
+import { type ConfigFile, defaultFiles, defaultPlaces, readConfigFile } from '../reading/config-files.ts'
+import { ConfigDocument, mentions } from '../reading/document.ts'
+import { oldToken, overlookedFiles } from './overlooked.ts'
+
+const OURS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
+
+const FIRST =
+  'make a token with `muster token new --expect N --network NAME` and write it into /etc/muster/muster.yaml: `muster: {token: muster1…}`'
+
+/** @param hasToken in the environment: no file is required */
+export function readDocuments(
+  named: readonly string[],
+  variable: string | undefined,
+  root: string,
+  hasToken: boolean,
+  faults: ConfigFault[],
+  texts: Map<string, string>,
+): ConfigDocument[] {
+  const fromVariable = (variable ?? '').split(/[:,]/).filter((file) => file !== '')
+  const explicit = named.length > 0 ? named : fromVariable
+  const before = faults.length
+  const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
+  // A manifest beside the configuration may be larger than it.
+  const sources = places.flatMap(
+    ({ file, isFound }) =>
+      readConfigFile(file, isFound, faults, NOWHERE, holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined) ??
+      [],
+  )
+  for (const { file, text } of sources) texts.set(file, text)
+  const documents = sources
+    .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !hasOnlyObjects(source)))
+    .flatMap((source) => ConfigDocument.parse(source, OURS, faults) ?? [])
+  for (const document of documents) checkTopKeys(document, faults)
+  const ours = documents.filter((document) => document.topKeys().some((key) => OURS.includes(key)))
+  if (faults.length === before) {
+    if (explicit.length > 0) {
+      for (const document of documents.filter((one) => !ours.includes(one)))
+        faults.push(withoutBlock(document))
+    } else if (
+      !ours.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
+    ) {
+      const message = `no configuration found in ${defaultPlaces(root)}`
+      const overlooked = overlookedFiles(root)
+      const hint =
+        overlooked.length > 0
+          ? 'correct the files that muster ignores'
+          : `${FIRST}; for an example see ${inManual('config/minimal.yaml')}`
+      if (!hasToken || overlooked.length > 0) faults.push({ ...NOWHERE, message, hint }, ...overlooked)
+    }
+  }
+  return ours
+}
+
+/** Kubernetes objects that another of these files names, under `distribution.manifests`. */
+const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boolean =>
+  /^apiVersion:/m.test(text) &&
+  all.some((other) => other.file !== file && other.text.includes(basename(file)))
+
+/** A manifest stays in /etc/muster after its entry was taken out, and must not keep muster from starting. */
+const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
+  mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, OURS)
+
+function holdsManifest(file: string): boolean {
+  const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
+  return source !== null && hasOnlyObjects(source)
+}
+
+interface Place {
+  readonly file: string
+  readonly isFound: boolean
+}
+
+const explicitSources = (files: readonly string[]): Place[] => files.map((file) => ({ file, isFound: false }))
+
+function defaultSources(root: string): Place[] {
+  const { own, cloud } = defaultFiles(root)
+  return [...own.map((file) => ({ file, isFound: false })), ...cloud.map((file) => ({ file, isFound: true }))]
+}
+
+/** In muster's own files any other top-level key is a fault: the person meant something by it. */
+export function checkTopKeys(document: ConfigDocument, faults: ConfigFault[]): void {
+  if (document.isCloudConfig) return
+  const { almostHeader } = document
+  const almost = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
+  const astray = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
+  for (const key of astray.slice(0, KEYS_TOLD)) {
+    faults.push({
+      ...document.place([key]),
+      key: keyText([key]),
+      message: 'is outside the `muster:` block',
+      hint: isMuster(key)
+        ? 'did you mean `muster:`?'
+        : KAIROS_BLOCKS.includes(key)
+          ? `a file with Kairos’ blocks must begin with the line #cloud-config${almost}`
+          : `put it under \`muster:\`; a file that other programs read too must begin with the line #cloud-config${almost}`,
+    })
+  }
+  const next = astray[KEYS_TOLD]
+  if (next === undefined) return
+  const message = `and ${astray.length - KEYS_TOLD} more keys from here on are outside the \`muster:\` block`
+  faults.push({ ...document.place([next]), message, hint: 'is this the right file?' })
+}
+
+const isMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2
+
+function withoutBlock(document: ConfigDocument): ConfigFault {
+  const elsewhere = oldToken(document) ?? writtenLater(document)
+  if (elsewhere !== null) return elsewhere
+  const meant = document.topKeys().find(isMuster)
+  return {
+    ...document.place(meant === undefined ? [] : [meant]),
+    key: meant === undefined ? null : keyText([meant]),
+    message: 'there is no `muster:` block in this file',
+    hint: meant === undefined ? 'add one, or do not name this file' : 'did you mean `muster:`?',
+  }
+}

@@ -1,0 +1,65 @@
+import { type ConfigFault, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
+import { besideFile } from '../reading/config-files.ts'
+import { bareToken } from '../reading/pasted-token.ts'
+import type { MusterBlock } from './muster-block.ts'
+import { type MusterKeys, overlay } from './schema.ts'
+
+/** These select the cluster: a leftover file could silently lead a machine to another. */
+const SAME_EVERYWHERE = ['token', 'token_file', 'expect'] as const
+
+export interface MergedConfig {
+  readonly values: MusterKeys
+  place(key: string): ConfigLocation
+  /** Validly or not. */
+  isNamed(key: string): boolean
+  /** Perhaps set, but invalid or unreadable, which has a fault already. */
+  mayBeMeant(key: string): boolean
+}
+
+/** @param isPartial a file was unreadable, or has misplaced keys */
+export function mergeBlocks(
+  blocks: readonly MusterBlock[],
+  isPartial: boolean,
+  faults: ConfigFault[],
+): MergedConfig {
+  for (const key of SAME_EVERYWHERE) {
+    const [first, ...others] = blocks.filter(({ values }) => values[key] !== undefined)
+    const other = others.find((block) => first !== undefined && said(block, key) !== said(first, key))
+    if (first === undefined || other === undefined) continue
+    faults.push({
+      ...other.place(key),
+      message: `differs from ${locationText(first.place(key))}`,
+      hint: 'keep one of the two: they lead to different clusters',
+    })
+  }
+  const last = (key: string): MusterBlock | undefined =>
+    blocks.findLast(({ values }) => at(values, key) !== undefined)
+  const isWrong = (key: string): boolean =>
+    blocks.some(({ faulty }) =>
+      faulty.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
+    )
+  // The hint names the key that was probably meant.
+  const isMistyped = (key: string): boolean =>
+    faults.some(({ hint }) => hint === `did you mean muster.${key}?`)
+  return {
+    values: blocks.reduce<MusterKeys>((under, { values }) => overlay(under, values), {}),
+    place: (key) => last(key)?.place(key) ?? NOWHERE,
+    isNamed: (key) => last(key) !== undefined || isWrong(key),
+    mayBeMeant: (key) => isPartial || isWrong(key) || isMistyped(key),
+  }
+}
+
+function said({ values, document }: MusterBlock, key: (typeof SAME_EVERYWHERE)[number]): unknown {
+  const value = values[key]
+  if (typeof value !== 'string') return value
+  return key === 'token_file' ? besideFile(document.file, value) : bareToken(value)
+}
+
+function at(values: unknown, key: string): unknown {
+  let value = values
+  for (const step of key.split('.')) {
+    if (typeof value !== 'object' || value === null) return undefined
+    value = Object.entries(value).find(([name]) => name === step)?.[1]
+  }
+  return value
+}

@@ -1,0 +1,110 @@
+/** Validates the `muster:` block of one file. Invalid values are left out, to find all faults at once. */
+import type { z } from 'zod'
+import { type ConfigFault, type ConfigLocation, KEYS_TOLD, keyText } from '../config-error.ts'
+import { inManual } from '../manual.ts'
+import type { ConfigDocument } from '../reading/document.ts'
+import { suggestion } from '../reading/suggestion.ts'
+import { type MusterKeys, musterKeys, musterSchema } from './schema.ts'
+
+export interface MusterBlock {
+  readonly document: ConfigDocument
+  readonly values: MusterKeys
+  /** Below `muster`; empty: the whole block. */
+  readonly faulty: readonly string[]
+  place(key: string): ConfigLocation
+}
+
+export const TOKEN_HINT =
+  'use the token of the other machines; for a new cluster, make one for all machines with `muster token new --expect N --network NAME`'
+
+const HINTS: Readonly<Record<string, string>> = {
+  token: TOKEN_HINT,
+  admission:
+    'open admits every machine that has the token; with approve, a person admits each one with `muster node approve`',
+  address: 'use an address that no machine has, outside the DHCP server’s range',
+  operators: 'copy each key as a whole from `muster operator new`; write a reader’s key as reader:12D3KooW…',
+  role: 'muster chooses the servers; with `server_preference: prefer` this machine becomes one if possible',
+  'distribution.version': 'write the full name of the release; leave it out if kind is etcd',
+  'distribution.kind':
+    'k3s and k0s run Kubernetes, etcd runs only etcd on the servers, and none builds only the mesh',
+  'distribution.images':
+    'list image archives, as `docker save` makes them: {url: …, checksum: …}. Kubernetes pulls all other images itself',
+  'distribution.manifests':
+    'list the manifests for Kubernetes to apply: {url: …, checksum: …}, {file: …}, or {name: …, content: …} with the text itself',
+  'distribution.external_db': 'write it as for k3s’ flag --datastore-endpoint',
+  'vpn.cidr': 'use a private range that none of your networks uses, such as 10.86.0.0/16',
+  'discovery.peers':
+    'write IP, IP:PORT, HOST:PORT, or a multiaddr such as /ip4/192.0.2.1/tcp/7946; IPv6 in quotes, such as "[2001:db8::1]:7946"',
+  'discovery.rendezvous':
+    'write /ip4/IP/tcp/PORT/p2p/ID, or /dnsaddr/NAME/p2p/ID; if a machine has several addresses, use the one with /tcp/',
+  listen: 'write IP or IP:PORT, such as 0.0.0.0; IPv6 in quotes, such as "::"',
+  founders: 'leave it out to let every machine with the token take part in the founding',
+}
+
+export function readMusterBlock(document: ConfigDocument, faults: ConfigFault[]): MusterBlock | null {
+  if (!document.topKeys().includes('muster')) return null
+  const before = faults.length
+  const place = (key: string): ConfigLocation => document.place(['muster', ...key.split('.')])
+  let data = document.block('muster', faults)
+  const faulty: string[] = faults.length > before ? [''] : []
+  const schema = musterSchema()
+  // Each round removes an invalid key, so this ends.
+  for (;;) {
+    const result = schema.safeParse(data)
+    if (result.success) return { document, values: result.data, faulty, place }
+    for (const issue of result.error.issues.filter(isOfItsOwn)) {
+      faults.push(...faultsOf(issue, document))
+      const paths = pathsOf(issue)
+      for (const path of paths) faulty.push(path.join('.'))
+      data = without(data, paths)
+    }
+  }
+}
+
+/** zod also complains about a string's length where it wants a list. */
+const isOfItsOwn = (issue: z.core.$ZodIssue, _: number, all: readonly z.core.$ZodIssue[]): boolean =>
+  issue.code !== 'too_big' ||
+  !all.some(({ code, path }) => code === 'invalid_type' && path.join('.') === issue.path.join('.'))
+
+/** One wrong item invalidates the list. */
+function pathsOf(issue: z.core.$ZodIssue): string[][] {
+  const item = issue.path.findIndex((part) => typeof part === 'number')
+  const path = (item === -1 ? issue.path : issue.path.slice(0, item)).map(String)
+  return issue.code === 'unrecognized_keys' && item === -1 ? issue.keys.map((key) => [...path, key]) : [path]
+}
+
+/** In one pass: thousands of keys may be wrong. */
+function without(data: unknown, paths: readonly (readonly string[])[]): unknown {
+  if (typeof data !== 'object' || data === null || paths.some(({ length }) => length === 0)) return {}
+  const below = Map.groupBy(paths, ([first = '']) => first)
+  return Object.fromEntries(
+    Object.entries(data).flatMap(([key, value]) => {
+      const rest = below.get(key)?.map((path) => path.slice(1))
+      if (rest === undefined) return [[key, value]]
+      return rest.some(({ length }) => length === 0) ? [] : [[key, without(value, rest)]]
+    }),
+  )
+}
+
+function faultsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigFault[] {
+  if (issue.code === 'unrecognized_keys') {
+    const known = musterKeys()
+    const isInList = issue.path.some((part) => typeof part === 'number')
+    const told = issue.keys.slice(0, KEYS_TOLD).map((key) => {
+      const path = [...issue.path.map(String), key]
+      return {
+        ...document.place(['muster', ...path]),
+        message: isInList ? issue.message : 'unknown key',
+        hint: isInList ? 'correct its name, or leave it out' : suggestion(path, known, 'muster'),
+      }
+    })
+    const next = issue.keys[KEYS_TOLD]
+    if (next === undefined) return told
+    const message = `and ${issue.keys.length - KEYS_TOLD} more unknown keys from here on`
+    const place = document.place(['muster', ...issue.path, next])
+    return [...told, { ...place, message, hint: 'is this the right file?' }]
+  }
+  const key = keyText(issue.path.filter((part) => typeof part !== 'number'))
+  const hint = HINTS[key] ?? `${inManual('config/reference.yaml')} explains every key`
+  return [{ ...document.place(['muster', ...issue.path]), message: issue.message, hint }]
+}

@@ -1,0 +1,67 @@
+/** Finds ignored settings, to explain why no configuration was found. */
+import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
+import { type ConfigFault, NOWHERE } from '../config-error.ts'
+import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
+import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
+import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
+
+const OURS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
+
+export function overlookedFiles(root: string): ConfigFault[] {
+  const { others, cloud } = defaultFiles(root)
+  const misnamed = others.filter((file) => mentions(found(file)?.text ?? '', ['muster']))
+  return [
+    ...misnamed.map((file) => ({
+      ...NOWHERE,
+      file,
+      message: 'is ignored: its name does not end in .yaml',
+      hint: 'rename it',
+    })),
+    ...cloud.flatMap((file) => overlookedIn(found(file)) ?? []),
+  ]
+}
+
+const found = (file: string): ConfigFile | null => readConfigFile(file, true, [])
+
+function overlookedIn(source: ConfigFile | null): ConfigFault | null {
+  if (source === null) return null
+  if (!hasHeader(source.text)) {
+    if (!mentions(source.text, OURS)) return null
+    const message = 'is ignored, as by Kairos: none of its first ten lines is #cloud-config'
+    return { ...NOWHERE, file: source.file, line: 1, message, hint: 'write #cloud-config as its first line' }
+  }
+  const document = ConfigDocument.parse(source, ['kairos', 'config_url'], [])
+  return document === null ? null : (oldToken(document) ?? remoteConfig(document))
+}
+
+/** As Kairos called `p2p:` before version 2. */
+export function oldToken(document: ConfigDocument): ConfigFault | null {
+  const block = document.block('kairos', [])
+  if (typeof block !== 'object' || block === null || !('network_token' in block)) return null
+  return {
+    ...document.place(['kairos', 'network_token']),
+    message: 'is ignored: the block is now called `p2p:`',
+    hint: 'move it to `p2p:`',
+  }
+}
+
+/** Kairos downloads more configuration. Its agent passes that on only if it started muster. */
+export function remoteConfig(document: ConfigDocument): ConfigFault | null {
+  const url = document.isCloudConfig ? document.block('config_url', []) : null
+  if (typeof url !== 'string' || url === '') return null
+  return {
+    ...document.place(['config_url']),
+    message: 'names a configuration that Kairos downloads, but its agent has not passed that on to muster',
+    hint: 'let `kairos-agent start` start muster, or write muster’s settings into a file in /oem',
+  }
+}
+
+/** Another Kairos provider in the image would form another cluster with this. */
+export function forOtherProvider(document: ConfigDocument, root: string): ConfigFault | null {
+  if (!document.isCloudConfig) return null
+  for (const key of document.topKeys()) {
+    const other = otherProvider(root, { [key]: document.block(key, []) })
+    if (other !== null) return { ...document.place([key]), ...otherProviderProblem(other) }
+  }
+  return null
+}

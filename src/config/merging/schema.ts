@@ -1,0 +1,233 @@
+/** The keys under `muster:`. All are optional here: files are merged first. */
+import { isIP } from 'node:net'
+import { peerIdFromString } from '@libp2p/peer-id'
+import * as z from 'zod'
+import { nodeId } from '../../core/base/ids.ts'
+import { MESH_INTERFACE, MESH_PORT } from '../../core/base/mesh-defaults.ts'
+import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
+import { DISCOVERY_MS } from '../../core/base/timing.ts'
+import { FAILOVER_AFTER_MAX_MS } from '../../core/kubernetes/failover-setting.ts'
+import { distributionKeys } from '../cluster/distribution.ts'
+import { cidrFault } from '../cluster/mesh-range.ts'
+import { addressKey } from '../cluster/shared-address.ts'
+import { shown } from '../config-error.ts'
+import { listenFault, peerFault, rendezvousFault } from '../local/addresses.ts'
+import { backupKeys } from '../local/backups.ts'
+import { eventKeys } from '../local/events.ts'
+import { osKeys } from '../local/os.ts'
+import {
+  absolutePath,
+  checked,
+  duration,
+  oneOf,
+  rate,
+  section,
+  text,
+  trueOrFalse,
+  wants,
+  whole,
+} from '../reading/values.ts'
+
+export const DEFAULTS = {
+  /** 1 server below 3 machines, 3 up to 6, then 5, as etcd recommends. */
+  servers: 'auto',
+  admission: 'open',
+  /** Beyond, a full mesh of WireGuard peers costs more than it is worth. */
+  maxNodes: 1_000,
+  vpn: {
+    mode: 'wireguard',
+    /** Not usual for LANs, containers or Kubernetes; 65,534 machines. */
+    cidr: '10.86.0.0/16',
+    interface: MESH_INTERFACE,
+    port: MESH_PORT,
+    names: true,
+  },
+  discovery: {
+    mdns: true,
+    dht: true,
+    peers: [],
+    /** No outside host is contacted unless a person names it. */
+    rendezvous: [],
+    /** That of IPFS' DHT. */
+    rendezvousProtocol: '/ipfs/kad/1.0.0',
+  },
+  role: 'auto',
+  serverPreference: 'neutral',
+  allowEphemeral: false,
+  /** More than boot times of equal machines differ, less than people's patience. */
+  settleMs: 10_000,
+  /** With `expect: 1` a machine that misses the first one founds a second cluster. To meet takes so long. */
+  settleAloneMs: DISCOVERY_MS,
+  /** If only a public DHT knows the first machine: a lookup takes a minute. */
+  settleAfarMs: 3 * 60_000,
+  /** `::` is skipped without IPv6. */
+  listen: ['0.0.0.0', '::'],
+  state: '/var/lib/muster',
+  /** The only place that survives a system upgrade. */
+  stateOnKairos: '/usr/local/muster',
+  socket: '/run/muster.sock',
+  /** Next to the network's port 7946. */
+  page: { port: 7947, listen: [] },
+  /** Only if the configuration has a section `remote`. */
+  remote: { port: 7948, listen: ['0.0.0.0', '::'] },
+} as const
+
+/** sun_path, without its terminating zero. */
+export const SOCKET_PATH_MAX = 107
+export const INTERFACE_PATTERN = /^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/
+
+const SETTLE_MAX_MS = 3_600_000
+const REPLACE_AFTER_MAX_MS = 720 * 3_600_000
+
+const founderFault = (value: string): string | null =>
+  isEd25519(value)
+    ? null
+    : 'is not a node ID, which begins with 12D3KooW: see self.id in `muster status --json`'
+const operatorFault = (value: string): string | null =>
+  isEd25519(value.replace(/^reader:/, ''))
+    ? null
+    : 'is not an operator’s public key, which begins with 12D3KooW: see `muster operator new`'
+
+function isEd25519(value: string): boolean {
+  try {
+    return peerIdFromString(value).type === 'Ed25519'
+  } catch {
+    // The library's message is about base encodings.
+    return false
+  }
+}
+
+const SERVER_TARGETS: readonly ServerTarget[] = ['auto', 1, 3, 5, 7]
+const VPN_MODES: readonly VpnMode[] = ['wireguard', 'none']
+
+/** On first use: it takes 10 ms, and most commands read no configuration. */
+let made: ReturnType<typeof makeKeys> | undefined
+const keys = () => (made ??= makeKeys())
+
+function makeKeys() {
+  const [backups, events, os, distribution] = [backupKeys(), eventKeys(), osKeys(), distributionKeys()]
+  const vpn = {
+    mode: oneOf(VPN_MODES, 'wireguard or none'),
+    cidr: checked('an IPv4 prefix', cidrFault),
+    interface: text('the name of an interface').regex(
+      INTERFACE_PATTERN,
+      wants('an interface name of 1 to 15 letters, digits, _, . and -'),
+    ),
+    port: whole(1, 65_535),
+    names: trueOrFalse,
+  }
+  const discovery = {
+    mdns: trueOrFalse,
+    dht: trueOrFalse,
+    peers: z
+      .array(checked('an address', peerFault), wants('a list of addresses'))
+      .max(256, 'has more than 256 items'),
+    rendezvous: z
+      .array(checked('an address', rendezvousFault), wants('a list of addresses'))
+      .max(32, 'has more than 32 items'),
+    rendezvous_protocol: checked('the name of a protocol', (value) =>
+      /^(\/[\w.-]+)+$/.test(value)
+        ? null
+        : `must be the name of a protocol, such as /ipfs/kad/1.0.0, not ${shown(value)}`,
+    ),
+  }
+  const origin = { ca_file: absolutePath }
+  const content = { rate }
+  const listener = {
+    port: whole(0, 65_535),
+    listen: z
+      .array(
+        checked('an IP address', (value) =>
+          isIP(value) === 0 ? `must be an IP address of this machine, not ${shown(value)}` : null,
+        ),
+        wants('a list of IP addresses'),
+      )
+      .max(32, 'has more than 32 items'),
+  }
+  const muster = {
+    token: z.string(wants('a token')).min(1, wants('a token')),
+    token_file: text('a path'),
+    expect: whole(1, 512),
+    servers: oneOf(SERVER_TARGETS, 'auto, 1, 3, 5 or 7'),
+    admission: oneOf(['open', 'approve'], 'open or approve'),
+    promote: oneOf(['founders', 'any'], 'founders or any'),
+    replace_after: duration(REPLACE_AFTER_MAX_MS, '720h', 'never'),
+    failover_after: duration(FAILOVER_AFTER_MAX_MS, '5m', 'never'),
+    operators: z
+      .array(checked('a public key', operatorFault).transform(nodeId), wants('a list of public keys'))
+      .max(16, 'has more than 16 items'),
+    max_nodes: whole(1, 4_096),
+    address: addressKey(),
+    vpn: section(vpn),
+    distribution: section(distribution.distribution),
+    origin: section(origin),
+    content: section(content),
+    backups: section(backups),
+    page: section(listener),
+    remote: section(listener),
+    discovery: section(discovery),
+    events: section(events),
+    os: section(os),
+    founders: z
+      .array(checked('a node ID', founderFault).transform(nodeId), wants('a list of node IDs'))
+      .min(1, 'is empty, so no machine could found the cluster')
+      .max(512, 'has more than 512 items'),
+    role: oneOf(['auto', 'agent'], 'auto or agent'),
+    server_preference: oneOf(['prefer', 'neutral', 'avoid'], 'prefer, neutral or avoid'),
+    allow_ephemeral: trueOrFalse,
+    settle: duration(SETTLE_MAX_MS, '60m'),
+    listen: z
+      .array(checked('an IP address', listenFault), wants('a list of IP addresses'))
+      .min(1, 'has no address to listen on')
+      .max(32, 'has more than 32 items'),
+    state: absolutePath,
+    socket: absolutePath.refine((path) => Buffer.byteLength(path) <= SOCKET_PATH_MAX, {
+      error: `must not be longer than ${SOCKET_PATH_MAX} bytes`,
+    }),
+  }
+  const sections: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
+    vpn,
+    os,
+    distribution: distribution.distribution,
+    origin,
+    content,
+    backups,
+    page: listener,
+    remote: listener,
+    discovery,
+    events,
+    ...Object.fromEntries(
+      Object.entries(distribution.sections).map(([name, shape]) => [`distribution.${name}`, shape]),
+    ),
+  }
+  return { muster, sections, schema: section(muster) }
+}
+
+export const musterSchema = () => keys().schema
+export type MusterKeys = z.output<ReturnType<typeof musterSchema>>
+
+/** As paths below `muster`. */
+export function musterKeys(): string[] {
+  const { muster, sections } = keys()
+  const keysOf = (names: readonly string[], under: string): string[] =>
+    names.flatMap((name) => {
+      const inner = sections[`${under}${name}`]
+      return inner === undefined ? [`${under}${name}`] : keysOf(Object.keys(inner), `${under}${name}.`)
+    })
+  return keysOf(Object.keys(muster), '')
+}
+
+/** Sections by key, lists replaced. */
+export const overlay = (under: MusterKeys, over: MusterKeys): MusterKeys => merged(under, over) as MusterKeys
+
+function merged(under: object, over: object): object {
+  const result: Record<string, unknown> = { ...under }
+  for (const [key, value] of Object.entries(over)) {
+    const before = result[key]
+    result[key] = isMap(before) && isMap(value) ? merged(before, value) : value
+  }
+  return result
+}
+
+const isMap = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -1,0 +1,53 @@
+/** Reads a checksum: the hash, or a release's file of them, inline or as a path (`sha256sum-amd64.txt`). */
+import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
+import { type ConfigFault, type ConfigLocation, shown } from '../config-error.ts'
+import { besideFile, readConfigFile } from './config-files.ts'
+
+const LIST_BYTES_MAX = 65_536
+/** GitHub writes `sha256:…`. */
+const HASH = /^(?:sha256:)?([0-9a-fA-F]{64})$/i
+const ALMOST = /^(?:sha256:)?([0-9a-fA-F]{40,80})$/i
+const HINT = 'write the 64 hexadecimal digits, or the name of the checksum file that comes with the release'
+
+export function readChecksum(
+  value: string,
+  name: string,
+  place: ConfigLocation,
+  faults: ConfigFault[],
+): string | null {
+  const [, whole] = HASH.exec(value.trim()) ?? []
+  if (whole !== undefined) return whole.toLowerCase()
+  const message = faultOf(value.trim())
+  if (message !== null) {
+    faults.push({ ...place, message, hint: HINT })
+    return null
+  }
+  const list = CHECKSUM_LINE.test(value.split('\n')[0]?.trim() ?? '') ? value : readList(value, place, faults)
+  if (list === null) return null
+  const found = checksumIn(list, name)
+  if ('sha256' in found) return found.sha256
+  faults.push({ ...place, message: `${found.fault} for ${shown(name)}`, hint: HINT })
+  return null
+}
+
+function faultOf(value: string): string | null {
+  const [, digits] = ALMOST.exec(value) ?? []
+  if (digits !== undefined) return `has ${digits.length} digits, but a SHA-256 hash has 64: copy it again`
+  return /^[a-z][a-z0-9+.-]*:\/\//i.test(value)
+    ? 'must be the hash itself, or a file on this machine, not an address'
+    : null
+}
+
+function readList(value: string, place: ConfigLocation, faults: ConfigFault[]): string | null {
+  const file = besideFile(place.file, value)
+  return readConfigFile(file, false, faults, place, LIST_BYTES_MAX)?.text ?? null
+}
+
+export function fileNameOf(url: string): string {
+  const last = new URL(url).pathname.split('/').at(-1) ?? ''
+  try {
+    return decodeURIComponent(last)
+  } catch {
+    return last
+  }
+}

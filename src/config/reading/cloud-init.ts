@@ -1,0 +1,54 @@
+/** Forms of cloud-init's user data that only cloud-init can read. muster reads the file as it is. */
+import type { HostProblem } from '../../core/base/problem.ts'
+import { type ConfigFault, locationText } from '../config-error.ts'
+import type { ConfigDocument } from './document.ts'
+
+type Cause = readonly [message: string, hint: string]
+
+export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.test(text)
+
+const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
+
+/** For a file that is no valid YAML. */
+export function otherForm(text: string): Cause | null {
+  if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
+    return [
+      'is a MIME message of several parts, which muster does not take apart',
+      `name a file with only the part that begins with #cloud-config, or ${OWN_FILE}`,
+    ]
+  if (isTemplate(text) || /^\s*\{%/m.test(text))
+    return [
+      'is a Jinja template, which muster does not fill in',
+      `name the file that results, or ${OWN_FILE}`,
+    ]
+  return null
+}
+
+export function templateWarnings(document: ConfigDocument): HostProblem[] {
+  if (!document.isTemplate) return []
+  return placeholders(document.block('muster', []), ['muster']).map((path) => ({
+    code: 'config.template',
+    severity: 'warning',
+    message: `${locationText(document.place(path))}: has a placeholder of the Jinja template, which muster does not fill in`,
+    hint: `write the value itself, or ${OWN_FILE}`,
+  }))
+}
+
+function placeholders(value: unknown, path: readonly string[]): (readonly string[])[] {
+  if (typeof value === 'string') return /\{[{%]/.test(value) ? [path] : []
+  if (typeof value !== 'object' || value === null) return []
+  return Object.entries(value).flatMap(([key, inside]) => placeholders(inside, [...path, key]))
+}
+
+/** cloud-init writes files by `write_files`, and Kairos by `stages`. */
+export function writtenLater(document: ConfigDocument): ConfigFault | null {
+  const key = ['write_files', 'stages'].find((each) =>
+    /\/etc\/muster\/|muster:/.test(JSON.stringify(document.block(each, []) ?? '')),
+  )
+  if (key === undefined) return null
+  return {
+    ...document.place([key]),
+    message: 'has a file for muster, which is read only once a machine has written it, and not here',
+    hint: 'save its content as a file of its own, and name that one; or move the `muster:` block to the top level',
+  }
+}

@@ -1,0 +1,190 @@
+import {
+  closeSync,
+  constants,
+  type Dirent,
+  existsSync,
+  fstatSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+} from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { errorCode } from '../../core/base/error-text.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
+import { type ConfigFault, type ConfigLocation, NOWHERE } from '../config-error.ts'
+import { stray } from './pasted-text.ts'
+
+/** A cloud-config may have scripts of some hundred kilobytes. */
+const CONFIG_BYTES_MAX = 1_048_576
+/** The longest have about a thousand characters. */
+export const TOKEN_BYTES_MAX = 16_384
+
+/** In order of file names; later ones win. */
+const OWN_DIRECTORY = 'etc/muster'
+/** Docker makes them world-readable in the container, which has no other users. */
+const CONTAINER_SECRETS = '/run/secrets/'
+
+export interface ConfigFile {
+  readonly file: string
+  readonly text: string
+  /** Other programs use the directory too: ignored without muster's keys. */
+  readonly isFound: boolean
+  readonly isPublic: boolean
+  /** First line that is neither UTF-8 nor UTF-16. */
+  readonly brokenLine: number | null
+}
+
+/** In merge order. */
+export function defaultFiles(root: string): DefaultFiles {
+  const inOwn = entriesOf(join(root, OWN_DIRECTORY)).filter((entry) => !entry.name.startsWith('.'))
+  const path = ({ name }: Dirent): string => join(root, OWN_DIRECTORY, name)
+  return {
+    own: inOwn.filter(({ name }) => isYaml(name)).map(path),
+    others: inOwn.filter((entry) => entry.isFile() && !isYaml(entry.name)).map(path),
+    cloud: [...CLOUD_DIRECTORIES, dirname(KAIROS_CLOUD_CONFIG)].flatMap((directory) =>
+      walk(join(root, directory)),
+    ),
+  }
+}
+
+export const besideFile = (file: string | null, named: string): string =>
+  resolve(file === null ? '.' : dirname(file), named)
+
+interface DefaultFiles {
+  readonly own: readonly string[]
+  /** Not `.yaml`. */
+  readonly others: readonly string[]
+  readonly cloud: readonly string[]
+}
+
+const isYaml = (name: string): boolean => /\.ya?ml$/.test(name)
+
+/** As Kairos does: by name, skipping unreadable files. */
+function walk(directory: string): string[] {
+  return entriesOf(directory).flatMap((entry) => {
+    const path = join(directory, entry.name)
+    if (entry.isDirectory()) return walk(path)
+    return isYaml(entry.name) && (entry.isFile() || existsSync(path)) ? [path] : []
+  })
+}
+
+function entriesOf(directory: string): Dirent[] {
+  try {
+    return readdirSync(directory, { withFileTypes: true }).sort((a, b) => (a.name < b.name ? -1 : 1))
+  } catch {
+    return []
+  }
+}
+
+export const defaultPlaces = (root: string): string =>
+  [OWN_DIRECTORY, ...CLOUD_DIRECTORIES].map((directory) => join(root, directory, '*.yaml')).join(', ')
+
+/** There /etc and /var/lib are lost at each boot. */
+export function isKairos(root: string): boolean {
+  return existsSync(join(root, 'etc/kairos-release')) || existsSync(join(root, 'run/cos'))
+}
+
+const ABSENT = 'does not exist'
+
+/** Tokens and checksums are needed here. A machine's own file may be missing. */
+export const isAbsence = ({ key, message }: ConfigFault): boolean =>
+  key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)
+
+/** @param place where another file names this one */
+export function readConfigFile(
+  file: string,
+  isFound: boolean,
+  faults: ConfigFault[],
+  place: ConfigLocation = NOWHERE,
+  bytesMax: number = CONFIG_BYTES_MAX,
+): ConfigFile | null {
+  const tooLarge = { message: `has more than ${bytesMax} bytes`, hint: 'keep only what muster needs in it' }
+  const read = readBytes(file, faults, place, bytesMax, tooLarge)
+  if (read === null) return null
+  const { bytes, isPublic } = read
+  const { text, brokenLine } = decodeText(bytes)
+  if (text === null && !isFound) {
+    faults.push(faultOf(file, place, ...notText(bytes, brokenLine)))
+    return null
+  }
+  return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
+}
+
+export function readBytes(
+  file: string,
+  faults: ConfigFault[],
+  place: ConfigLocation,
+  bytesMax: number,
+  tooLarge: Pick<ConfigFault, 'message' | 'hint'>,
+): { readonly bytes: Buffer; readonly isPublic: boolean } | null {
+  const refuse = (message: string, hint: string): null => {
+    faults.push(faultOf(file, place, message, hint))
+    return null
+  }
+  let fd: number
+  try {
+    // Without O_NONBLOCK, opening a named pipe would block for ever.
+    fd = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK)
+  } catch (error) {
+    return refuse(...unreadable(error))
+  }
+  try {
+    const stat = fstatSync(fd)
+    if (!stat.isFile()) return refuse('is not a regular file', 'name the file itself')
+    if (stat.size > bytesMax) return refuse(tooLarge.message, tooLarge.hint)
+    return { bytes: readFileSync(fd), isPublic: (stat.mode & 0o004) !== 0 && isReachable(file) }
+  } catch (error) {
+    return refuse(...unreadable(error))
+  } finally {
+    closeSync(fd)
+  }
+}
+
+const faultOf = (file: string, place: ConfigLocation, message: string, hint: string): ConfigFault =>
+  place.key === null
+    ? { file, line: null, key: null, message, hint }
+    : { ...place, message: `${file} ${message}`, hint }
+
+export function notText(bytes: Uint8Array, line: number): readonly [message: string, hint: string] {
+  if (bytes[0] === 0x1f && bytes[1] === 0x8b)
+    return ['is compressed with gzip', 'unpack it: `gunzip < FILE > FILE.yaml`']
+  const [message, hint] = otherEncoding(line)
+  // Text never contains zeros, in any encoding.
+  const first = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''
+  return [message, stray(first) ?? hint]
+}
+
+export const otherEncoding = (line: number): readonly [message: string, hint: string] => [
+  `is not UTF-8 text: line ${line} contains a character in another encoding`,
+  'save it as UTF-8',
+]
+
+function unreadable(error: unknown): readonly [message: string, hint: string] {
+  const code = errorCode(error)
+  switch (code) {
+    case 'ENOENT':
+    case 'ENOTDIR':
+      return [ABSENT, 'correct the name, or create the file']
+    case 'EACCES':
+    case 'EPERM':
+      return ['cannot be read by this user', 'run muster as root, or give this user permission to read it']
+    case 'EISDIR':
+      return ['is not a regular file', 'name the file itself']
+    default:
+      return [
+        `cannot be read (${code === '' ? 'unknown reason' : code})`,
+        'check the disk and the output of `dmesg`',
+      ]
+  }
+}
+
+/** A private parent directory protects the file, too. */
+function isReachable(file: string): boolean {
+  if (file.startsWith(CONTAINER_SECRETS)) return false
+  for (let directory = dirname(resolve(file)); ; directory = dirname(directory)) {
+    if ((statSync(directory).mode & 0o001) === 0) return false
+    if (directory === dirname(directory)) return true
+  }
+}

@@ -1,0 +1,232 @@
+/** One YAML file, with line numbers. */
+import {
+  type Document,
+  isAlias,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  LineCounter,
+  type Node,
+  parseDocument,
+  visit,
+  type YAMLError,
+} from 'yaml'
+import { type ConfigFault, type ConfigLocation, keyText } from '../config-error.ts'
+import { isTemplate, otherForm } from './cloud-init.ts'
+import { type ConfigFile, otherEncoding } from './config-files.ts'
+
+/** cloud-init's, and Kairos' variants. Text may follow only in the first line. */
+const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
+/** Not accepted by Kairos. */
+const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
+/** As in Kairos: below comments or `## template: jinja`. */
+const HEADER_LINES = 10
+/** Against alias bombs ("billion laughs"). */
+const ALIASES_MAX = 100
+
+/** Other messages of the YAML library quote the file, which may contain secrets. */
+const QUOTABLE: ReadonlySet<string> = new Set([
+  'BAD_INDENT',
+  'BLOCK_AS_IMPLICIT_KEY',
+  'BLOCK_IN_FLOW',
+  'MULTILINE_IMPLICIT_KEY',
+  'MISSING_CHAR',
+  'TAB_AS_INDENT',
+])
+
+export const whyInvalid = ({ code, message }: YAMLError): string =>
+  QUOTABLE.has(code) ? ` (${message})` : ''
+
+export class ConfigDocument {
+  readonly file: string
+  readonly isCloudConfig: boolean
+  readonly isPublic: boolean
+  readonly isTemplate: boolean
+  readonly almostHeader: number | null
+  readonly #document: Document
+  readonly #lines: LineCounter
+
+  private constructor(source: ConfigFile, isCloudConfig: boolean, document: Document, lines: LineCounter) {
+    this.file = source.file
+    this.isCloudConfig = isCloudConfig
+    this.isPublic = source.isPublic
+    this.isTemplate = isTemplate(source.text)
+    const almost = isCloudConfig ? -1 : source.text.split('\n').findIndex((line) => ALMOST_HEADER.test(line))
+    this.almostHeader = almost === -1 ? null : almost + 1
+    this.#document = document
+    this.#lines = lines
+  }
+
+  /** Null: does not concern muster or, with a fault, cannot be read. */
+  static parse(source: ConfigFile, ours: readonly string[], faults: ConfigFault[]): ConfigDocument | null {
+    const isCloudConfig = hasHeader(source.text)
+    if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
+    const refuse = (line: number | null, message: string, hint: string): null => {
+      faults.push({ file: source.file, line, key: null, message, hint })
+      return null
+    }
+    if (source.brokenLine !== null) return refuse(source.brokenLine, ...otherEncoding(source.brokenLine))
+    const text = plainYaml(source.text)
+    const lines = new LineCounter()
+    let document: Document
+    try {
+      // `block` looks for duplicate keys, only in our part.
+      document = parseDocument(text, {
+        lineCounter: lines,
+        prettyErrors: false,
+        uniqueKeys: false,
+        // Go's YAML parser, which Kairos uses, supports `<<: *name`.
+        merge: true,
+        // `silent` would ignore further documents without an error.
+        logLevel: 'error',
+      })
+    } catch {
+      return refuse(null, 'cannot be read as YAML', 'it is nested too deeply')
+    }
+    const error = document.errors[0]
+    if (error !== undefined) {
+      const line = lines.linePos(error.pos[0]).line
+      const form = error.code === 'MULTIPLE_DOCS' ? null : otherForm(text)
+      if (form !== null) return refuse(null, ...form)
+      if (error.code === 'MULTIPLE_DOCS') {
+        const first = text.slice(0, error.pos[0])
+        const isIdle = saysNothing(text.slice(error.pos[0]), isCloudConfig ? ours : null)
+        if (isIdle) return ConfigDocument.parse({ ...source, text: first }, ours, faults)
+        return refuse(line, 'contains more than one YAML document', 'keep one, or split the file in two')
+      }
+      return refuse(
+        line,
+        `is not valid YAML here${whyInvalid(error)}`,
+        'check indentation, quotes and brackets at this line',
+      )
+    }
+    const root = document.contents
+    if (root === null || (isScalar(root) && root.value === null)) {
+      return refuse(null, 'is empty', 'add a `muster:` block')
+    }
+    if (!isMap(root)) return refuse(1, 'is not a map of settings', 'begin with `muster:`')
+    return new ConfigDocument(source, isCloudConfig, document, lines)
+  }
+
+  topKeys(): string[] {
+    return keysOf(this.#document.contents)
+  }
+
+  /** Duplicate keys are a fault: programs differ in which one counts. */
+  block(key: string, faults: ConfigFault[]): unknown {
+    const node = this.#nodeAt([key])
+    if (node === undefined) return undefined
+    try {
+      const root = repeated(this.#document.contents, [], 1).filter(([name]) => name === key)
+      const twice = [...root, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
+      for (const path of twice) {
+        const message = 'appears twice in the same map'
+        faults.push({ ...this.place(path), message, hint: 'keep one of the two' })
+      }
+      keepTexts(node)
+      return twice.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
+    } catch {
+      const message = 'cannot be read: it is nested too deeply, or has too many or undefined YAML aliases'
+      faults.push({ ...this.place([key]), message, hint: 'write the values out in full' })
+      return undefined
+    }
+  }
+
+  /** As `block`, with numbers and booleans as the text that was written. */
+  texts(key: string, faults: ConfigFault[]): unknown {
+    if (this.block(key, faults) === undefined) return undefined
+    const copy = this.#document.clone()
+    visit(copy, {
+      Scalar(_, scalar) {
+        if (['number', 'boolean'].includes(typeof scalar.value)) scalar.value = scalar.source
+      },
+    })
+    const node: unknown = copy.get(key, true)
+    return isNode(node) ? node.toJS(copy, { maxAliasCount: ALIASES_MAX }) : undefined
+  }
+
+  place(path: readonly PropertyKey[]): ConfigLocation {
+    return { file: this.file, line: lineAt(this.#document, this.#lines, path), key: keyText(path) }
+  }
+
+  #nodeAt(path: readonly [string]): Node | undefined {
+    const node: unknown = this.#document.getIn(path, true)
+    return isMap(node) || isSeq(node) || isScalar(node) || isAlias(node) ? node : undefined
+  }
+}
+
+/** Or of the nearest written parent. */
+export function lineAt(document: Document, lines: LineCounter, path: readonly PropertyKey[]): number | null {
+  let node: unknown = document.contents
+  let offset: number | undefined
+  for (const step of path) {
+    if (isAlias(node)) node = node.resolve(document)
+    if (isMap(node)) {
+      const pair = node.items.findLast((item) => keyName(item.key) === String(step))
+      if (pair === undefined) break
+      offset = offsetOf(pair.key) ?? offset
+      node = pair.value
+    } else if (isSeq(node)) {
+      node = node.items[Number(step)]
+      offset = offsetOf(node) ?? offset
+    } else break
+  }
+  return offset === undefined ? null : lines.linePos(offset).line
+}
+
+/** What web pages, Mac keyboards and chat programs insert. Every character keeps its position. */
+const plainYaml = (text: string): string =>
+  text.replace(/[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g, ' ').replace(/^```[\w-]*[ \t]*$/gm, '')
+
+/** Empty, or none of our keys in a cloud-config: Kairos reads only the first document. */
+const saysNothing = (documents: string, ours: readonly string[] | null): boolean =>
+  documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||
+  (ours !== null && !mentions(documents, ours))
+
+export const hasHeader = (text: string): boolean =>
+  CLOUD_HEADER.test(text) ||
+  text.split('\n', HEADER_LINES).some((line) => /^#(cloud|kairos|node)-config$/.test(line.trimEnd()))
+
+/** Also works for other programs' files that are no YAML. */
+export function mentions(text: string, keys: readonly string[]): boolean {
+  return text.split('\n').some((line) => {
+    const name = /^["']?([A-Za-z0-9_-]+)["']?[ \t]*:/.exec(line)?.[1]
+    return name !== undefined && keys.includes(name)
+  })
+}
+
+/** `UMASK: 0022` must not become 22. */
+const TEXT_MAPS: ReadonlySet<string> = new Set(['env', 'labels'])
+
+export function keepTexts(node: Node): void {
+  visit(node, {
+    Pair(_, { key, value }) {
+      if (!TEXT_MAPS.has(keyName(key)) || !isMap(value)) return
+      for (const { value: text } of value.items) {
+        if (isScalar(text) && typeof text.value === 'number') text.value = text.source ?? text.value
+      }
+    },
+  })
+}
+
+const keyName = (key: unknown): string => (isScalar(key) ? String(key.value) : '')
+
+const keysOf = (node: unknown): string[] => (isMap(node) ? node.items.map((pair) => keyName(pair.key)) : [])
+
+function offsetOf(node: unknown): number | undefined {
+  return isMap(node) || isSeq(node) || isScalar(node) || isAlias(node) ? node.range?.[0] : undefined
+}
+
+export function repeated(node: unknown, path: readonly PropertyKey[], depth: number): PropertyKey[][] {
+  if (depth === 0) return []
+  if (isSeq(node)) return node.items.flatMap((item, index) => repeated(item, [...path, index], depth - 1))
+  if (!isMap(node)) return []
+  const seen = new Set<string>()
+  return node.items.flatMap((pair) => {
+    const name = keyName(pair.key)
+    const isSecond = seen.has(name)
+    seen.add(name)
+    return [...(isSecond ? [[...path, name]] : []), ...repeated(pair.value, [...path, name], depth - 1)]
+  })
+}

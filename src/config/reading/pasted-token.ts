@@ -1,0 +1,84 @@
+/** Finds the network token in pasted text: with quotes, NAME=, a prompt or JSON around it, or wrapped. */
+import { parseToken, TokenError } from '../../core/base/token.ts'
+import { readEdgevpnToken } from './edgevpn.ts'
+import { bareValue } from './pasted-text.ts'
+
+const GAPS = /[\s\u00A0\u00AD\u200B-\u200F\u2028\u2029\u2060\uFEFF]+/g
+const OWN = /muster1[1-9A-HJ-NP-Za-km-z]+/g
+const BASE64 = /^[A-Za-z0-9+/_-]+={0,2}$/
+/** `otp` in base64: every EdgeVPN token begins so. */
+const EDGEVPN = 'b3Rw'
+const TEXT_MAX = 16_384
+const LINES_MAX = 64
+
+export function bareToken(text: string): string {
+  const found = tokenAsWritten(text)
+  if (text.length > TEXT_MAX || readEdgevpnToken(found)?.missing.length === 0) return found
+  // A mail program (quoted-printable) ends each wrapped line with =, and writes a real = as =3D.
+  const decoded = tokenAsWritten(
+    text
+      .replace(/=\s+/g, '')
+      .replaceAll('=3D', '=')
+      .replace(/=(20|0[9AD])/g, ' '),
+  )
+  return readEdgevpnToken(decoded)?.missing.length === 0 ? decoded : found
+}
+
+/** What 3613af61 found. */
+export function tokenAsWritten(text: string): string {
+  if (text.length > TEXT_MAX) return text
+  const own = [
+    ...(text.match(OWN) ?? []),
+    ...(text.replace(GAPS, '').match(OWN) ?? []),
+    ...joined(text, 'muster1'),
+  ]
+  const [first] = own
+  if (first !== undefined) return own.find(isOwn) ?? first
+  return edgevpnToken(text) ?? text
+}
+
+function isOwn(text: string): boolean {
+  try {
+    parseToken(text)
+    return true
+  } catch (error) {
+    if (error instanceof TokenError) return false
+    throw error
+  }
+}
+
+/** Prefers one with all parts. */
+function edgevpnToken(text: string): string | null {
+  const lines = text.split('\n').map(bareValue)
+  const runs: string[] = []
+  let run = ''
+  for (const line of [...lines, '']) {
+    if (BASE64.test(line)) run += line
+    else if (run !== '') {
+      runs.push(run)
+      run = ''
+    }
+  }
+  const found = [...lines, ...joined(text, EDGEVPN), ...runs, text.replace(GAPS, '')].flatMap((each) => {
+    const token = readEdgevpnToken(each)
+    return token === null ? [] : [{ text: each, isWhole: token.missing.length === 0 }]
+  })
+  return (found.find(({ isWhole }) => isWhole) ?? found.at(-1))?.text ?? null
+}
+
+/** With marks around it: `> b3Rw…` in a mail, `b3Rw… \` in a shell. */
+const PIECE = /^[^A-Za-z0-9+/]*([A-Za-z0-9+/]+)[^A-Za-z0-9+/]*$/
+
+/** From `start` to the end of its line, then with each further line. */
+function joined(text: string, start: string): string[] {
+  const at = text.indexOf(start)
+  if (at === -1) return []
+  const [first = '', ...rest] = text.slice(at).split('\n', LINES_MAX)
+  const found = [/^[A-Za-z0-9+/]+/.exec(first)?.[0] ?? '']
+  for (const line of rest) {
+    const piece = PIECE.exec(line)?.[1]
+    if (piece === undefined) break
+    found.push(`${found.at(-1)}${piece}`)
+  }
+  return found
+}

@@ -1,0 +1,45 @@
+/** Recognises what may be secret, for messages and the plan. */
+import { isDeepStrictEqual } from 'node:util'
+import type { K3sArguments } from '../../core/kubernetes/settings.ts'
+import { readEdgevpnToken } from './edgevpn.ts'
+
+/** Tokens and keys are longer. */
+const SHOWN_MAX = 32
+
+/** Errs on the side of secrecy. */
+export const mayBeSecret = (text: string): boolean => text.length > SHOWN_MAX || text.includes('muster1')
+
+/** Even a good part of one. */
+export const holdsToken = (text: string): boolean =>
+  /muster1[1-9A-HJ-NP-Za-km-z]{24}/.test(text) || readEdgevpnToken(text.trim()) !== null
+
+const HIDDEN = '[secret]'
+/** `--etcd-s3-secret-key`, `AWS_SECRET_ACCESS_KEY`, `DB_PASSWORD`, `--vpn-auth`. */
+const SECRET_NAME =
+  /(^|[-_.])(secret|password|passwd|passphrase|token|credentials?|auth|(access|api|private|secret)[-_]?key)($|[-_.])/i
+/** They refer to a file, or to a method. */
+const HARMLESS_NAME = /(file|path|dir|mode|ttl|url|encryption|provider)$/i
+
+const isSecretName = (name: string): boolean => SECRET_NAME.test(name) && !HARMLESS_NAME.test(name)
+
+/** `http://user:[secret]@proxy`. */
+export const withoutPasswords = (text: string): string =>
+  text.replace(/(:\/\/[^\s/@:]*:)[^\s/@]+@/g, `$1${HIDDEN}@`)
+
+export function withoutSecrets<T extends Pick<K3sArguments, 'args' | 'env'>>(given: T): T {
+  const args = given.args.map((argument, index) => {
+    const [, name = '', value] = /^--?([^=]+)(?:=([\s\S]*))?$/.exec(argument) ?? []
+    if (value !== undefined && value !== '' && isSecretName(name)) return `--${name}=${HIDDEN}`
+    const before = given.args[index - 1] ?? ''
+    const isValue = !argument.startsWith('-') && before.startsWith('-') && !before.includes('=')
+    return isValue && isSecretName(before.replace(/^--?/, '')) ? HIDDEN : withoutPasswords(argument)
+  })
+  const env = Object.entries(given.env).map(([name, value]) => [
+    name,
+    value !== '' && isSecretName(name) ? HIDDEN : withoutPasswords(value),
+  ])
+  return { ...given, args, env: Object.fromEntries(env) }
+}
+
+export const holdsSecrets = (given: Pick<K3sArguments, 'args' | 'env'>): boolean =>
+  !isDeepStrictEqual(withoutSecrets(given), given)

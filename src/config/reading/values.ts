@@ -1,0 +1,110 @@
+/** Types of values for the schema, with messages for people. */
+import { isAbsolute } from 'node:path'
+import * as z from 'zod'
+import { durationMs } from '../../core/base/duration.ts'
+import { shown } from '../config-error.ts'
+import { holdsToken } from './secrecy.ts'
+
+export const wants = (what: string) => ({
+  error: (issue: { readonly input?: unknown }) => {
+    if (issue.input === null) return `has no value: it must be ${what}`
+    const isAlone = what.startsWith('a list of ') && typeof issue.input === 'string'
+    return `must be ${what}, not ${shown(issue.input)}${isAlone ? ': write it in [ ], with commas between the items' : ''}`
+  },
+})
+
+const TOKEN_ASTRAY = 'is a network token: only `token` may hold it'
+const withoutTokens = (string: z.ZodString, what: string) =>
+  string.min(1, wants(what)).refine((value) => !holdsToken(value), { error: TOKEN_ASTRAY, abort: true })
+export const text = (what: string) => withoutTokens(z.string(wants(what)), what)
+
+/** Accepts quoted numbers, and YAML 1.1's booleans such as `yes`. */
+export const numberOf = (value: unknown): unknown =>
+  typeof value === 'string' && /^\s*\d{1,15}\s*$/.test(value) ? Number(value) : value
+const YAML_1_1 = new Map([
+  ...['true', 'yes', 'y', 'on'].map((word) => [word, true] as const),
+  ...['false', 'no', 'n', 'off'].map((word) => [word, false] as const),
+])
+export const truthOf = (value: unknown): unknown =>
+  typeof value === 'string' ? (YAML_1_1.get(value.trim().toLowerCase()) ?? value) : value
+const wordOf = (value: unknown): unknown =>
+  typeof value === 'string' ? numberOf(value.trim().toLowerCase()) : value
+
+export const trueOrFalse = z.preprocess(truthOf, z.boolean(wants('true or false')))
+export const whole = (min: number, max: number) => {
+  const error = wants(`a whole number from ${min} to ${max}`)
+  return z.preprocess(numberOf, z.int(error).min(min, error).max(max, error))
+}
+/** People also write `Approve`. */
+export const oneOf = <const T extends string | number>(choices: readonly T[], what: string) =>
+  z.preprocess(wordOf, z.literal(choices, wants(what)))
+export const checked = (what: string, faultOf: (value: string) => string | null) =>
+  withoutTokens(z.string(wants(what)).trim(), what).superRefine((value, context) => {
+    const message = faultOf(value)
+    if (message !== null) context.addIssue({ code: 'custom', message })
+  })
+export const absolutePath = checked('a path', (path) =>
+  isAbsolute(path) ? null : 'must be an absolute path',
+)
+
+const isNoMap = (issue: { readonly code?: string; readonly input?: unknown }): string | undefined =>
+  issue.code === 'invalid_type' ? `must be a map of settings, not ${shown(issue.input)}` : undefined
+
+/** An empty section, with everything commented out, is no mistake. */
+export const section = <S extends z.ZodRawShape>(shape: S) =>
+  z.preprocess((value) => value ?? {}, z.strictObject(shape, { error: isNoMap }).partial())
+
+export const item = <S extends z.ZodRawShape>(shape: S) =>
+  z
+    .strictObject(shape, {
+      error: (issue) =>
+        issue.code === 'unrecognized_keys'
+          ? `unknown key: the entries of this list can have ${Object.keys(shape).join(', ')}`
+          : isNoMap(issue),
+    })
+    .partial()
+
+/** Numbers and booleans are taken as written. */
+export const texts = (what: string, nameFault: (name: string) => string | null) =>
+  z
+    .record(
+      z.string(),
+      z.union([text(what), z.literal(''), z.number(), z.boolean()], wants(what)).transform(String),
+      {
+        error: isNoMap,
+      },
+    )
+    .superRefine((map, context) => {
+      for (const name of Object.keys(map)) {
+        const message = nameFault(name)
+        if (message !== null) context.addIssue({ code: 'custom', path: [name], message })
+      }
+    })
+
+/** @param zero a word that stands for 0s, such as `never` */
+export function duration(maxMs: number, longest: string, zero?: string) {
+  const what = `a duration such as 10s, 2m or 1h30m${zero === undefined ? '' : `, or ${zero}`}`
+  const read = (value: string): number | null => (value.toLowerCase() === zero ? 0 : durationMs(value))
+  return checked(what, (value) => {
+    const ms = read(value)
+    if (ms === null) return `must be ${what}, not ${shown(value)}`
+    return ms > maxMs ? `must be a duration from 0s to ${longest}, not ${shown(value)}` : null
+  }).transform((value) => read(value) ?? 0)
+}
+
+const RATE = /^(\d{1,6})([kMG])B\/s$/
+const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G: 1_000_000_000 }
+/** At a lower rate an image takes weeks, and each frame blocks all behind it. */
+const RATE_LEAST = 64_000
+
+/** Bytes per second. */
+export const rate = checked('a rate such as 10MB/s', (value) =>
+  bytesPerSecond(value) < RATE_LEAST
+    ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${shown(value)}`
+    : null,
+).transform(bytesPerSecond)
+
+function bytesPerSecond(value: string): number {
+  const match = RATE.exec(value)
+  return match === null ? 0 : Number(match[1]) * (UNIT_BYTES[match[2] ?? ''] ?? 0)
+}
