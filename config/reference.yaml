@@ -40,7 +40,7 @@ muster:
   replace_after: 900s
 
   # If a machine is silent for this long, and most servers reach neither muster nor its kubelet there, muster tells
-  # Kubernetes: its pods leave their Services, and those that may move start elsewhere (docs/apps.md). With it, k3s' Ingress
+  # Kubernetes: its pods leave their Services, and those that may move start elsewhere (docs/failover.md). With it, k3s' Ingress
   # and DNS run on several machines. Up to 5m; a new cluster gets 6s. never, or not set: Kubernetes alone decides, after some
   # six minutes.
   # failover_after: 6s
@@ -211,7 +211,7 @@ muster:
   # Write it on every machine, because a machine's own problems come from that machine alone. `muster events test` tries it.
   # The format follows from the address, or is one of these: ntfy, for phones; slack, for Slack, Mattermost, Google Chat and
   # Discord; json, for programs, signed with the key in the file (0600). {webhook: "https://ntfy.sh/TOPIC"} is enough for a
-  # phone. docs/troubleshooting.md has more.
+  # phone. docs/alerts.md has more.
   # events: {webhook: "https://alerts.example.org/muster", key_file: webhook-key, format: json}
 
   discovery:

@@ -21,7 +21,7 @@ export function addBoot(program: Command, context: Context): void {
   const boot = program
     .command('boot')
     .summary('mend a machine whose system does not start')
-    .description('Mends a machine that boots from slots. See docs/recovery.md.')
+    .description('Mends a machine that boots from slots. See docs/boot-failures.md.')
   withJson(boot.command('restore'))
     .summary('in recovery: write the system anew, and keep the data')
     .description('Writes the recovery system over the system that does not start.')

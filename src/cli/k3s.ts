@@ -142,7 +142,7 @@ const otherKind = (kind: KubernetesKind, { distribution }: ClusterSettings): Usa
   new UsageError(
     `this cluster runs ${distribution === 'none' ? 'only the mesh' : distribution}, not ${kind}`,
     distribution === 'etcd'
-      ? 'docs/kubernetes.md says how to update etcd'
+      ? 'docs/upgrades.md says how to update etcd'
       : distribution === 'none'
         ? 'there is nothing to upgrade'
         : `use \`muster ${distribution} upgrade\``,

@@ -7,7 +7,7 @@ export const SHOP_FILE = shownFile('docs/new-machines.md', 'token:')
 
 export const STORY = {
   newToken: command(README, 'muster token new'),
-  build: command(README, 'sudo muster image build shop.yaml'),
+  build: command(README, 'sudo muster image build machines.yaml'),
   serve: command(README, 'sudo muster image serve'),
-  upgrade: command(README, 'sudo muster image build shop.yaml &&'),
+  upgrade: command(README, 'sudo muster image build machines.yaml &&'),
 }

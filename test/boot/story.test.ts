@@ -97,7 +97,7 @@ async function build(line: string): Promise<string> {
 step('the image and a key are built, and belong to the person', async () => {
   const shown = await laptop.type(filled(STORY.newToken.text, { '--expect 3': '--expect 1' }))
   const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
-  await laptop.shell('umask 077 && cat >shop.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
+  await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
   expect(await build(STORY.build.text)).toContain('.config/muster/shop-12.pem')
   expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
 })

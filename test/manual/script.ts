@@ -5,12 +5,13 @@
 import { block, command, type DocCommand, shownFile } from '../../lab/manual/pages.ts'
 
 const README = 'README.md'
+const APPS = 'docs/apps.md'
 const BACKUPS = 'docs/backups.md'
 const INSTALLING = 'docs/installing.md'
 const KUBERNETES = 'docs/kubernetes.md'
 const NETWORK = 'docs/network.md'
+const RECOVERY = 'docs/recovery.md'
 const REMOTE = 'docs/remote.md'
-const SERVERS = 'docs/servers.md'
 const TROUBLESHOOTING = 'docs/troubleshooting.md'
 const UPGRADES = 'docs/upgrades.md'
 const WATCHING = 'docs/watching.md'
@@ -38,20 +39,20 @@ export const COMMANDS = {
   listNodes: command(README, 'muster node list'),
   setAddress: command(README, 'sudo muster config set address'),
   applyApp: command(README, 'sudo muster app apply'),
-  updateApp: command(KUBERNETES, 'muster app apply shop.yaml'),
-  listApps: command(KUBERNETES, 'muster app list'),
-  removeApp: command(KUBERNETES, 'muster app remove shop'),
+  updateApp: command(APPS, 'muster app apply shop.yaml'),
+  listApps: command(APPS, 'muster app list'),
+  removeApp: command(APPS, 'muster app remove shop'),
   askApp: command(README, 'curl http://'),
   pin: command(README, 'muster token pin'),
   set: command(README, 'muster config set KEY'),
-  setFailover: command('docs/apps.md', 'muster config set failover_after'),
+  setFailover: command('docs/failover.md', 'muster config set failover_after'),
   addArgument: command(KUBERNETES, 'sudo muster config add'),
   watchRollout: command(UPGRADES, 'muster rollout status --watch'),
   rollBack: command(README, 'muster rollout rollback'),
   upgrade: command(README, 'muster k3s upgrade'),
   pause: command(README, 'muster rollout pause'),
   showRollout: command(README, 'muster rollout status'),
-  resume: command(KUBERNETES, 'muster rollout resume'),
+  resume: command(UPGRADES, 'muster rollout resume'),
   reboot: command(README, 'muster act run --drain -- reboot'),
   updatePackages: command(UPGRADES, 'muster act run --all --drain --timeout'),
   restartMuster: command(BACKUPS, 'systemctl restart muster'),
@@ -67,9 +68,9 @@ export const COMMANDS = {
   useContext: command(REMOTE, 'muster context use shop-12'),
   remoteKubeconfig: command(REMOTE, 'muster --cluster shop-12 kubeconfig'),
   onAllClusters: command(REMOTE, 'for shop in'),
-  approve: command(SERVERS, 'muster node approve NAME --server'),
+  approve: command(RECOVERY, 'muster node approve NAME --server'),
   startMuster: command(BACKUPS, 'systemctl start muster'),
-  replace: command(SERVERS, 'muster node replace OLD NEW'),
+  replace: command(RECOVERY, 'muster node replace OLD NEW'),
   promote: command(README, 'muster node promote'),
   demote: command(README, 'muster node demote'),
 }

@@ -32,7 +32,7 @@ export function upgradeCommands({ files }: BundleManifest): string[] {
   return releasesOf(systems).map((images) => `  muster upgrade ${wordsOf(images).map(shown).join(' ')}`)
 }
 
-/** On each machine (docs/installing.md). */
+/** On each machine (docs/updating-muster.md). */
 export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
   muster.map(({ name, sha256 }) => {
     const file = shown(name)

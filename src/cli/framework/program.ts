@@ -17,8 +17,8 @@ same in words.
 Ports to open between the machines: 7946/tcp and 7946/udp, 51871/udp, 5353/udp, and everything on the interface muster0
 and from the range of pods.
 
-To update or remove muster, see docs/installing.md, which the packages put into share/doc/muster below /usr or
-/usr/local.
+To update or remove muster, see docs/updating-muster.md and docs/installing.md, which the packages put into
+share/doc/muster below /usr or /usr/local.
 
 From your own computer: \`muster context add\` a cluster, then \`muster --cluster NAME VERB\`. That works for all verbs
 but up, doctor, boot, adopt, reset, image, bundle, and act run without --all: those act on the machine where you type them.

@@ -37,8 +37,8 @@ Exit codes: 0 fine, 1 something is missing or the disk is full, 2 wrong usage or
 "system": {"version", "digest"}, "bytes", "remarks"}.
 
 Examples:
-  sudo muster image build shop.yaml
-  sudo muster image build shop.yaml --arch arm64 --output shop-12-arm64.img`
+  sudo muster image build machines.yaml
+  sudo muster image build machines.yaml --arch arm64 --output shop-12-arm64.img`
 
 export function addImageBuild(image: Command, context: Context): void {
   withDiskOptions(image.command('build'), 'image.arch, else this computer’s')
