@@ -11,6 +11,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { ClusterOnDisk, HeardMember } from '../../tools/pxe/serve.ts'
 import { VerbError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
@@ -35,7 +36,7 @@ export class FirstContext {
   readonly #heard = new Map<NodeId, HeardMember>()
   /** Those that this run has written into the context. */
   readonly #trusted = new Map<NodeId, HeardMember>()
-  #writing = Promise.resolve()
+  readonly #writes = new SerialQueue()
   #failure: unknown = null
 
   constructor(person: Person, cluster: ClusterAccess) {
@@ -45,16 +46,16 @@ export class FirstContext {
 
   hear(member: HeardMember): void {
     this.#heard.set(member.id, member)
-    this.#writing = this.#writing
-      .then(() => this.#trust(member))
-      .catch((error: unknown) => {
+    void this.#writes.run(() =>
+      this.#trust(member).catch((error: unknown) => {
         this.#failure = error
-      })
+      }),
+    )
   }
 
   /** @returns lines that say how to reach the cluster; none if no member has been heard */
   async advice(): Promise<readonly string[]> {
-    await this.#writing
+    await this.#writes.idle()
     const { token, keys, port } = this.#cluster
     const name = token.network
     if (this.#heard.size === 0) return []

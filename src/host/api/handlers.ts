@@ -5,6 +5,7 @@
 
 import { isAbsolute } from 'node:path'
 import { Readable } from 'node:stream'
+import { pipe } from 'it-pipe'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { parseToken } from '../../core/base/token.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
@@ -127,7 +128,7 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
       const begun = view.beginShutdown(request)
       return 'ok' in begun
         ? errorResponse(409, { code: 'MUSTER_E_REFUSED', message: begun.message, hint: begun.hint ?? '' })
-        : Readable.from(lineByLine(begun))
+        : pipe(begun, lineByLine, Readable.from)
     },
     cancelErrand({ attempt }) {
       view.cancelErrand(attempt)
@@ -146,7 +147,7 @@ async function inquire(
   signal: AbortSignal,
 ): Promise<Readable | Response> {
   try {
-    return Readable.from(lineByLine(await view.inquire(node, question, signal)))
+    return pipe(await view.inquire(node, question, signal), lineByLine, Readable.from)
   } catch (error) {
     if (error instanceof InquiryError) return errorResponse(409, error)
     throw error

@@ -8,6 +8,7 @@ import * as z from 'zod'
 import { kubernetesSettingsSchema, needsRollout, withSharedOf } from '../../core/kubernetes/settings.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
+import { SerialQueue } from '../base/serial-queue.ts'
 import { pollEvery } from '../base/shared-timer.ts'
 import type { PlanSettings } from './view.ts'
 
@@ -34,7 +35,7 @@ export function trackPreviousSettings(
   let remembered = read(file)
   let seen = -1
   /** One at a time: all write the same file. */
-  let writing: Promise<unknown> = Promise.resolve()
+  const writes = new SerialQueue()
   const look = (): void => {
     const plan = planned()
     if (plan === null || plan.index === seen) return
@@ -45,7 +46,7 @@ export function trackPreviousSettings(
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
     const text = `${JSON.stringify(remembered)}\n`
-    writing = writing.then(() => writeDurably(file, text, 0o600)).catch(onFault)
+    writes.run(() => writeDurably(file, text, 0o600)).catch(onFault)
   }
   const end = pollEvery(LOOK_MS, () => guarded((_part, error) => onFault(error), 'settings', look, undefined))
   return {
@@ -59,7 +60,7 @@ export function trackPreviousSettings(
     },
     stop: async () => {
       end()
-      await writing
+      await writes.idle()
     },
   }
 }

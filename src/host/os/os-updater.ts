@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import type { WriteLog } from '../base/log/log.ts'
+import { SerialQueue } from '../base/serial-queue.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content } from '../downloads/content.ts'
 import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
@@ -116,7 +117,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     looked.resolve()
   }
   const searching = search()
-  let offering: Promise<unknown> = Promise.resolve()
+  const offers = new SerialQueue()
   const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
     await looked.promise
     if (fault !== null) throw fault
@@ -148,9 +149,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     // One at a time, as offers share downloads.
     offer: (wanted, signal) => {
       const until = AbortSignal.any([signal, stopping.signal])
-      const next = offering.then(() => offer(wanted, until))
-      offering = next.catch(() => undefined)
-      return next
+      return offers.run(() => offer(wanted, until))
     },
     beginUpload: async (wanted, isOnPeer) => {
       await looked.promise
@@ -162,7 +161,11 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     addToUpload: async (piece, packed) => (await uploads()).add(piece, packed),
     stop: async () => {
       stopping.abort(new Error('the daemon stops'))
-      await Promise.all([searching, offering, opening.then((open) => open.stop()).catch(() => undefined)])
+      await Promise.all([
+        searching,
+        offers.idle(),
+        opening.then((open) => open.stop()).catch(() => undefined),
+      ])
       await slots?.stop()
     },
   }

@@ -15,6 +15,7 @@ import { areAllBack, shutdownProblems } from '../../core/shutdown/return.ts'
 import type { ShutdownProgress, ShutdownReport } from '../../core/shutdown/stages.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { ControllerLoop } from '../base/controller-loop.ts'
+import { SerialQueue } from '../base/serial-queue.ts'
 import { ComingBack } from './coming-back.ts'
 import { GoingDown, isServing } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
@@ -34,7 +35,7 @@ export class Shutdown {
   readonly #loop: ControllerLoop
   #record: ShutdownRecord | null
   #going: GoingDown | null = null
-  #kept: Promise<void> = Promise.resolve()
+  readonly #writes = new SerialQueue()
   /** The status contains this part's problems, which therefore cannot ask for it. */
   #seen: StatusDocument | null = null
   #heldAt = Number.NEGATIVE_INFINITY
@@ -155,8 +156,8 @@ export class Shutdown {
 
   /** A disk that refuses is reported elsewhere, and must not keep the machine on. */
   #keep(record: ShutdownRecord): void {
-    this.#kept = this.#kept
-      .then(() => (record === this.#record ? this.#machine.keep(record) : undefined))
+    this.#writes
+      .run(() => (record === this.#record ? this.#machine.keep(record) : undefined))
       .catch(() => undefined)
   }
 
@@ -167,7 +168,7 @@ export class Shutdown {
         return this.#record
       },
       change: (record) => this.#change(record),
-      kept: () => this.#kept,
+      kept: () => this.#writes.idle(),
       wake: () => this.#loop.wake(),
     })
     return this.#going

@@ -16,6 +16,7 @@ import {
   temporaryPath,
   writeDurably,
 } from '../base/files/durable-file.ts'
+import { SerialQueue } from '../base/serial-queue.ts'
 import { envelop, FILE_MAX, openEnvelope } from './envelope.ts'
 import { takeLock } from './lock.ts'
 import { StoreError, storeErrorOf } from './store-errors.ts'
@@ -71,7 +72,7 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
   }
 
   const path = join(directory, STATE_FILE)
-  let last: Promise<void> = Promise.resolve()
+  const writes = new SerialQueue()
   let closed = false
   return {
     directory,
@@ -80,14 +81,12 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
       if (closed) throw closedError(directory)
       if (loaded.kind === 'damaged') throw damagedError(loaded)
       const bytes = envelop(MAGIC, format.version, encode(value))
-      const saved = last.then(() => writeState(path, bytes))
-      last = saved.catch(() => undefined)
-      await saved
+      await writes.run(() => writeState(path, bytes))
     },
     async close() {
       if (closed) return
       closed = true
-      await last
+      await writes.idle()
       lock.release()
     },
   }

@@ -1,5 +1,6 @@
 /** Where a node finds backups: on its own disk, on other servers, and at external destinations. */
 import { join } from 'node:path'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Streams } from '../../net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
 import type { BackupCluster, BackupOptions } from './backups.ts'
@@ -18,7 +19,8 @@ export class BackupPlaces {
   readonly external: ExternalCopies
   readonly #options: BackupOptions
   #streams: Streams | null = null
-  #last: Promise<unknown> = Promise.resolve()
+  /** Jobs run one after another, because all share a directory and the disk. */
+  readonly jobs = new SerialQueue()
 
   constructor(options: BackupOptions, stopped: AbortSignal) {
     const { directory, origin, settings } = options
@@ -34,13 +36,6 @@ export class BackupPlaces {
   /** From now on, other servers can be asked. */
   join(streams: Streams): void {
     this.#streams = streams
-  }
-
-  /** Jobs run one after another, because all share a directory and the disk. */
-  inTurn<T>(job: () => Promise<T>): Promise<T> {
-    const next = this.#last.then(job)
-    this.#last = next.catch(() => undefined)
-    return next
   }
 
   /** @throws BackupError if this node is in none */

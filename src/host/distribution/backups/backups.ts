@@ -124,7 +124,7 @@ export function startBackups(options: BackupOptions): Backups {
   const peers = new PeerCopies(options, places, defaultSchedule, stopping.signal)
   const saver = new BackupSaver(options, places, peers, (cluster, all) => scheduled.noteSaved(cluster, all))
   const scheduled: ScheduledBackups = new ScheduledBackups(options, places, peers, saver, defaultSchedule)
-  void places.inTurn(() => places.shelf.clear())
+  void places.jobs.run(() => places.shelf.clear())
 
   let isLooking = false
   const endLooks = pollEvery(LOOK_MS, () => {
@@ -145,7 +145,7 @@ export function startBackups(options: BackupOptions): Backups {
     },
     list: () => places.list(options.cluster()),
     save: (name) => saver.save(name, false),
-    open: (from, token) => places.inTurn(() => openForRestore(from, token, places, options)),
+    open: (from, token) => places.jobs.run(() => openForRestore(from, token, places, options)),
     hold: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
@@ -155,8 +155,7 @@ export function startBackups(options: BackupOptions): Backups {
       endLooks()
       stopping.abort(new Error('the daemon stops'))
       // Cancelled work leaves a temporary file, which the next attempt replaces.
-      const idle = places.inTurn(() => Promise.resolve())
-      await Promise.race([idle, sleep(LAST_MS, undefined, { ref: false })])
+      await Promise.race([places.jobs.idle(), sleep(LAST_MS, undefined, { ref: false })])
     },
   }
 }

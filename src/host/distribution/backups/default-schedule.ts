@@ -7,6 +7,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { BackupSchedule } from '../../../core/backup-schedule.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 
 /** Like `every: 24h`: all servers agree on the time. */
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
@@ -19,7 +20,7 @@ export class DefaultSchedule {
   readonly #path: string
   #note: Note | null
   /** The last write wins. */
-  #last: Promise<unknown> = Promise.resolve()
+  readonly #writes = new SerialQueue()
 
   constructor(directory: string, isNew: boolean) {
     this.#directory = directory
@@ -41,9 +42,7 @@ export class DefaultSchedule {
   }
 
   async #keep(note: Note | null): Promise<void> {
-    const kept = this.#last.then(() => this.#write(note))
-    this.#last = kept.catch(() => undefined)
-    await kept
+    await this.#writes.run(() => this.#write(note))
   }
 
   async #write(note: Note | null): Promise<void> {

@@ -70,7 +70,7 @@ export class PeerCopies {
 
   /** Copies from other servers what retention keeps. */
   catchUp(): Promise<void> {
-    return this.#places.inTurn(async () => {
+    return this.#places.jobs.run(async () => {
       const { settings, log } = this.#options
       const { shelf } = this.#places
       const cluster = this.#options.cluster()

@@ -39,12 +39,12 @@ export class BackupSaver {
       const { backups } = await this.#places.list(this.#options.cluster())
       if (backups.some(({ about }) => about.name === name)) throw nameTaken(name)
     }
-    return this.#spread(this.#places.inTurn(() => this.#make(name, isScheduled)))
+    return this.#spread(this.#places.jobs.run(() => this.#make(name, isScheduled)))
   }
 
   async beforeChange(rollout: string): Promise<void> {
     if (rollout === this.#backedUpFor) return
-    const made = this.#places.inTurn(() => this.#make(`${BEFORE_CHANGE}${timeText(Date.now())}`, true))
+    const made = this.#places.jobs.run(() => this.#make(`${BEFORE_CHANGE}${timeText(Date.now())}`, true))
     // The rollout does not wait for the copies.
     void this.#spread(made).catch((error: unknown) =>
       this.#options.log('warn', 'backup.failed', { message: errorText(error) }),
@@ -104,7 +104,7 @@ export class BackupSaver {
         places.external.put(cluster, checked),
       ])
       void places.external.makeUp(cluster)
-      await places.inTurn(() => applyRetention(places.shelf, cluster, settings.keep, log))
+      await places.jobs.run(() => applyRetention(places.shelf, cluster, settings.keep, log))
       const { backups } = await places.list(cluster)
       this.#onSaved(cluster, backups)
       const own = { name: cluster.self.name, verifiedAt: Date.now() }

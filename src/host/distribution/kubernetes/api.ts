@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { Agent, get } from 'node:https'
+import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { textLines } from '../../base/files/text-lines.ts'
@@ -212,7 +213,7 @@ async function* watch(agent: Agent, url: string, signal: AbortSignal): AsyncGene
   try {
     const [incoming] = (await once(outgoing, 'response')) as [IncomingMessage]
     if (incoming.statusCode !== 200) return
-    for await (const line of textLines(bounded(incoming))) yield parse(watchEventSchema, line)
+    for await (const line of pipe(incoming, bounded, textLines)) yield parse(watchEventSchema, line)
   } catch {
     // Every fault has the same cure as the regular end.
   } finally {

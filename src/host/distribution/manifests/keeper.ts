@@ -7,8 +7,8 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { ManifestsOrder } from '../../../core/plan/orders.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { pollEvery } from '../../base/shared-timer.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../datastore-problems.ts'
 import { ChecksumCache, fetchArtefact } from '../kubernetes/program/fetch.ts'
@@ -32,6 +32,9 @@ export interface ManifestKeeperOptions {
   readonly log: WriteLog
 }
 
+/** Each order wakes the loop, so nothing depends on this. */
+const IDLE_MS = 60 * 60_000
+
 interface Fetch {
   readonly abort: AbortController
   problem: HostProblem | null
@@ -43,30 +46,23 @@ export class ManifestKeeper {
   readonly #checksums = new ChecksumCache()
   /** By checksum and URL. */
   readonly #fetches = new Map<string, Fetch>()
-  readonly #endRetries: () => void
+  readonly #loop = new ControllerLoop({ reconcile: () => this.#pass(), isCoalesced: true })
   #order: ManifestsOrder | null
   #guard: ManifestGuard | null = null
   #failure: HostProblem | null = null
-  #work: Promise<void> = Promise.resolve()
-  #isQueued = false
-  #isStopped = false
 
   constructor(options: ManifestKeeperOptions) {
     this.#options = options
     const { expected: kind } = options
     this.#order = isKubernetes(kind) ? noManifests(kind) : null
-    this.#endRetries = pollEvery(POLL_BLOCKED_MS, () => {
-      if (this.problems().length > 0) this.#queue()
-    })
-    this.#queue()
   }
 
   apply(order: ManifestsOrder): void {
-    if (this.#isStopped) return
+    if (this.#loop.stopped.aborted) return
     this.#order = order
     for (const { sha256 } of order.planned) this.#options.content.withhold(sha256)
     if (order.due.length > 0) this.#guard?.renew()
-    this.#queue()
+    this.#loop.wake()
   }
 
   problems(): HostProblem[] {
@@ -77,25 +73,20 @@ export class ManifestKeeper {
   /** The program may run on, so it is left without manifests. */
   async stop(): Promise<void> {
     if (this.#order !== null) this.apply(noManifests(this.#order.kind))
-    this.#isStopped = true
-    this.#endRetries()
-    await this.#work
+    await this.#loop.stop()
+    await this.#pass()
     this.#guard?.release()
   }
 
-  #queue(): void {
-    if (this.#isQueued) return
-    this.#isQueued = true
-    this.#work = this.#work.then(async () => {
-      this.#isQueued = false
-      const order = this.#order
-      if (order === null) return
-      const directory = manifestDirectory(order.kind, this.#options.dataDirectory)
-      this.#failure = await this.#carryOut(order, directory).then(
-        () => null,
-        (error: unknown) => problemOf(error, directory.path),
-      )
-    })
+  async #pass(): Promise<number> {
+    const order = this.#order
+    if (order === null) return IDLE_MS
+    const directory = manifestDirectory(order.kind, this.#options.dataDirectory)
+    this.#failure = await this.#carryOut(order, directory).then(
+      () => null,
+      (error: unknown) => problemOf(error, directory.path),
+    )
+    return this.#failure === null && this.#fetches.size === 0 ? IDLE_MS : POLL_BLOCKED_MS
   }
 
   async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
@@ -159,7 +150,7 @@ export class ManifestKeeper {
       onProblem,
     })
       .then(
-        () => this.#queue(),
+        () => this.#loop.wake(),
         (error: unknown) => onProblem(problemOf(error, manifestDirectory(kind, dataDirectory).path)),
       )
       .finally(() => {

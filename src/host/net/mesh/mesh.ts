@@ -9,6 +9,7 @@ import type { MeshFacts, MeshOrder } from '../../../core/plan/orders.ts'
 import { backOffMs, ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { ProgramOutcome } from '../../base/run-program.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import { keyText, wireguardPublicKey } from '../../state/identity/wireguard-keys.ts'
 import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { ownEndpoints } from './endpoints.ts'
@@ -110,7 +111,7 @@ class MeshReconciler implements Mesh {
   #order: MeshOrder | null = null
   #applied: MeshOrder | null = null
   readonly #paths: PeerPaths
-  #turns: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
   readonly routes = () => this.#paths.changes
   readonly #activity = new InterfaceActivity()
   readonly #roaming: Roaming
@@ -143,7 +144,7 @@ class MeshReconciler implements Mesh {
     this.#paths = new PeerPaths({
       ...options,
       wireguardPort: options.listenPort,
-      setEndpoint: (peer, endpoint, isNow) => this.#inTurn(() => this.#point(peer, endpoint, isNow)),
+      setEndpoint: (peer, endpoint, isNow) => this.#queue.run(() => this.#point(peer, endpoint, isNow)),
       endpoint: async (peer) => {
         const key = this.#paths.to(peer)?.peer.publicKey ?? ''
         return (await readDump(this.#name))?.peers.get(key)?.endpoint ?? null
@@ -199,7 +200,7 @@ class MeshReconciler implements Mesh {
     const isKnown = this.#beacons.delete(publicKey)
     if (this.#address === null || (endpoint === null && !isKnown)) return
     if (endpoint !== null) this.#beacons.add(publicKey)
-    await this.#inTurn(() => this.#tell(beaconArguments(publicKey, endpoint)))
+    await this.#queue.run(() => this.#tell(beaconArguments(publicKey, endpoint)))
   }
 
   #read(): Promise<WireguardDump | null> {
@@ -256,7 +257,7 @@ class MeshReconciler implements Mesh {
     try {
       const beside = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
       if (!none && this.#roaming.isDue(beside, this.#paths.connected, now))
-        await this.#inTurn(() => this.#show())
+        await this.#queue.run(() => this.#show())
       if (this.#applied !== order || this.#problem !== null) {
         if (now < this.#retryAt) return
         await (none ? this.#withdraw(order) : this.#bringUp(order))
@@ -267,7 +268,7 @@ class MeshReconciler implements Mesh {
       } else if (isRerouted || now >= this.#lookAt || (!none && this.#isDoubtful(now))) {
         this.#pollAt = now + POLL_QUIET_MS
         this.#hasNews = false
-        if (!none) await this.#inTurn(() => this.#poll())
+        if (!none) await this.#queue.run(() => this.#poll())
       }
       if (this.#applied === order && !none) await this.#kernelRoutes.look(order, false)
     } catch (error) {
@@ -299,12 +300,6 @@ class MeshReconciler implements Mesh {
     return this.#polledAt + POLL_FAST_MS
   }
 
-  async #inTurn<T>(step: () => Promise<T>): Promise<T> {
-    const turn = this.#turns.then(step)
-    this.#turns = turn.catch(() => undefined)
-    return await turn
-  }
-
   /** The interface may be from an earlier order or run. */
   async #withdraw(order: MeshOrder): Promise<void> {
     // Each change of the members is a new order.
@@ -319,7 +314,7 @@ class MeshReconciler implements Mesh {
     const found = linkNamed(seen, this.#name)
     this.#admit(order)
     const link = (await this.#make(found)) ? null : found
-    await this.#inTurn(() => this.#poll())
+    await this.#queue.run(() => this.#poll())
     const endpoints = this.#paths.all.flatMap(({ peer }) => peer.candidates)
     const lines = linkCommands(this.#name, link, order, endpoints, seen)
     if (lines !== '') this.#expect('ip', await runNetworkTool('ip', ['-batch', '-'], { text: lines }))

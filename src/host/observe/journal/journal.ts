@@ -1,6 +1,7 @@
 /** This machine's logs for people: muster's and those of the program on the mesh. */
 import { setImmediate as breathe } from 'node:timers/promises'
 import type { Log } from '../../base/log/log.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import { journalReader } from './journald.ts'
 import { clipped, type LogLine, type ProgramLogSource } from './log-line.ts'
 import { type LogReader, lastOf, SLICE } from './log-reader.ts'
@@ -42,7 +43,7 @@ export interface Journal {
 export function startJournal({ log, unit, program, secrets }: JournalOptions): Journal {
   const ring = startLogRingBuffer(log)
   /** One at a time: each takes time and memory. */
-  let reading: Promise<void> = Promise.resolve()
+  const reads = new SerialQueue()
 
   const readersFor = (of: JournalQuery['of']): LogReader[] => {
     const running = of === 'muster' ? null : program()
@@ -68,15 +69,11 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
       }
       const since = ageMs === null ? null : Date.now() - ageMs
       const readers = readersFor(of)
-      const recent = reading.then(async () => {
+      const recent = reads.run(async () => {
         if (signal.aborted) return []
         const all = await Promise.all(readers.map((reader) => reader.recent({ since, lines })))
         return lastOf(inOrder(all, since), lines)
       })
-      reading = recent.then(
-        () => undefined,
-        () => undefined,
-      )
       for (const line of await recent) yield await struck(line)
       if (follow) for await (const line of followed(readers, signal)) yield await struck(line)
     },

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import type { EtcdArchives } from '../../distribution/etcd/release.ts'
 import { ownArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import type { Content } from '../../downloads/content.ts'
@@ -52,7 +53,7 @@ export function startBundles(options: BundlesOptions): Bundles {
   const { stateDirectory, content, configured, etcd, planned, log, room = needSpace } = options
   const memory = join(stateDirectory, 'bundles.json')
   let kept = readKept(memory)
-  let loading: Promise<unknown> = Promise.resolve()
+  const loads = new SerialQueue()
   /** A person may copy them until the daemon stops. */
   const got = new Set<string>()
   /** Its files must stay until all of them are here. */
@@ -144,11 +145,7 @@ export function startBundles(options: BundlesOptions): Bundles {
   return {
     get,
     // Two at a time would count on the same free space.
-    load: (path, signal) => {
-      const next = loading.then(() => load(path, signal))
-      loading = next.catch(() => undefined)
-      return next
-    },
+    load: (path, signal) => loads.run(() => load(path, signal)),
     k3s: () =>
       kept
         .toReversed()

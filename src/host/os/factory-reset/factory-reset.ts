@@ -14,10 +14,11 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import { pinToken, type Token } from '../../../core/base/token.ts'
 import { isResetReason, resetMarkSchema } from '../../../core/membership/factory-reset.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
 import { removeDurably, writeDurably } from '../../base/files/durable-file.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { pollEvery } from '../../base/shared-timer.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Shell } from '../shell.ts'
 import { NoResetError } from './errors.ts'
 import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from './rejoin.ts'
@@ -67,14 +68,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   const notePath = join(options.stateDirectory, 'factory-reset')
   let note = readNote(notePath)
   let fault: string | null = null
-  let retryAt = 0
   let isRebooting = false
-  let working: Promise<unknown> = Promise.resolve()
-  const inTurn = <T>(work: () => Promise<T>): Promise<T> => {
-    const next = working.then(work)
-    working = next.catch(() => undefined)
-    return next
-  }
+  const queue = new SerialQueue()
   const save = async (next: Note): Promise<void> => {
     await writeDurably(notePath, JSON.stringify(next))
     note = next
@@ -120,8 +115,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   /** A reset of Kairos leaves a file behind, and so does one at the menu that lost power before its order. */
   let isTidy = note !== null || way === null
   const look = (): Promise<void> =>
-    inTurn(async () => {
-      if (performance.now() < retryAt) return
+    queue.run(async () => {
       try {
         if (!isTidy && way !== null) await withdraw(way)
         isTidy = true
@@ -131,14 +125,17 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       } catch (error) {
         if (fault !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
         fault = errorText(error)
-        retryAt = performance.now() + RETRY_MS
       }
     })
-  const stopLooking = way === null && note === null ? () => undefined : pollEvery(LOOK_MS, () => void look())
+  const reconcile = async (): Promise<number> => {
+    await look()
+    return fault === null ? LOOK_MS : RETRY_MS
+  }
+  const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
 
   return {
     prepare: (mark) =>
-      inTurn(async () => {
+      queue.run(async () => {
         const { kind } = resetWayOf(options)
         const { self, act, turns } = options.status()
         if ([act, ...turns].some((each) => each?.node === self.name))
@@ -155,8 +152,8 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     problems: () =>
       fault !== null && isResetReason(options.removalReason(), note?.mark ?? null) ? [failed(fault)] : [],
     async stop() {
-      stopLooking()
-      await working
+      await loop?.stop()
+      await queue.idle()
     },
   }
 }

@@ -12,6 +12,7 @@ import { join, posix } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
+import { pipe } from 'it-pipe'
 import { errorText } from '../../../core/base/error-text.ts'
 import { tarEntries } from '../../base/files/tar.ts'
 import { runProgram } from '../../base/run-program.ts'
@@ -131,8 +132,13 @@ export async function extractLayer(
 
 async function* entriesOf(path: string, diffId: string): AsyncGenerator<LayerEntry> {
   const hash = createHash('sha256')
-  const bytes = Readable.from(hashed(await uncompressed(path), hash), { objectMode: false })
-  for await (const { header } of tarEntries(bytes)) {
+  const entries = pipe(
+    await uncompressed(path),
+    (bytes) => hashed(bytes, hash),
+    (bytes) => Readable.from(bytes, { objectMode: false }),
+    tarEntries,
+  )
+  for await (const { header } of entries) {
     const kind = header.type === 'directory' || header.type === 'symlink' ? header.type : 'other'
     yield { path: normalized(header.name), kind }
   }

@@ -12,6 +12,7 @@ import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import { writeDurably } from '../../base/files/durable-file.ts'
 import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Content } from '../../downloads/content.ts'
 import { ContentError, diskError } from '../../downloads/errors.ts'
 import type { PartialFile } from '../../downloads/partial-file.ts'
@@ -54,7 +55,7 @@ export class Uploads {
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
   /** The oldest comes first. */
   #uploads: readonly Upload[]
-  #working: Promise<unknown> = Promise.resolve()
+  readonly #queue = new SerialQueue()
 
   private constructor(options: UploadsOptions, parts: ContentStore) {
     this.#options = options
@@ -132,7 +133,7 @@ export class Uploads {
 
   async stop(): Promise<void> {
     clearInterval(this.#timer)
-    await this.#working
+    await this.#queue.idle()
     for (const part of this.#open.values()) await part.close()
     this.#open.clear()
   }
@@ -148,11 +149,9 @@ export class Uploads {
   }
 
   #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    const next = this.#working.then(work).catch((error: unknown) => {
+    return this.#queue.run(work).catch((error: unknown) => {
       throw error instanceof Error && 'syscall' in error ? unstored(error) : error
     })
-    this.#working = next.catch(() => undefined)
-    return next
   }
 
   async #partOf(sha256: string): Promise<PartialFile> {

@@ -13,6 +13,7 @@
  * Otherwise only packets sent during the turns are lost.
  */
 
+import { SerialQueue } from '../../../base/serial-queue.ts'
 import {
   PUNCH_APART_MS,
   PUNCH_LISTEN_MS,
@@ -54,7 +55,7 @@ export class HolePunching {
   #timer: NodeJS.Timeout | null = null
   #isSettling = false
   #heard = false
-  #last: Promise<void> = Promise.resolve()
+  readonly #queue = new SerialQueue()
   #steps = 0
   /** Infinity once the other side has ended. */
   #lastTurn = 0
@@ -167,11 +168,14 @@ export class HolePunching {
   #then(step: () => Promise<void>): void {
     // The mesh reports a failing tool.
     this.#steps += 1
-    this.#last = this.#last
-      .then(step)
-      .catch(() => this.stop())
-      .finally(() => {
+    void this.#queue.run(async () => {
+      try {
+        await step()
+      } catch {
+        this.stop()
+      } finally {
         this.#steps -= 1
-      })
+      }
+    })
   }
 }

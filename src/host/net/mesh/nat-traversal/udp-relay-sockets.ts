@@ -8,6 +8,7 @@ import { networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import { errorCode } from '../../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
+import { SerialQueue } from '../../../base/serial-queue.ts'
 import { ipOf, isLinkLocal, portOf } from '../../p2p/addresses/addresses.ts'
 import { type Interfaces, isPodInterface } from '../../p2p/addresses/interfaces.ts'
 import { RECEIVED_BYTES } from '../mesh-timing.ts'
@@ -36,7 +37,7 @@ export async function openUdpRelaySockets(
   const { interfaces = networkInterfaces } = options
   const sockets = new Map<string, Socket>()
   let taken: readonly number[] = []
-  let last: Promise<unknown> = Promise.resolve()
+  const renewals = new SerialQueue()
   let isClosed = false
 
   const open = async ({ address, port }: UdpAddress): Promise<Socket> => {
@@ -82,8 +83,7 @@ export async function openUdpRelaySockets(
   await renew()
   return {
     renew: async () => {
-      last = last.then(renew)
-      await last
+      await renewals.run(renew)
       const [first] = sockets.values()
       return first?.address().port ?? null
     },

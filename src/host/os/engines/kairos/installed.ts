@@ -5,6 +5,7 @@
  */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { SerialQueue } from '../../../base/serial-queue.ts'
 import { hasName } from '../../images/debugfs.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readBooted } from './booted-slot.ts'
@@ -62,16 +63,11 @@ type Visit = <T>(act: () => Promise<T>) => Promise<T>
 
 /** Reads are cached until the next write, for frequent status requests. */
 export function mountedOnDemand(disk: SlotDisk, visit: Visit): SlotDisk {
-  let last: Promise<unknown> = Promise.resolve()
+  const visits = new SerialQueue()
   let isWriting = false
   const forget: (() => void)[] = []
   /** Serialised, because the first to finish unmounts the disk for all. */
-  const during: Visit = (act) => {
-    if (isWriting) return act()
-    const next = last.then(() => visit(act))
-    last = next.catch(() => undefined)
-    return next
-  }
+  const during: Visit = (act) => (isWriting ? act() : visits.run(() => visit(act)))
   const remembered = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
     const known = new Map<string, T>()
     forget.push(() => known.clear())
