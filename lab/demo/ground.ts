@@ -77,7 +77,10 @@ export async function namespaces(
     slots,
     patienceMs: nodes * 5_000 + (k3s === null ? 60_000 : k3s.binary === null ? 180_000 : 1_200_000),
     start: (host) => (slots === null ? host.startDaemon() : slots.machines.start(host)),
-    notChecked: k3s === null ? [] : k3sNotChecked(k3s),
+    notChecked: [
+      ...(k3s === null ? [] : k3sNotChecked(k3s)),
+      ...(lab.losesUnsynced ? [] : ['the loss of unsynced writes in a power cut (no loop devices)']),
+    ],
     keys: k3s === null ? keyValue(() => '/run/muster.run/etcd') : configMaps,
     kill: (host) => lab.powerOff(host),
     revive: (host) => lab.powerOn(host),

@@ -58,7 +58,7 @@ export async function settleBootstrap(state: K3sServerState): Promise<void> {
 const noted = (directory: string): string => join(directory, 'db/etcd/double-bootstrap')
 
 export function noteBootstrap({ settings: { directory } }: K3sServerState): void {
-  if (existsSync(join(directory, 'db/etcd'))) writeFileSync(noted(directory), '')
+  if (existsSync(join(directory, 'db/etcd'))) writeFileSync(noted(directory), '', { flush: true })
 }
 
 /** Since v1.35, k3s does not start on data whose first start was cut off too early. */

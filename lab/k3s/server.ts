@@ -5,7 +5,7 @@
  *           → voter → api-ready → node-registered
  */
 import { spawn } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { createServer } from 'node:https'
 import { dirname, join } from 'node:path'
@@ -178,6 +178,12 @@ function savedToken(directory: string): string {
   return existsSync(file) ? readFileSync(file, 'utf8').trim() : ''
 }
 
+/** For what the real program keeps in etcd, where a power cut does not tear it. */
+function remember(file: string, text: string): void {
+  writeFileSync(`${file}.new`, text, { flush: true })
+  renameSync(`${file}.new`, file)
+}
+
 function checkVersion(settings: ServerSettings): void {
   const file = join(settings.directory, 'double-version')
   const last = existsSync(file) ? minorOf(readFileSync(file, 'utf8')) : null
@@ -187,7 +193,7 @@ function checkVersion(settings: ServerSettings): void {
     if (now > last + 1)
       throw new Fatal(`double: ${baked.version} leaves out a minor after what had these data`)
   }
-  writeFileSync(file, baked.version)
+  remember(file, baked.version)
 }
 
 /** After some seconds k3s' controllers find nodes with a pod CIDR outside of the configured one. */
@@ -195,7 +201,7 @@ async function watchRange({ settings, member }: K3sServerState): Promise<void> {
   const file = join(settings.directory, 'double-range')
   const range = settings.critical.ClusterIPRange ?? ''
   const first = existsSync(file) ? readFileSync(file, 'utf8') : range
-  writeFileSync(file, first)
+  remember(file, first)
   if (first === range) return
   await sleep(scaled(10_000))
   log(

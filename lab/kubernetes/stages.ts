@@ -75,7 +75,7 @@ export class StartStages<Stage extends string = string> {
     if (times === null) return true
     const done = existsSync(this.#done) ? readFileSync(this.#done, 'utf8').split('\n') : []
     if (done.filter((line) => line === stage).length >= times) return false
-    writeFileSync(this.#done, [...done, stage].join('\n'))
+    writeFileSync(this.#done, [...done, stage].join('\n'), { flush: true })
     return true
   }
 }

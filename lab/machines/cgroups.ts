@@ -3,7 +3,7 @@
  * machines have none, and no kubelet starts there.
  */
 import { randomUUID } from 'node:crypto'
-import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 interface Hierarchy {
@@ -47,6 +47,8 @@ export interface Groups {
   enter(argv: readonly string[]): [string, ...string[]]
   /** Priority over other machines for CPU time. */
   favour(): void
+  /** On the real host, with those of containers. */
+  processes(): number[]
 }
 
 export function newGroups(): Groups {
@@ -59,11 +61,23 @@ export function newGroups(): Groups {
     mounts: mountsOf(all),
     run: (argv) => ['bash', '-c', IN_NEW_GROUPS, 'lab', ...groups, '--', ...argv],
     enter: (argv) => ['sh', '-c', INTO_GROUPS, 'sh', ...entered, '--', ...argv],
+    processes: () => groups.slice(0, 1).flatMap(processesIn),
     favour: () => {
       for (const group of groups)
         for (const [file, most] of SHARES)
           if (existsSync(join(group, file))) writeFileSync(join(group, file), most)
     },
+  }
+}
+
+function processesIn(group: string): number[] {
+  try {
+    const own = readFileSync(join(group, 'cgroup.procs'), 'utf8').split('\n').filter(Boolean).map(Number)
+    const below = readdirSync(group, { withFileTypes: true }).filter((entry) => entry.isDirectory())
+    return [...own, ...below.flatMap(({ name }) => processesIn(join(group, name)))]
+  } catch {
+    // Its container has just ended.
+    return []
   }
 }
 

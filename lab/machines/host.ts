@@ -24,6 +24,7 @@ export interface HostAccess {
   inside(argv: readonly string[]): readonly [string, ...string[]]
   /** Whether `inside` adds a process between us and the command. */
   readonly wrapped: boolean
+  beforeDaemon?(): Promise<void>
   /** The daemon's API, as seen from here. */
   socket(): string
   /** Translates the host's PIDs into ours. */
@@ -124,6 +125,7 @@ export class LabHost {
 
   /** Returns when the process exists, whether or not it works. */
   async startDaemon(options: StartOptions = {}): Promise<void> {
+    await this.place.beforeDaemon?.()
     if (this.#daemon !== null) throw new Error(`the daemon of ${this.name} runs already`)
     const up = options.upArguments ?? this.place.upArguments
     const [file, ...args] = this.place.inside([...this.#program.argv, 'up', ...up])
@@ -251,6 +253,10 @@ export class LabHost {
     if (this.#daemon === daemon) this.#daemon = null
   }
 }
+
+/** A path of a running machine, as this computer sees it. */
+export const pathOn = (host: LabHost, path: string): string =>
+  host.place.socket().replace('/run/muster.sock', path)
 
 function hasEnded(child: ChildProcess): boolean {
   return child.exitCode !== null || child.signalCode !== null

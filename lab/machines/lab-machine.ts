@@ -42,6 +42,8 @@ export interface LabMachine {
   outside(path: string): string
   /** The machine outlives the lab's process. */
   keep(): void
+  /** Its programs stand still from now on. Unlike in a frozen cgroup, they still end with the lab. */
+  freeze(): void
   kill(): Promise<void>
   /** For exit handlers. */
   killNow(): void
@@ -72,6 +74,8 @@ done
 const firstProcess = ({ mounts }: Groups): string => `
 set -e
 mount --make-rprivate /
+# The disks of other machines came with the mount namespace. One may be gone by now.
+cut -d ' ' -f 2 /proc/mounts | grep '/muster-lab-[^/]*/host-[0-9]*$' | grep -vxF "$2" | xargs -r umount -lc 2> /dev/null || true
 hostname "$1"
 mount -t sysfs sysfs /sys
 ${mounts}
@@ -170,6 +174,12 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
     keep: () => {
       parent.stdin.write('keep\n')
     },
+    freeze: () => {
+      // The groups also hold the processes by which we enter the machine.
+      const depth = numbersOf(process.pid).length
+      for (const each of groups.processes())
+        if (each !== pid && numbersOf(each).length > depth) signal(each, 'SIGSTOP')
+    },
     kill: async () => {
       // Keeps this process alive until the machine is gone.
       if (parent.exitCode === null && parent.signalCode === null) parent.ref()
@@ -217,10 +227,14 @@ export function outerPids(machinePid: number, inside: ReadonlySet<number>): numb
     })
 }
 
-/** In each nested namespace, ours first. */
+/** In each nested namespace, ours first. Empty if the process is gone. */
 function numbersOf(pid: number): number[] {
-  const numbers = /^NSpid:\s+(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]
-  return (numbers ?? '').split(/\s+/).map(Number)
+  try {
+    const numbers = /^NSpid:\s+(.*)$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]
+    return (numbers ?? '').split(/\s+/).map(Number)
+  } catch {
+    return []
+  }
 }
 
 /** Ignores processes that are gone. */

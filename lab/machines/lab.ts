@@ -4,6 +4,7 @@
  */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { Disk } from './disk.ts'
 import { type HostAccess, type InterfaceBytes, LabHost } from './host.ts'
 import { bootMachine, DISK_PATH, ENTERED, type LabMachine, outerPids, SHARED_PATH } from './lab-machine.ts'
 import { createLan, type Wires } from './network.ts'
@@ -41,8 +42,19 @@ export interface Lab {
   heal(): Promise<void>
   /** Priority for CPU time, until it is switched off. */
   favour(host: LabHost): void
-  /** Power cut: memory and /run are gone, the disk stays. */
+  /** False on a computer without loop devices, where a power cut only kills. */
+  readonly losesUnsynced: boolean
+  /** Power cut: memory and /run are gone, and so is all that was not synced to the disk. */
   powerOff(host: LabHost): Promise<void>
+  /** The end of an orderly shutdown or reboot: what still runs is killed, and the disk keeps everything. */
+  halt(host: LabHost): Promise<void>
+  /**
+   * Makes what a test has put on the disk outlast a power cut. The lab does so itself at power-on, and before the
+   * first daemon of each boot.
+   */
+  sync(host: LabHost): Promise<void>
+  /** Every write waits so long. Resolves when the disk writes again. */
+  stallDisk(host: LabHost, seconds: number): Promise<void>
   /** With a new boot ID, without a daemon. */
   powerOn(host: LabHost): Promise<void>
   /** Only while it is off. Keeps the lab's own files. */
@@ -67,6 +79,8 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   const program = installProgram(options.program, shared, SHARED_PATH)
   const hosts: LabHost[] = []
   const machines = new Map<number, LabMachine>()
+  const disks = new Map<number, Disk | null>()
+  const hadDaemon = new WeakSet<LabMachine>()
   let wires: Wires | null = options.wires ?? null
   let over = false
   let added = options.hosts
@@ -114,8 +128,16 @@ export async function createLab(options: LabOptions): Promise<Lab> {
       ownDirectories: options.ownDirectories ?? [],
     })
     machines.set(index, machine)
-    await network().plug(index, machine.pid)
+    await Promise.all([network().plug(index, machine.pid), sync({ index })])
     note(false)
+  }
+  const sync = async ({ index }: Pick<LabHost, 'index'>): Promise<void> => disks.get(index)?.sync()
+  const halt = async (host: LabHost): Promise<void> => {
+    const machine = machineOf(host)
+    await network().unplug(host.index)
+    await machine.kill()
+    machines.delete(host.index)
+    await host.kill9()
   }
   const share = (fileName: string, text: string): string => {
     writeFileSync(join(shared, fileName), text, { mode: 0o600 })
@@ -125,15 +147,20 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     const name = options.hostName?.(index) ?? `node-${index}`
     const home = join(directory, `host-${index}`)
     mkdirSync(home)
+    disks.set(index, await Disk.create(home))
     const place: HostAccess = {
       name,
       index,
       address: () => network().addressOf(index),
-      logFile: join(home, 'daemon.log'),
+      logFile: `${home}.log`,
       stateDirectory: join(home, 'disk/state'),
       upArguments: UP_ARGUMENTS,
       wrapped: true,
       inside: (argv) => machineOf(host).inside(argv),
+      beforeDaemon: async () => {
+        if (!hadDaemon.has(machineOf(host))) await sync(host)
+        hadDaemon.add(machineOf(host))
+      },
       socket: () => machineOf(host).outside('/run/muster.sock'),
       outer: (inside) => outerPids(machineOf(host).pid, inside),
       bytes: () => interfaceBytes(machineOf(host).pid),
@@ -173,12 +200,21 @@ export async function createLab(options: LabOptions): Promise<Lab> {
       for (const host of slowed) await network().slow(host.index, machineOf(host).pid, megabits)
     },
     heal: () => network().heal(),
+    losesUnsynced: ![...disks.values()].includes(null),
     powerOff: async (host) => {
-      const machine = machineOf(host)
-      await network().unplug(host.index)
-      await machine.kill()
-      machines.delete(host.index)
-      await host.kill9()
+      const disk = disks.get(host.index)
+      machineOf(host).freeze()
+      // The disk stops first: a machine's end unmounts its overlays, which would sync it.
+      await disk?.stop()
+      await halt(host)
+      await disk?.recover()
+    },
+    halt,
+    sync,
+    stallDisk: async (host, seconds) => {
+      const disk = disks.get(host.index)
+      if (!disk) throw new Error(`${host.name} has no disk of its own`)
+      await disk.stall(seconds)
     },
     powerOn: (host) => boot(host.index, host.name),
     favour: (host) => machineOf(host).favour(),

@@ -1,4 +1,4 @@
-/** Lets the machines of a lab power themselves off. A double of `poweroff` leaves a file, and the lab cuts the power. */
+/** Lets the machines of a lab power themselves off. A double of `poweroff` leaves a file, and the lab halts the machine. */
 import { chmodSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -31,7 +31,7 @@ export function powerButtons(lab: Lab): PowerButtons {
       const isCommandOver = async () =>
         (await host.exec(['pgrep', '--full', ' shutdow[n] --'])).exitCode !== 0
       await until('the command has ended', isCommandOver, { timeoutMs: STOPPING_MS, everyMs: 500 })
-      await lab.powerOff(host)
+      await lab.halt(host)
       rmSync(order)
       off.push({ host, at })
     }

@@ -2,12 +2,13 @@
  * The directories of labs, each with a note on its owner. A later run finds what a crashed or kept lab left,
  * and cleans up nothing else.
  */
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { unmountDisksIn } from './disk.ts'
 import { signal } from './lab-machine.ts'
 
 /** Always on disk. /tmp may be a tmpfs, where muster refuses its state directory. */
-const PARENT = '/var/tmp'
+const PARENT = realpathSync('/var/tmp')
 const PREFIX = 'muster-lab-'
 
 /** Unique even if the PID is reused. */
@@ -86,6 +87,7 @@ export function cleanStale(name = '', { alsoKept = false } = {}): string[] {
 
 /** A dying process may still be writing. */
 export function removeLabDirectory(directory: string): void {
+  unmountDisksIn(directory)
   rmSync(directory, { recursive: true, force: true, maxRetries: 10, retryDelay: 50 })
 }
 

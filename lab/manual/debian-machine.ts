@@ -170,7 +170,7 @@ export class DebianMachine {
   }
 
   async #powerCycle(): Promise<void> {
-    await this.#lab.powerOff(this.#host)
+    await this.#lab.halt(this.#host)
     await this.#lab.powerOn(this.#host)
     await this.#boot()
   }

@@ -55,6 +55,7 @@ export function slotMachines({ lab, system, bring, onBoot, onReboot }: SlotMachi
 
   const diskOf = (host: LabHost): string => join(lab.directory, `host-${host.index}`, 'disk')
   const boot = async (host: LabHost): Promise<SlotBoot> => {
+    rmSync(join(diskOf(host), 'reboot'), { force: true })
     const boot = bootSlots(join(diskOf(host), 'slots'), host.name)
     running.set(host, boot.version)
     await bring?.(diskOf(host), boot.version)
@@ -75,13 +76,12 @@ export function slotMachines({ lab, system, bring, onBoot, onReboot }: SlotMachi
     const order = join(diskOf(host), 'reboot')
     const { signal } = stopping
     while (!signal.aborted) {
-      const isOrdered = await until('a reboot is ordered', () => existsSync(order), {
+      const isOrdered = await until('a reboot is ordered', () => running.has(host) && existsSync(order), {
         timeoutMs: Number.POSITIVE_INFINITY,
         everyMs: 50,
         signal,
       }).catch(() => false)
       if (!isOrdered || !running.has(host)) continue
-      rmSync(order)
       onReboot?.(host)
       await cutPower(host)
       await restorePower(host)

@@ -1,8 +1,7 @@
 /** No configuration names a role or an address. */
 import { describe, expect, it, type TestContext } from 'vitest'
 import { blankLog } from '../../lab/machines/etcd-log.ts'
-import type { LabHost } from '../../lab/machines/host.ts'
-import { pathOn } from '../../lab/machines/stalling-disk.ts'
+import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { until } from '../../lab/machines/until.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import {
@@ -69,8 +68,10 @@ class Standstills {
     const look = (): { host: LabHost; stage: Stage } | null => {
       for (const host of hosts) {
         const before = this.#seen.get(host) ?? []
-        const stage = stagesIn(this.#logOf(host))[before.length]
-        if (stage === undefined) continue
+        // A power cut takes the end of the log, but the double syncs this count before it logs.
+        const done = machineOf(this.#cluster, host).read('own/_var_lib/upper/rancher/k3s/double.done')
+        const stage = stagesIn(done)[before.length]
+        if (stage === undefined || !this.#logOf(host).includes(`told to hang at ${stage}`)) continue
         this.#seen.set(host, [...before, stage])
         return { host, stage }
       }
@@ -89,10 +90,8 @@ class Standstills {
   }
 }
 
-const stagesIn = (log: string): Stage[] =>
-  [...log.matchAll(/told to hang at ([a-z-]+)/g)].flatMap(
-    ([, name]) => ALL_STAGES.find((stage) => stage === name) ?? [],
-  )
+const stagesIn = (lines: string): Stage[] =>
+  lines.split('\n').flatMap((name) => ALL_STAGES.find((stage) => stage === name) ?? [])
 
 itNeeds(
   ['double'],

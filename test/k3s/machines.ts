@@ -84,12 +84,13 @@ export class K3sMachine {
     const path = join(this.#directory, 'disk/bin/k3s')
     if (testedK3s.binary === null) {
       await installK3s(path, { version: VERSIONS[which] })
-      return
+    } else {
+      const source = which === 'next' ? (testedK3s.next ?? testedK3s.binary) : testedK3s.binary
+      await rm(path, { force: true })
+      await this.host.exec(['mkdir', '-p', `${DISK_PATH}/bin`])
+      await copyFile(source, path)
     }
-    const source = which === 'next' ? (testedK3s.next ?? testedK3s.binary) : testedK3s.binary
-    await rm(path, { force: true })
-    await this.host.exec(['mkdir', '-p', `${DISK_PATH}/bin`])
-    await copyFile(source, path)
+    await this.host.exec(['sync', K3S])
   }
 
   /** Of the program's file. */
@@ -160,7 +161,7 @@ export class K3sMachine {
   /** For the double; see lab/kubernetes/stages.ts. */
   async injectFailures(orders: object): Promise<void> {
     const directory = '/var/lib/rancher/k3s'
-    const script = `mkdir -p ${directory} && rm -f ${directory}/double.done && cat > ${directory}/double.json`
+    const script = `mkdir -p ${directory} && rm -f ${directory}/double.done && cat > ${directory}/double.json && sync ${directory}/double.json`
     await this.host.exec(['sh', '-c', script], { input: JSON.stringify(orders) })
   }
 

@@ -3,10 +3,9 @@ import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { expireAll, expiredBase64 } from '../../lab/kubernetes/expire.ts'
-import type { LabHost } from '../../lab/machines/host.ts'
+import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { signal } from '../../lab/machines/lab-machine.ts'
 import { type PowerButtons, powerButtons } from '../../lab/machines/power-button.ts'
-import { mountStallingDisk, pathOn, stallDisk } from '../../lab/machines/stalling-disk.ts'
 import { HUNG_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
 import { type Cluster, historyOf, logged, statusOf, untilSeen, untilView } from '../lab/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
@@ -34,7 +33,6 @@ beforeAll(async () => {
   cluster = await createK3sCluster({ name: 'k3s-unattended', hosts: count, more: { address: ADDRESS } })
   hosts = cluster.lab.hosts
   buttons = powerButtons(cluster.lab)
-  for (const host of hosts) await mountStallingDisk(host)
   await start()
   servers = (await expectOneCluster(cluster, hosts, 3)).map(({ host }) => host)
   first = servers[0] ?? expect.fail('there are three')
@@ -105,10 +103,7 @@ itNeeds(
     expect(exitCode, stdout).toBe(0)
     console.log(stdout)
     await untilSeen(hosts, 'all are off', () => buttons.off.length === hosts.length)
-    for (const host of hosts) {
-      await cluster.lab.powerOn(host)
-      await mountStallingDisk(host)
-    }
+    for (const host of hosts) await cluster.lab.powerOn(host)
     const paths = await expireOnDisks()
     const since = new Date().toISOString()
     await start()
@@ -133,7 +128,6 @@ itNeeds(
     })
     await cluster.lab.powerOff(first)
     await cluster.lab.powerOn(first)
-    await mountStallingDisk(first)
     await first.startDaemon({ env: buttons.env })
     await expectOneCluster(cluster, hosts, 3)
     expect(endingsSince(since).filter(({ why }) => why === KEEPS_EXPIRED)).toHaveLength(1)
@@ -178,7 +172,7 @@ itNeeds([], 'a leader whose disk stalls is neither restarted, nor given up, nor 
   const since = new Date().toISOString()
   // A change of the plan makes the leader's core wait for its disk, too.
   const [, changed] = await Promise.all([
-    stallDisk(leader, STALL_S),
+    cluster.lab.stallDisk(leader, STALL_S),
     other.muster(['config', 'set', 'failover_after', '7s', '--yes']),
     write('during-a-stall'),
   ])

@@ -1,9 +1,8 @@
 /** No restart mends that. */
 import { afterEach, expect, it } from 'vitest'
 import { spoilLog } from '../../lab/machines/etcd-log.ts'
-import type { LabHost } from '../../lab/machines/host.ts'
+import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
-import { pathOn } from '../../lab/machines/stalling-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import {

@@ -52,7 +52,7 @@ describe('a command under an act on three servers', () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
     const ran = await act(a, ['/bin/true'], '--reboots')
     expect(ran.exitCode, ran.stderr).toBe(0)
-    await cluster.lab.powerOff(a)
+    await cluster.lab.halt(a)
     const held = await untilView([b], 'the others see who holds it', (view) =>
       [...view.values()].every(({ act }) => act?.node === a.name),
     )
@@ -69,7 +69,7 @@ describe('a command under an act on three servers', () => {
 
   it('is what a reboot without one is told from', { timeout: 3 * PATIENCE_MS }, async () => {
     const [a, b] = [cluster.host(1), cluster.host(2)]
-    await cluster.lab.powerOff(b)
+    await cluster.lab.halt(b)
     await cluster.lab.powerOn(b)
     await b.startDaemon()
     await untilView(hosts, 'all are ready', (view) =>
@@ -103,7 +103,7 @@ describe('a command under an act on three servers', () => {
       const host = hosts.find((one) => ran(one) > 0 && !done.includes(one))
       if (host === undefined) throw new Error('the same one again')
       done.push(host)
-      await cluster.lab.powerOff(host)
+      await cluster.lab.halt(host)
       const others = hosts.filter((one) => one !== host)
       const view = await untilView(others, 'the others follow a leader', (seen) =>
         [...seen.values()].every(

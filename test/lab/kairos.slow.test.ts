@@ -85,7 +85,7 @@ it(
   async () => {
     const first = await bootAll()
     for (let boot = 2; boot <= 3; boot++) {
-      for (const host of lab.hosts) await lab.powerOff(host)
+      for (const host of lab.hosts) await lab.halt(host)
       for (const host of lab.hosts) await lab.powerOn(host)
       expect(await bootAll()).toEqual(first)
     }

@@ -143,7 +143,7 @@ describe('a lab', () => {
       )
     await text(two, 'sh', '-c', `echo kept > ${DISK_PATH}/file; touch /run/gone`)
     const [machineId, bootId] = await facts()
-    await lab.powerOff(two)
+    await lab.halt(two)
     expect(await reaches(one, two)).toBe(false)
     await lab.powerOn(two)
     const after = await facts()

@@ -1,0 +1,120 @@
+/**
+ * A machine's own file system: ext4 on a loop device. Killing processes is no power cut, because this computer's
+ * cache keeps all that they wrote. A file system of its own can be stopped without a flush, and then lacks what
+ * was not synced. It stays mounted while the machine is off, so that tests can read and change it.
+ */
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import {
+  closeSync,
+  fstatSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  realpathSync,
+  rmdirSync,
+  statSync,
+} from 'node:fs'
+import { execa } from 'execa'
+import { errorText } from '../../src/core/base/error-text.ts'
+import { until } from './until.ts'
+
+/** The image is sparse: a new one takes about a megabyte. */
+const SIZE = '32G'
+const FORMAT = [
+  ...['-q', '-m', '0', '-i', '65536', '-J', 'size=64', '-O', 'sparse_super2,^resize_inode'],
+  ...['-E', 'lazy_itable_init,lazy_journal_init,nodiscard,num_backup_sb=0'],
+]
+/** This computer keeps its power, so a write that has reached the image needs no barrier. */
+const MOUNT_OPTIONS = 'loop,noinit_itable,nobarrier'
+/** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH. Node has no ioctl, and every Debian has Perl. */
+const STOP = `perl -e 'my $flags = pack("L", 2); ioctl(STDIN, 0x8004587d, $flags) or die "$!\\n"'`
+
+export class Disk {
+  readonly #directory: string
+  readonly #image: string
+
+  constructor(directory: string) {
+    this.#directory = realpathSync(directory)
+    this.#image = `${this.#directory}.img`
+  }
+
+  /** Mounts a new one at an empty directory. Returns null, with a warning, where there are no loop devices. */
+  static async create(directory: string): Promise<Disk | null> {
+    const disk = new Disk(directory)
+    try {
+      await execa('mkfs.ext4', [...FORMAT, disk.#image, SIZE])
+      await disk.#mount()
+      return disk
+    } catch (error) {
+      process.emitWarning(`a power cut will lose nothing in ${directory}: ${errorText(error)}`)
+      return null
+    }
+  }
+
+  async sync(): Promise<void> {
+    await execa('sync', ['--file-system', this.#directory])
+  }
+
+  /** Nothing more is written from now on, and every access fails until {@link recover}. */
+  stop(): Promise<void> {
+    return this.#runOnOwn(STOP)
+  }
+
+  /** Mounts it anew, which replays its journal. The machine must be gone. */
+  async recover(): Promise<void> {
+    const { dev } = statSync(this.#directory)
+    await execa('umount', ['--lazy', this.#directory])
+    // Each mount namespace made since has a copy of the mount. Removing the mount point detaches them all.
+    rmdirSync(this.#directory)
+    await until(`nothing uses ${this.#image}`, () => imageOf(dev) !== this.#image, { everyMs: 10 })
+    mkdirSync(this.#directory)
+    await this.#mount()
+  }
+
+  /** Every write waits, as on a busy SD card. Resolves when the disk writes again. */
+  stall(seconds: number): Promise<void> {
+    // The shell thaws the disk even if the lab is killed: nothing could end a process that waits for it.
+    return this.#runOnOwn(`fsfreeze --freeze /dev/stdin && sleep ${seconds}; fsfreeze --unfreeze /dev/stdin`)
+  }
+
+  async #mount(): Promise<void> {
+    await execa('mount', ['-t', 'ext4', '-o', MOUNT_OPTIONS, this.#image, this.#directory])
+  }
+
+  /**
+   * If the disk were not mounted, the script would stop this computer's own file system. So it gets no path, but as
+   * its standard input the very descriptor that was checked.
+   */
+  async #runOnOwn(script: string): Promise<void> {
+    const root = openSync(this.#directory, 'r')
+    try {
+      if (imageOf(fstatSync(root).dev) !== this.#image)
+        throw new Error(`${this.#directory} is not on the loop device of ${this.#image}`)
+      const shell = spawn('sh', ['-c', script], { stdio: [root, 'ignore', 'inherit'], detached: true })
+      const [code] = await once(shell, 'exit')
+      if (code !== 0) throw new Error(`${script} failed on ${this.#directory}`)
+    } finally {
+      closeSync(root)
+    }
+  }
+}
+
+/** The file behind a loop device; null for any other device. */
+function imageOf(device: number): string | null {
+  const [major, minor] = [(device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00)]
+  try {
+    return readFileSync(`/sys/dev/block/${major}:${minor}/loop/backing_file`, 'utf8').trimEnd()
+  } catch {
+    return null
+  }
+}
+
+/** The kernel frees each loop device when its last user is gone. */
+export function unmountDisksIn(directory: string): void {
+  const mountPoints = readFileSync('/proc/self/mounts', 'utf8')
+    .split('\n')
+    .flatMap((line) => line.split(' ')[1] ?? [])
+    .filter((path) => path.startsWith(`${directory}/`))
+  if (mountPoints.length > 0) spawnSync('umount', ['--lazy', ...mountPoints])
+}
