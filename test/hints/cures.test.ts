@@ -91,6 +91,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'config.differs',
     'config.network-name',
     'datastore.change-refused',
+    'datastore.cluster-id-kept',
     'datastore.etcd-slow',
     'datastore.moved-aside',
     'datastore.no-member-reachable',

@@ -115,6 +115,8 @@ export const PROBLEMS = {
   'datastore.address-missing': 'This machine lacks the address on which its etcd must listen.',
   'datastore.backup-missing': 'The backup from which the datastore must be restored is not on this machine.',
   'datastore.change-refused': 'The datastore refuses to change its members for now.',
+  'datastore.cluster-id-kept':
+    'A restored datastore has kept its cluster ID, so its former members could overwrite it.',
   'datastore.damaged': 'The datastore’s data on this machine is damaged, and a restart does not repair it.',
   'datastore.directory-unusable': 'The datastore’s directory or disk cannot be written.',
   'datastore.etcd-slow': 'The etcd program does not report its version in time.',

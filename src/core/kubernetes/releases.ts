@@ -22,6 +22,8 @@ const SINCE = {
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
   /** Traefik as the workers' load balancer. The other one has no build for ARMv7. */
   'balancer-on-arm': { kind: 'k0s', minors: { 36: 1 } },
+  /** containerd 2, whose drop-ins have format 3. Its predecessor would not start with one. */
+  'containerd-2': { kind: 'k0s', minors: { 36: 0 } },
 } as const satisfies Readonly<Record<string, Since>>
 export type Feature = keyof typeof SINCE
 

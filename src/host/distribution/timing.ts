@@ -19,6 +19,11 @@ export const RESTART_MIN_MS = 1_000
 export const RESTART_MAX_MS = 30_000
 /** A run this long resets the back-off. */
 export const STABLE_MS = 60_000
+/**
+ * Between new beginnings of a founding. Each leaves up to 128 MiB of etcd's log aside, which muster never deletes.
+ * With these pauses, a program that always fails makes eight on its first day, and ten in a month.
+ */
+export const anewAfterMs = (times: number): number => 10_000 * 4 ** times
 /** Exits in a row. One is normal: a joiner may lose a race with a membership change. */
 export const FAILURES_SHOWN = 2
 

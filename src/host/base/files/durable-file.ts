@@ -65,6 +65,11 @@ export async function syncDirectory(path: string): Promise<void> {
   }
 }
 
+/** Makes files that another program wrote durable, with their names. */
+export async function syncFiles(paths: readonly string[]): Promise<void> {
+  for (const path of new Set([...paths, ...paths.map(dirname)])) await syncDirectory(path)
+}
+
 export async function syncTree(path: string): Promise<void> {
   for (const entry of await readdir(path, { withFileTypes: true })) {
     const inside = join(path, entry.name)

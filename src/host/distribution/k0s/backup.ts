@@ -3,11 +3,12 @@ import { mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Digest } from '../../../core/base/ids.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
-import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { makeDirectoryDurably, syncTree, writeDurably } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { namesIn } from '../data-directory.ts'
 import { foreignData, restoreFailed } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
+import { noteKeptClusterId } from '../etcd/kept-cluster-id.ts'
 import type { ResetContext } from '../kubernetes/distro.ts'
 import { snapshotFailed } from '../kubernetes/problems/restore-problems.ts'
 import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
@@ -117,7 +118,9 @@ export async function restoreBackup(
     throw restoreFailed(result.why || result.stderr || result.stdout)
   }
   const why = await renewClusterId(paths.etcd, order)
-  if (why !== null) note('datastore.cluster-id-kept', { why })
+  if (why !== null) await noteKeptClusterId(paths.state, order, why)
+  // The marker says that the restore is complete, so all else must be on the disk before it.
+  for (const restored of [paths.etcd, paths.pki]) await syncTree(restored)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
   await rm(cutOff, { force: true })

@@ -4,9 +4,11 @@
  * the first its quorum.
  */
 import { existsSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
+import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { urlOf } from '../etcd/arguments.ts'
 import { hostOf } from '../etcd/observe.ts'
@@ -17,6 +19,7 @@ import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts
 import { DepartedNodes } from '../kubernetes/nodes/departed-nodes.ts'
 import { syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
+import { syncDropIn, writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
 import type { ArtefactStore } from '../kubernetes/program/fetch.ts'
 import { promoteLearner } from '../kubernetes/promote-learner.ts'
@@ -87,6 +90,14 @@ export function k0sDistro(options: K0sOptions): Distro {
     setAside: (epoch) => setAside(paths, epoch),
     undoRestore: (order) => undoRestore(paths, order),
     aside: () => asideIn(paths),
+    // k0s syncs its programs, keys and certificates itself. Its containerd is like k3s'.
+    async repair(version) {
+      const dropIns = join(dirname(paths.config), 'containerd.d')
+      if (releasesWith('containerd-2', version) === null) await writeSyncDropIn(paths.program, dropIns, 3)
+      else await rm(syncDropIn(dropIns), { force: true })
+      return []
+    },
+    sync: async () => undefined,
     check: async (order, machine) => checkOrder(order, machine),
     checkPorts: (order) => checkPorts(order),
     async writeFiles(order, { machine, target, version }) {

@@ -8,10 +8,12 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { syncTree } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { copyAside, copyNameBeforeRestore, restoreCopy, undoRestore } from '../data-directory.ts'
 import { foreignData, noData } from '../datastore-problems.ts'
 import { renewClusterId } from '../etcd/cluster-id.ts'
+import { noteKeptClusterId } from '../etcd/kept-cluster-id.ts'
 import type { ResetContext, StartContext } from '../kubernetes/distro.ts'
 import { PATH } from '../kubernetes/paths.ts'
 import { addressMissing } from '../kubernetes/problems/kubernetes-problems.ts'
@@ -61,7 +63,7 @@ export async function resetDatastore(
   const flags = ['--cluster-reset', '--alsologtostderr', ...how]
   const result = await runProgram(binary, k3sArguments(order, paths, flags), {
     timeoutMs: RESET_MS,
-    env: k3sEnvironment(order, PATH),
+    env: { ...k3sEnvironment(order, PATH), ...paths.program.environment(paths) },
     isEnvWhole: true,
     signal: loop.stopped,
   })
@@ -72,7 +74,9 @@ export async function resetDatastore(
   }
   // Without a snapshot etcd keeps its log, and there marks the former members as removed.
   const why = snapshot === null ? null : await renewClusterId(paths.etcd, order)
-  if (why !== null) note('datastore.cluster-id-kept', { why })
+  if (why !== null) await noteKeptClusterId(paths.state, order, why)
+  // The marker says that the restore is complete, so all else must be on the disk before it.
+  await syncTree(server)
   loop.throwIfSuperseded(order)
   await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
   note('datastore.reset', { epoch: order.epoch, ...(snapshot !== null && { snapshot }) })

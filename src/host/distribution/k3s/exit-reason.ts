@@ -44,7 +44,12 @@ const CAUSES: CausePatterns = [
 ]
 
 /** Only the last start counts: the data may have been moved aside since. */
-const NEVER_BEGAN: CausePatterns = [[/no bootstrap data found in datastore/, 'never-began']]
+const NEVER_BEGAN: CausePatterns = [
+  [
+    /no bootstrap data found in datastore|failed to read consistent index|failed to stat MVCC KV store/,
+    'never-began',
+  ],
+]
 
 export function k3sExitReason(output: string): ExitReason {
   const last = output.slice(Math.max(0, output.lastIndexOf('Starting k3s')))

@@ -29,12 +29,14 @@ import {
 import { K3sClients, kubeletApi } from './clients.ts'
 import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { writeFiles } from './config-files.ts'
+import { syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
 import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
 import { k3sPaths } from './paths.ts'
 import { PodNetwork, readFlannelBackend } from './pod-network.ts'
 import { K3S } from './program.ts'
+import { repair } from './repair.ts'
 import {
   checkTokenCanChange,
   finishRestore,
@@ -92,6 +94,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     // A half-restored backup still has the old marker, and is moved aside like old data.
     undoRestore: async () => false,
     aside: () => asideOf(paths.server),
+    repair: () => repair(paths),
+    sync: () => syncCredentials(paths),
     check: (order, machine) => checkOrder(order, machine, paths, endpoint),
     checkPorts,
     writeFiles: (order, context) => {
@@ -104,7 +108,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       role: order.role,
       args: k3sArguments(order, paths, []),
       extra: isNew ? ['--cluster-init'] : [],
-      environment: withNoProxy(k3sEnvironment(order, PATH), order, machine),
+      environment: { ...withNoProxy(k3sEnvironment(order, PATH), order, machine), ...K3S.environment(paths) },
     }),
     reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
     async warnings(order, { version, machine }) {

@@ -8,6 +8,7 @@ export interface K3sPaths extends KubernetesPaths {
   readonly registries: string
   readonly serverToken: string
   readonly agentToken: string
+  readonly nodePassword: string
 }
 
 export type ServerPaths = Pick<KubernetesPaths, 'server' | 'etcd' | 'marker'>
@@ -42,6 +43,7 @@ export function k3sPaths({
     registries: join(root, 'etc/rancher/k3s/registries.yaml'),
     serverToken: join(directory, 'server-token'),
     agentToken: join(directory, 'agent-token'),
+    nodePassword: join(root, 'etc/rancher/node/password'),
     binary: join(binDirectory ?? join(directory, 'bin'), 'k3s'),
     log: join(directory, 'k3s.log'),
   }

@@ -11,7 +11,7 @@ export const K3S: ProgramInfo = {
   // k3s calls itself like its file, such as `k3s-v1.33`. `+k3s` tells it from other programs.
   versionPattern:
     /^(?:k3s|\S{1,255}(?= version v[^\s+]{1,64}\+k3s)) version (v\d{1,4}\.\d{1,4}\.\d{1,4}[A-Za-z0-9.+-]{0,64})(?:\s|$)/m,
-  // Almost any command makes k3s unpack itself, so it must know the directory first.
+  // Almost any command makes k3s unpack itself, so it must know the directory first. For that it ignores --config.
   environment: ({ data }) => ({ K3S_DATA_DIR: data }),
   releaseName: (architecture) =>
     architecture === 'amd64' ? 'k3s' : `k3s-${architecture === 'arm' ? 'armhf' : architecture}`,

@@ -32,7 +32,7 @@ export interface LaunchContext extends StartContext {
 }
 
 export interface ResetContext extends Pick<ReconcilerHandle, 'loop' | 'note' | 'end'> {
-  /** @returns its path */
+  /** Also repairs what is on the disk by then. @returns the program's path */
   install(): Promise<string>
 }
 
@@ -45,6 +45,13 @@ export interface Distro {
   setAside(epoch: number): Promise<string>
   undoRestore(order: KubernetesOrder): Promise<boolean>
   aside(): string[]
+  /**
+   * Before each start, takes away the files that a power cut has torn, and prepares for the next cut.
+   * @returns what the program will make again
+   */
+  repair(version: string): Promise<string[]>
+  /** Syncs what the program has written beside etcd, before anybody relies on a new member. */
+  sync(): Promise<void>
 
   // --- a start ---
   /** Before a start, or before the program ends for a restart. */

@@ -1,11 +1,14 @@
 /** The backend for k3s and k0s, which differ in their Distro. */
 
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { DistributionFacts, KubernetesOrder } from '../../../core/plan/orders.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type DatastoreError, nothingToSave } from '../datastore-problems.ts'
+import { keptClusterIdWarning } from '../etcd/kept-cluster-id.ts'
 import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
@@ -26,6 +29,8 @@ import { findExistingCluster } from './machine/existing-cluster.ts'
 import { readMachineNetwork } from './machine/machine-network.ts'
 import { localDrainer } from './nodes/drain.ts'
 import { type KubernetesPaths, PATH } from './paths.ts'
+import { removeBlankCniState } from './power-cut/torn-files.ts'
+import { beginFounding, finishFounding, isFoundingUnfinished } from './power-cut/unfinished-founding.ts'
 import { addressMissing, isHalfFounded, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
 import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
@@ -105,6 +110,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #isEnabled = false
   /** The token was checked since the last start. */
   #isRenewed = false
+  /** What the last start wrote is on the disk. */
+  #isSynced = false
   #isRemoved = false
   /** Since its last start. A program that this daemon adopted may have been ready until now. */
   #readyAt = performance.now()
@@ -171,6 +178,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return isHalfFounded(order, this.service.failure)
   }
 
+  isUnfinished({ action }: KubernetesOrder): boolean {
+    if (action === 'initialise') return isFoundingUnfinished(this.#paths)
+    // etcd makes its database before its log. k0s takes the database for proof that it has joined, and its etcd
+    // would then found a cluster of its own. Without a log, a member has never voted.
+    return action === 'join' && this.readData().hasLog && !existsSync(join(this.#paths.etcd, 'member/wal'))
+  }
+
   wasRemoved(): boolean {
     const { isPresent, isTombstone } = this.#distro.readData()
     return this.#isRemoved || (isPresent && isTombstone)
@@ -199,7 +213,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (program === null) return
     await this.#reconciler.end('the datastore is reset to this one member')
     await this.#clearManifests()
-    const by = { ...this.#reconciler, install: () => this.#install(order, program) }
+    const by = { ...this.#reconciler, install: () => this.#repairAndInstall(order, program) }
     const machine = readMachineNetwork(order.self.address)
     await this.#distro.reset(order, { machine, target: null, version: program.version }, by)
   }
@@ -224,6 +238,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const context: StartContext = { machine, target, version: program?.version ?? last?.k3s ?? null }
     for (const warning of await this.#distro.warnings(order, context))
       this.#reconciler.loop.addProblem(warning)
+    this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, order))
     const digestWith = (version: string | null): string =>
       digestOf(this.#distro.restartFingerprint({ ...order, version }, context))
     const started = { role, name: self.name, revision, digest: digestWith(order.version), target }
@@ -268,16 +283,18 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     loop.throwIfSuperseded(order)
     await this.#clearManifests()
     await this.#writeFiles(order, wanted)
-    const binary = await this.#install(order, program)
+    const binary = await this.#repairAndInstall(order, program)
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
+    if (isNew) await beginFounding(this.#paths)
     await makeDirectoryDurably(state)
     await noteStart(state, order, { ...started, ...ran, k3s: program.version })
     await this.#certificates.noteStart(order)
     this.#readyAt = Number.NEGATIVE_INFINITY
     this.#isEnabled = false
     this.#isRenewed = false
+    this.#isSynced = false
     this.#outputErrors.forget()
     this.close()
     return { ...this.#distro.launch(order, { machine, target, version, isNew }), binary }
@@ -285,8 +302,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   // --- what runs ---
 
-  observe(order: KubernetesOrder): Promise<ClusterObservation> {
-    return this.#distro.observe(order)
+  async observe(order: KubernetesOrder): Promise<ClusterObservation> {
+    const observed = await this.#distro.observe(order)
+    // Once this machine reports a healthy member, the plan records it.
+    if (!this.#isSynced && isHealthy(order, observed)) {
+      if (order.action !== 'run') await this.#distro.sync()
+      await finishFounding(this.#paths)
+      this.#isSynced = true
+    }
+    return observed
   }
 
   wrongCluster(order: KubernetesOrder, found: string, recorded: string): DatastoreError {
@@ -488,6 +512,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const given = this.#given === null ? [] : [this.#given]
     const named = keptArtefacts([order.settings, order.prepare.settings], readStarted(this.#paths.state))
     return [...named, ...shared, ...given, ...(this.#supply?.kept(order) ?? [])]
+  }
+
+  async #repairAndInstall(order: KubernetesOrder, program: InstalledProgram): Promise<string> {
+    const own = await this.#distro.repair(program.version)
+    const torn = [...own, ...(await removeBlankCniState(this.#options.root))]
+    if (torn.length > 0) this.#reconciler.note('datastore.repaired', { torn: torn.join(' ') })
+    return this.#install(order, program)
   }
 
   #install(order: KubernetesOrder, program: InstalledProgram): Promise<string> {

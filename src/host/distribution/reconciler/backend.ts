@@ -39,6 +39,8 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
   isExternal?(order: Order): boolean
   /** An interrupted founding left data that the program cannot start from. */
   isHalfFounded?(order: Order): boolean
+  /** The data is of a first start that got nowhere yet: nobody relies on it. */
+  isUnfinished?(order: Order): boolean
   /** The datastore has removed this member, which the program's exit did not tell. */
   wasRemoved?(): boolean
   /** Why data has no marker, where that is known. */

@@ -23,7 +23,7 @@ import { type Holding, type HoldingRequest, NO_HOLDING } from '../kubernetes/pro
 import { sameDatastore } from '../marker.ts'
 import type { NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
-import { POLL_BLOCKED_MS, POLL_EVICT_MS, POLL_HEALTHY_MS, POLL_IDLE_MS } from '../timing.ts'
+import { anewAfterMs, POLL_BLOCKED_MS, POLL_EVICT_MS, POLL_HEALTHY_MS, POLL_IDLE_MS } from '../timing.ts'
 import type { DatastoreBackend, MemberOrder, ReconcilerHandle } from './backend.ts'
 import { ensureOwnData } from './data-ownership.ts'
 import { type ClusterObservation, NOTHING_OBSERVED } from './observation.ts'
@@ -47,6 +47,8 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   readonly #loop: ReconcileLoop
   #observed: ClusterObservation = NOTHING_OBSERVED
   #hasStarted = false
+  /** How often this daemon has begun a founding anew, and when it may again. */
+  #anew = { times: 0, notBefore: 0 }
 
   constructor(
     options: ReconcilerOptions,
@@ -164,6 +166,7 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   #settleData(order: Order): Promise<void> {
     const backend = this.#backend
     const { service } = backend
+    const isHalfFounded = this.#isHalfFounded(order)
     const data = {
       ...backend.data,
       read: () => {
@@ -182,20 +185,25 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
         this.#loop.throwIfSuperseded(order)
         const path = await backend.setAside(epoch)
         service.forgetFailures()
+        if (isHalfFounded) {
+          const { times } = this.#anew
+          this.#anew = { times: times + 1, notBefore: performance.now() + anewAfterMs(times) }
+        }
         this.#note('datastore.moved-aside', { path })
       },
       explainForeign: () => backend.explainForeign?.() ?? null,
       throwIfSuperseded: () => this.#loop.throwIfSuperseded(order),
     }
-    return ensureOwnData(data, order, isMember(order), this.#isHalfFounded(order))
+    return ensureOwnData(data, order, isMember(order), isHalfFounded)
   }
 
   #isHalfFounded(order: Order): boolean {
     const backend = this.#backend
-    if (backend.isHalfFounded?.(order) === true) return true
+    if (backend.isHalfFounded?.(order) === true) return performance.now() >= this.#anew.notBefore
     // Only what an earlier daemon left: a program that dies there at each start would fill the disk.
-    const isLeftOver = order.action === 'initialise' && !this.#hasStarted && !backend.service.isRunning
-    return isLeftOver && isLogBlank(backend.data.etcd)
+    if (this.#hasStarted || backend.service.isRunning) return false
+    if (backend.isUnfinished?.(order) === true) return true
+    return order.action === 'initialise' && isLogBlank(backend.data.etcd)
   }
 
   async #observe(order: Order, desired: Desired): Promise<number> {

@@ -9,6 +9,7 @@ import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import type { Distribution } from '../../../../src/host/distribution/distribution.ts'
 import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
+import type { Distro } from '../../../../src/host/distribution/kubernetes/distro.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
 import { writeStarted } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
@@ -38,6 +39,7 @@ afterAll(() => rm(root, { recursive: true, force: true }))
 function cutOff(
   name: string,
   isStandIn = false,
+  more: Partial<Distro> = {},
 ): { distribution: Distribution; starts: () => string[]; data: string } {
   const directory = join(root, name)
   const data = join(directory, 'data')
@@ -70,7 +72,13 @@ function cutOff(
   }
   const nothing = async (): Promise<void> => undefined
   // Without port checks: this machine may run other programs.
-  const silent = { ...distro, check: nothing, checkPorts: nothing, look: async () => NOTHING_OBSERVED }
+  const silent = {
+    ...distro,
+    check: nothing,
+    checkPorts: nothing,
+    observe: async () => NOTHING_OBSERVED,
+    ...more,
+  }
   return {
     distribution: new DatastoreReconciler(
       { ...options, directory: distro.paths.state, pollFastMs: 500 },
@@ -93,6 +101,40 @@ it('a founding that was cut off begins anew, and what there was of it is kept', 
   expect(starts()[0]).not.toContain('--cluster-init')
   expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
   await distribution.stop()
+})
+
+it('a founding that never became healthy begins anew after a boot, whatever k3s would say of it', async () => {
+  const first = cutOff('unfinished')
+  rmSync(first.data, { recursive: true })
+  first.distribution.apply(order({ action: 'initialise' }))
+  await until('it has a log', () => first.distribution.facts().dataBegun)
+  await first.distribution.stop()
+  const { distribution, starts, data } = cutOff('unfinished')
+  distribution.apply(order({ action: 'initialise' }))
+  await until('it is started again', () => starts().length > 1)
+  await distribution.stop()
+  expect(starts()[1]).toContain('--cluster-init')
+  expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
+})
+
+it('a founder that was healthy once goes on with its data: the others may have recorded that', async () => {
+  const seen = { memberState: 'voter', hasQuorum: true, apiReady: true, clusterId: 'c4' } as const
+  const first = cutOff('finished', false, {
+    observe: async () => ({ ...NOTHING_OBSERVED, ...seen }),
+    renewToken: async () => true,
+  })
+  rmSync(first.data, { recursive: true })
+  first.distribution.apply(order({ action: 'initialise' }))
+  await until(
+    'it is healthy',
+    () => first.distribution.facts().healthy && first.distribution.facts().dataBegun,
+  )
+  await first.distribution.stop()
+  const { distribution, starts } = cutOff('finished')
+  distribution.apply(order({ action: 'initialise' }))
+  await until('it is started again', () => starts().length > 1)
+  await distribution.stop()
+  expect(starts()[1]).not.toContain('--cluster-init')
 })
 
 it('waits for the time where the clock is in 2000: its authorities would be over once it is set', async () => {

@@ -22,7 +22,7 @@ import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
-import { syncDirectory } from '../../../base/files/durable-file.ts'
+import { moveDurably, syncDirectory } from '../../../base/files/durable-file.ts'
 import type { Progress } from '../../../downloads/content.ts'
 import type { DatastoreError } from '../../datastore-problems.ts'
 import type { KubernetesPaths } from '../paths.ts'
@@ -260,12 +260,11 @@ export async function replaceFile(source: string, path: string, mode: number): P
   try {
     await copyFile(source, beside, constants.COPYFILE_FICLONE)
     await chmod(beside, mode)
-    await rename(beside, path)
+    await moveDurably(beside, path)
   } catch (error) {
     await rm(beside, { force: true })
     throw error
   }
-  await syncDirectory(dirname(path))
 }
 
 /**

@@ -8,7 +8,7 @@ import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
-import { writeDurably } from '../../../base/files/durable-file.ts'
+import { syncFiles, writeDurably } from '../../../base/files/durable-file.ts'
 
 const startedSchema = z.object({
   version: z.literal(1),
@@ -85,6 +85,7 @@ export function readSnapshot(state: string): string | null {
 }
 
 export async function writeSnapshot(state: string, name: string, file: string): Promise<void> {
+  await syncFiles([file])
   await writeDurably(join(state, 'snapshot.json'), `${JSON.stringify({ version: 1, name, file })}\n`)
   await dropOldSnapshots(dirname(file))
 }

@@ -1,0 +1,29 @@
+/** Remembers that a restore could not change etcd's cluster ID (cluster-id.ts), and warns while that matters. */
+import { join } from 'node:path'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
+import { readIfExists } from '../kubernetes/managed-files.ts'
+import type { Marker } from '../marker.ts'
+
+const noteOf = (state: string, { epoch }: Marker): string => join(state, `cluster-id-kept-${epoch}`)
+
+export const noteKeptClusterId = (state: string, restored: Marker, why: string): Promise<void> =>
+  writeDurably(noteOf(state, restored), why)
+
+/** A server that has joined again has moved its former data aside, and is no danger any more. */
+export async function keptClusterIdWarning(
+  state: string,
+  order: KubernetesOrder,
+): Promise<HostProblem | null> {
+  const joined = new Set([order.self, ...order.members].map(({ id }) => id))
+  const missing = order.servers.filter(({ id }) => !joined.has(id)).map(({ name }) => name)
+  const why = missing.length === 0 ? null : await readIfExists(noteOf(state, order))
+  if (why === null) return null
+  return {
+    code: 'datastore.cluster-id-kept',
+    severity: 'warning',
+    message: `muster could not give the restored datastore a new cluster ID (${why}), so the former data of ${missing.join(', ')} could overwrite it`,
+    hint: 'this ends when all servers have joined again; then check that the cluster has the backup’s data, and if not, restore once more',
+  }
+}

@@ -1,0 +1,71 @@
+/**
+ * The format of etcd's write-ahead log, the same from etcd 3.0 to 3.6 (wal/encoder.go, walpb/record.proto): records,
+ * each with its length, padded to 8 bytes, and with a CRC-32C of all data up to it.
+ */
+import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
+
+export interface WalRecord {
+  readonly type: number
+  readonly crc: number
+  readonly data: Uint8Array
+}
+
+/** The type of the record with the IDs of cluster and member. */
+export const METADATA = 1
+/** The type of the records with raft's term and commit index. */
+export const HARD_STATE = 3
+
+/**
+ * @returns `rest` follows the last record. It is zeros in a sound file, which etcd allocates in advance.
+ * @throws if a record is cut short, or of an unknown format
+ */
+export function parseSegment(file: Buffer): { records: WalRecord[]; rest: Buffer } {
+  const records: WalRecord[] = []
+  let at = 0
+  while (at + 8 <= file.length) {
+    const length = file.readUIntLE(at, 6)
+    if (length === 0) break
+    if (at + 8 + length > file.length) throw new Error('a record in etcd’s log is cut short')
+    records.push(recordOf(file.subarray(at + 8, at + 8 + length)))
+    at += 8 + length + (file.readUInt8(at + 7) & 7)
+  }
+  return { records, rest: file.subarray(at) }
+}
+
+function recordOf(bytes: Uint8Array): WalRecord {
+  const reader = new BinaryReader(bytes)
+  let record: WalRecord = { type: 0, crc: 0, data: new Uint8Array() }
+  while (reader.pos < reader.len) {
+    const [field] = reader.tag()
+    if (field === 1) record = { ...record, type: reader.uint32() }
+    else if (field === 2) record = { ...record, crc: reader.uint32() }
+    else if (field === 3) record = { ...record, data: reader.bytes() }
+    else throw new Error(`a record in etcd’s log has the unknown field ${field}`)
+  }
+  return record
+}
+
+export function frameOf({ type, crc, data }: WalRecord): Buffer {
+  const writer = new BinaryWriter().tag(1, WireType.Varint).uint32(type).tag(2, WireType.Varint).uint32(crc)
+  if (data.length > 0) writer.tag(3, WireType.LengthDelimited).bytes(data)
+  const record = writer.finish()
+  const padding = (8 - (record.length % 8)) % 8
+  const frame = Buffer.alloc(8 + record.length + padding)
+  frame.writeUIntLE(record.length, 0, 6)
+  if (padding > 0) frame.writeUInt8(0x80 | padding, 7)
+  frame.set(record, 8)
+  return frame
+}
+
+/** Castagnoli's polynomial, reflected. Node's `crc32` has another. */
+const CRC_TABLE = Uint32Array.from({ length: 256 }, (_, byte) => {
+  let crc = byte
+  for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1
+  return crc
+})
+
+export function crc32c(before: number, data: Uint8Array): number {
+  let crc = ~before
+  for (const byte of data) crc = (CRC_TABLE[(crc ^ byte) & 0xff] ?? 0) ^ (crc >>> 8)
+  return ~crc >>> 0
+}

@@ -1,0 +1,21 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import {
+  keptClusterIdWarning,
+  noteKeptClusterId,
+} from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
+import { k3sOrder, member } from '../k3s/fixtures.ts'
+
+it('a kept cluster ID is a warning until the other servers have joined that restore', async () => {
+  const state = mkdtempSync(join(tmpdir(), 'muster-kept-id-'))
+  onTestFinished(() => rmSync(state, { recursive: true }))
+  const bob = member('bob', '10.86.0.2')
+  const order = k3sOrder({ epoch: 2, servers: [k3sOrder().self, bob] })
+  expect(await keptClusterIdWarning(state, order)).toBeNull()
+  await noteKeptClusterId(state, order, 'unknown field')
+  expect((await keptClusterIdWarning(state, order))?.message).toMatch(/\(unknown field\).* data of bob could/)
+  expect(await keptClusterIdWarning(state, { ...order, members: [bob] })).toBeNull()
+  expect(await keptClusterIdWarning(state, { ...order, epoch: 3 })).toBeNull()
+})

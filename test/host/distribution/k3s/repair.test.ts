@@ -1,0 +1,158 @@
+/** The files are laid out as k3s 1.36 leaves them. */
+import { createHash } from 'node:crypto'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join, relative } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { createAuthority } from '../../../../lab/kubernetes/pki.ts'
+import { repair } from '../../../../src/host/distribution/k3s/repair.ts'
+import { removeBlankCniState } from '../../../../src/host/distribution/kubernetes/power-cut/torn-files.ts'
+import { pathsIn } from './fixtures.ts'
+
+const [one, other] = await Promise.all([createAuthority('one'), createAuthority('other')])
+
+let root: string
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-repair-'))
+})
+afterEach(() => rmSync(root, { recursive: true }))
+
+const at = (path: string): string => join(root, 'data', path)
+
+/** Below k3s' data directory. Null removes a file. */
+function put(files: Readonly<Record<string, string | null>>): void {
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(at(path)), { recursive: true })
+    if (text === null) rmSync(at(path))
+    else writeFileSync(at(path), text)
+  }
+}
+
+async function takenAway(): Promise<string[]> {
+  const paths = await repair(pathsIn(root))
+  expect(paths.filter(existsSync)).toEqual([])
+  return paths.map((path) => relative(at(''), path)).sort()
+}
+
+describe('credentials', () => {
+  const ADMIN = 'server/tls/client-admin'
+  const KUBECONFIG = 'server/cred/admin.kubeconfig'
+  beforeEach(() =>
+    put({
+      'server/tls/server-ca.crt': other.crt,
+      'server/tls/server-ca.key': other.key,
+      'server/tls/dynamic-cert.json': '{}',
+      'server/tls/dynamic-cert-regenerate': '',
+      [`${ADMIN}.crt`]: `${one.crt}\n${other.crt}`,
+      [`${ADMIN}.key`]: one.key,
+      [KUBECONFIG]: 'kind: Config\n',
+      'server/db/etcd/tombstone': '',
+      'agent/images/.cache.json': '',
+    }),
+  )
+
+  it('that are whole stay, and so do files that are empty on purpose', async () => {
+    expect(await takenAway()).toEqual([])
+  })
+
+  it.each([
+    ['agent/client-k3s-controller.key', ''],
+    ['agent/containerd/peer.key', '\0'.repeat(227)],
+    ['server/tls/etcd/client.crt', one.crt.slice(0, 200)],
+    ['server/tls/dynamic-cert.json', '{"da'],
+    ['server/cred/ipsec.psk', ''],
+    ['server/cred/passwd', ''],
+    ['server/db/etcd/name', ''],
+  ])('a torn %s is taken away, once', async (path, text) => {
+    put({ [path]: text })
+    expect([await takenAway(), await takenAway()]).toEqual([[path], []])
+  })
+
+  it.each([
+    ['its kubeconfig is empty', { [KUBECONFIG]: '' }],
+    ['its kubeconfig is missing', { [KUBECONFIG]: null }],
+    ['its key is a newer one', { [`${ADMIN}.key`]: other.key }],
+  ])('a certificate is moved aside if %s', async (_, files) => {
+    put(files)
+    expect(await takenAway()).toContain(`${ADMIN}.crt`)
+    expect(readdirSync(at('server/tls')).join()).toContain('client-admin.crt.torn-')
+  })
+
+  it('the certificate of the port goes with a torn CA, whose whole half stays', async () => {
+    put({ 'server/tls/server-ca.key': '' })
+    expect(await takenAway()).toEqual(['server/tls/dynamic-cert.json', 'server/tls/server-ca.key'])
+  })
+})
+
+it('a machine gets a node password before k3s starts, and another only if that is empty', async () => {
+  const { nodePassword } = pathsIn(root)
+  const password = (): Promise<string> => takenAway().then(() => readFileSync(nodePassword, 'utf8'))
+  expect(await password()).toMatch(/^[0-9a-f]{32}\n$/)
+  expect(statSync(nodePassword).mode & 0o777).toBe(0o600)
+  writeFileSync(nodePassword, 'of k3s\n')
+  expect(await password()).toBe('of k3s\n')
+  writeFileSync(nodePassword, '')
+  expect(await password()).toHaveLength(33)
+})
+
+describe('an unpacked k3s', () => {
+  const VERSION = `data/${'ab'.repeat(32)}`
+  const BIN = `${VERSION}/bin`
+  const sumOf = (name: string): string => `${createHash('sha256').update(name).digest('hex')}  ${name}\n`
+  beforeEach(() => {
+    put({
+      [`${BIN}/cni`]: 'cni',
+      [`${BIN}/k3s`]: 'k3s',
+      [`${BIN}/.sha256sums`]: sumOf('cni') + sumOf('k3s'),
+      [`${BIN}/.links`]: 'bridge cni\n',
+      'data/cni/of-a-person': 'plugin',
+    })
+    symlinkSync('cni', at(`${BIN}/bridge`))
+    symlinkSync(at(`${BIN}/cni`), at('data/cni/bridge'))
+    symlinkSync(at(VERSION), at('data/current'))
+  })
+
+  it('that is whole stays, and is not read again', async () => {
+    expect(await takenAway()).toEqual([])
+    put({ [`${BIN}/k3s`]: 'patched' })
+    expect(await takenAway()).toEqual([])
+  })
+
+  it.each([
+    ['a program is cut short', { [`${BIN}/k3s`]: 'k' }],
+    ['a program is missing', { [`${BIN}/k3s`]: null }],
+    ['its checksums are empty', { [`${BIN}/.sha256sums`]: '' }],
+    [
+      'its checksums end before an empty program',
+      { [`${BIN}/.sha256sums`]: sumOf('cni'), [`${BIN}/k3s`]: '' },
+    ],
+    ['a link is missing', { [`${BIN}/bridge`]: null }],
+    ['a CNI plugin is not linked yet', { 'data/cni/bridge': null }],
+  ])('is removed if %s', async (_, files) => {
+    put(files)
+    expect(await takenAway()).toEqual([VERSION])
+    expect(readdirSync(at('data'))).toEqual(['cni'])
+  })
+})
+
+it('blank notes of CNI plugins are removed, but not their lock', async () => {
+  const network = 'var/lib/cni/networks/cbr0'
+  put({
+    [`${network}/lock`]: '',
+    [`${network}/10.42.0.2`]: 'pod',
+    [`${network}/10.42.0.3`]: '',
+    'var/lib/cni/flannel/pod': '',
+  })
+  expect(await removeBlankCniState(at(''))).toHaveLength(2)
+  expect(readdirSync(at(network))).toEqual(['10.42.0.2', 'lock'])
+})
