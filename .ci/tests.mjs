@@ -50,4 +50,5 @@ const lost = results.length - passed - failed - leftOut.length
 notes.unshift(...leftOut.map((result) => result.fullName))
 writeFileSync(counts, JSON.stringify({ passed, failed: failed + lost, notes }))
 console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length} left out, ${lost} did not run`)
-process.exit(isGreen ? 0 : 1)
+// A run that left out all its tests has shown nothing.
+process.exit(isGreen && passed > 0 ? 0 : 1)

@@ -128,6 +128,9 @@ export function replaceFile(path: string, write: (file: string) => void): void {
 }
 
 if (import.meta.main) {
-  // esbuild has already printed what is wrong.
-  await bundle().catch(() => process.exit(1))
+  await bundle().catch((error: Error) => {
+    // esbuild has printed its own errors already.
+    if (!('errors' in error)) process.stderr.write(`${error.message}\n`)
+    process.exit(1)
+  })
 }

@@ -12,6 +12,7 @@ env:
   K3S_VERSION: v1.36.3+k3s1
   K0S_VERSION: v1.36.3+k0s.0
 
+# A part has 85 minutes after up to 20 for the installation, and must still print its summary.
 jobs:
   parts:
     runs-on: ubuntu-24.04
@@ -29,10 +30,10 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     container:
       image: node:20-bookworm
-      options: --privileged --volume /dev:/dev
+      options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro --volume /tmp --volume /var/tmp
     steps:
       - uses: actions/checkout@v4
         with:
@@ -41,8 +42,7 @@ jobs:
         with:
           go-version-file: test/lab/go-dht/go.mod
           cache: false
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run --full "$PART"
+      - run: .ci/in-container --full "$PART"
         env:
           PART: ${{ matrix.part }}
 
@@ -52,12 +52,14 @@ jobs:
       matrix:
         part: [k3s-1, k3s-2, k3s-3, k0s]
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     container:
       image: node:20-bookworm
-      options: --privileged --volume /dev:/dev
+      options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro --volume /tmp --volume /var/tmp
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - name: Download k3s and k0s
         working-directory: /opt
         shell: bash
@@ -71,7 +73,7 @@ jobs:
           get "$from/sha256sums.txt" k0s.sums
           sha256sum --check --ignore-missing k3s.sums k0s.sums
           install -m 755 "$k0s" k0s && chmod 755 k3s
-      - run: .ci/run --full "$PART"
+      - run: .ci/in-container --full "$PART"
         env:
           PART: ${{ matrix.part }}
           K3S_BIN: /opt/k3s

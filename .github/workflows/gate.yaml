@@ -14,11 +14,10 @@ jobs:
     container:
       image: node:20-bookworm
       # The tests make machines: namespaces, control groups, mounts and loop devices.
-      options: --privileged --volume /dev:/dev
+      options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro --volume /tmp --volume /var/tmp
     steps:
       - uses: actions/checkout@v4
         with:
           # The previous release is built from the history.
           fetch-depth: 0
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: .ci/in-container

@@ -44,8 +44,8 @@ async function ofProject(root: string, signal: AbortSignal): Promise<PackageFile
     )
   const script = join(root, 'scripts/bundle.ts')
   if (existsSync(script)) {
-    // As the checkout's owner, who could not replace files of root's in dist.
-    const { uid, gid } = statSync(root)
+    // Not as root, whose files a person could not replace. But after `sudo npm ci` only root can write into dist.
+    const { uid, gid } = statSync(join(root, 'dist'), { throwIfNoEntry: false }) ?? statSync(root)
     const options = { uid, gid, cwd: root, cancelSignal: signal, reject: false }
     const { failed, stderr } = await execa(process.execPath, [script], options)
     if (failed)
