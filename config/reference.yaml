@@ -14,24 +14,24 @@
 # The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
 #     muster token new --expect 3 --network shop-12
 muster:
-  # The secret that makes machines one network. It contains the number of machines on the first day, and the network's
+  # The secret that makes machines one network. It contains the number of founding machines, and the network's
   # name. Tokens of EdgeVPN (Kairos) work too.
   token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
   # Or a file (0600) with the token, relative to this one.
   # token_file: token
 
-  # Machines on the first day, 1 to 512. All of three, three of four, or four of five must be on to found the cluster.
+  # How many machines you begin with, 1 to 512. All of three, three of four, or four of five must be on to found the cluster.
   # Later machines join it. Only needed for tokens that do not contain it; otherwise it must be the same.
   expect: 3
 
-  # How many machines of the first day become servers: 1, 3, 5, 7, or auto: 1 of fewer than 3 machines, 3 of up to 6,
+  # How many of these machines become servers: 1, 3, 5, 7, or auto: 1 of fewer than 3 machines, 3 of up to 6,
   # else 5.
   servers: auto
 
   # open: whoever has the token may join as an agent. approve: a person lets each one in, `muster node approve NAME`.
   admission: open
 
-  # Which agents may replace a lost server. founders: machines of the first day, and those that a person approved for it.
+  # Which agents may replace a lost server. founders: the founding machines, and those that a person approved for it.
   # any: every agent; then whoever may join may come to read the servers' secrets.
   promote: founders
 
@@ -78,7 +78,7 @@ muster:
     kind: k3s
 
     # The release. Machines that lack it get it from a server, or download the official one (only k3s). Without it each
-    # machine runs the binary that it has, else that of the servers; if none has one, the k3s that muster was tested with.
+    # machine runs the binary that it has, else that of the servers; if none has one, muster's default k3s.
     # A newer one, applied, is rolled out: servers one by one, then agents.
     # version: v1.33.10+k3s1
 
@@ -94,7 +94,7 @@ muster:
     # data_dir: /var/lib/rancher/k3s
     # Archives of container images for machines without a registry: url, checksum, and name if that differs.
     images: []
-    # What Kubernetes applies from the first day on: an address with its checksum, a file beside this one, or the text
+    # What Kubernetes applies as soon as the cluster forms: an address with its checksum, a file beside this one, or the text
     # itself. `muster app apply FILE` updates it later, without a restart.
     # manifests: [{url: "https://get.example/shop.yaml", checksum: "64 hexadecimal digits"}, {file: shop.yaml}, {name: shop, content: "apiVersion: …"}]
 
@@ -244,7 +244,7 @@ muster:
     listen: [0.0.0.0, '::']
 
   # Only these machines (their IDs from `muster status --json`, self.id) may found the cluster: a protection against
-  # strangers who got the token before the first day. Without it, every machine may.
+  # strangers who got the token before the cluster formed. Without it, every machine may.
   # founders: [12D3KooW…, 12D3KooW…, 12D3KooW…]
 
   # auto: this machine may become a server. agent: it never does.

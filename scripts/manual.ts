@@ -27,11 +27,11 @@ export function manualFiles(prefix: string): Made[] {
   const verbs = verbsOf(program)
   const zsh = prefix === '/usr' ? 'vendor-completions' : 'site-functions'
   return [
-    ...verbs.map(({ path, about }) => {
+    ...allHelp().map(({ path, about, help }) => {
       const name = path.replaceAll(' ', '-')
       return {
         path: `share/man/man1/${name}.1.gz`,
-        bytes: gzipSync(pageOf(name, about, helpOf(path)), { level: 9 }),
+        bytes: gzipSync(pageOf(name, about, help), { level: 9 }),
       }
     }),
     { path: 'share/bash-completion/completions/muster', bytes: bashScript(verbs) },
@@ -39,6 +39,9 @@ export function manualFiles(prefix: string): Made[] {
     { path: 'share/fish/vendor_completions.d/muster.fish', bytes: fishScript(verbs) },
   ]
 }
+
+export const allHelp = (): { path: string; about: string; help: string }[] =>
+  verbsOf(program).map(({ path, about }) => ({ path, about, help: helpOf(path) }))
 
 function helpOf(path: string): string {
   const found = path

@@ -4,7 +4,7 @@ import { addKeyVerbs } from './allowed-keys.ts'
 import { makeOperatorKey, type OperatorKey, readOperatorKey } from './operator-key.ts'
 
 const HELP = `
-Write the public key into muster.operators of the first day's configuration, or run \`muster operator add\` on a server.
+Write the public key into muster.operators of a new cluster's configuration, or run \`muster operator add\` on a server.
 Whoever has the file can command the cluster, so do not store it on the machines. Use it with --key FILE, or with
 \`muster context add\` on your own computer.
 

@@ -25,7 +25,7 @@ export function addTokenNew(token: Command, context: Context): void {
   withJson(token.command('new'))
     .summary('make the token of a new network')
     .description('Makes the token of a new network and prints it.')
-    .requiredOption('--expect <number>', 'number of machines on the first day, 1 to 512')
+    .requiredOption('--expect <number>', 'how many machines form the cluster, 1 to 512')
     .requiredOption('--network <name>', 'name of the network, a DNS label such as shop-12')
     .addHelpText('after', HELP)
     .action((options: Options) => makeNew(options, context))

@@ -32,7 +32,7 @@ export function addTokenPin(token: Command, context: Context): void {
   withSocket(withConfig(withJson(token.command('pin'))))
     .summary('print the token for machines that join later')
     .description(
-      'Prints a token that only joins this cluster, and never founds another. Hand it out after the first day.',
+      'Prints a token that only joins this cluster, and never founds another. Hand it out once the cluster has formed.',
     )
     .option('--token-file <file>', 'file with the token; - is the standard input')
     .option('--genesis <id>', "the cluster's ID (default: that of the daemon's cluster)")

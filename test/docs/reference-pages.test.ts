@@ -1,0 +1,20 @@
+import { describe, expect, it } from 'vitest'
+import { musterKeys } from '../../src/config/merging/schema.ts'
+import { keysPage, verbsPage } from './reference-pages.ts'
+
+const CURE = 'rewrite the page with `npx vitest run test/docs -u`'
+
+describe('the reference', () => {
+  it('shows the verbs as their help does', async () => {
+    await expect(verbsPage(), CURE).toMatchFileSnapshot('../../docs/verbs.md')
+  })
+
+  it('shows the keys as reference.yaml explains them', async () => {
+    await expect(keysPage(), CURE).toMatchFileSnapshot('../../docs/keys.md')
+  })
+
+  it('has each key, or its section', () => {
+    const shown = [...keysPage().matchAll(/\*\*`([\w.]+)`\*\*/g)].map(([, key]) => `${key}.`)
+    expect(musterKeys().filter((key) => !shown.some((each) => `${key}.`.startsWith(each)))).toEqual([])
+  })
+})
