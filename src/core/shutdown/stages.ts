@@ -39,8 +39,8 @@ export const shutdownReportSchema = z.object({
 export type ShutdownReport = Inferred<typeof shutdownReportSchema>
 
 export interface ShutdownPeer extends Pick<StatusNode, 'id' | 'name' | 'role' | 'alive'> {
-  /** To the last question. `older`: its release has no shutdown. */
-  readonly answer: 'awaited' | 'given' | 'none' | 'older'
+  /** To the last question. */
+  readonly answer: 'awaited' | 'given' | 'none'
   /** The last that it said. */
   readonly said: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
 }
@@ -52,12 +52,12 @@ export interface ShutdownView {
   readonly hasDatastore: boolean
 }
 
+/** Only a daemon of release 15 says `older`. @until 15 */
 export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 'stays'])
 type PeerState = z.infer<typeof peerStateSchema>
 
 /** A busy machine may miss a question. It counts as gone only if the cluster does not hear it either. */
 export function stateOfPeer({ answer, said, alive }: ShutdownPeer): PeerState {
-  if (answer === 'older') return 'older'
   if (said?.stays != null) return 'stays'
   const hasOrder = said?.stage != null
   if (answer === 'none' && !alive) return hasOrder ? 'off' : 'silent'
@@ -129,9 +129,6 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
 }
 
 function whyNoApps(view: ShutdownView, leftMs: number): string | null {
-  // Its machines stay on, and would stay cordoned.
-  if (view.peers.some(({ answer }) => answer === 'older'))
-    return 'the apps stop with their machines: a machine has an older muster'
   if (!hasQuorum(view)) return 'the apps stop with their machines: too few servers are on'
   return leftMs <= 0 ? 'not all apps stopped in time: the rest stop with their machines' : null
 }

@@ -6,14 +6,15 @@
 import { isAbsolute } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipe } from 'it-pipe'
+import type { NodeId } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { parseToken } from '../../core/base/token.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
 import { askVolumes } from '../observe/health/ask-servers.ts'
+import { meantBy } from '../observe/inquiry/inquiry-router.ts'
 import { InquiryError, type InquiryQuestion } from '../observe/inquiry/protocol.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
-import { WITHOUT_ERASING } from '../os/factory-reset/errors.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { backupAnswer, backupDocumentOf } from './backup-answers.ts'
 import { logStream } from './log-stream.ts'
@@ -159,21 +160,13 @@ async function preparedReset(
   { node, mark }: RequestOf<'prepareReset'>,
   signal: AbortSignal,
 ): Promise<AnswerOf<'prepareReset'>> {
-  const name = view.status().nodes.find(({ id }) => id === node)?.name ?? node
   try {
-    for await (const way of await view.inquire(node, { about: 'factory-reset', mark }, signal))
-      if (way === 'muster' || way === 'kairos') return { ok: true, way }
-    return { ok: false, message: `${name} gave no answer`, hint: 'try again' }
+    const { id, name } = meantBy(node, view.status().nodes)
+    return await view.prepareResetOf({ id: id as NodeId, name }, mark, signal)
   } catch (error) {
     if (!(error instanceof InquiryError)) throw error
-    const message = error.message.startsWith(name) ? error.message : `${name}: ${error.message}`
-    return { ok: false, message, hint: RESET_HINTS[error.code] ?? error.hint }
+    return { ok: false, message: error.message, hint: error.hint }
   }
-}
-
-const RESET_HINTS: Readonly<Record<string, string>> = {
-  MUSTER_E_OLDER: `upgrade it first; or ${WITHOUT_ERASING}`,
-  MUSTER_E_SILENT: 'bring it back; or run `muster node remove NAME`, and choose the reset in its boot menu',
 }
 
 async function* lineByLine(items: AsyncIterable<unknown>): AsyncGenerator<Buffer> {

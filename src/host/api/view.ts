@@ -9,6 +9,7 @@ import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { LogEvent } from '../base/log/log.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
+import type { PowerRequests } from '../shutdown/power-requests.ts'
 import type { CommandIssuer } from '../state/core-driver.ts'
 import type { DaemonHandlers } from './handlers.ts'
 import type { AnswerOf, RequestOf } from './routes.ts'
@@ -38,6 +39,7 @@ export interface DaemonParts {
   order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   /** An answer is a refusal. */
   beginShutdown(request: RequestOf<'shutdown'>): CommandAnswer | AsyncIterable<ShutdownProgress>
+  readonly prepareResetOf: PowerRequests['prepareReset']
   cancelErrand(attempt: number): void
   endErrand(process: string, code: number): void
   readonly inquire: InquiryRouter['ask']

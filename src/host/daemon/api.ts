@@ -107,6 +107,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
     beginShutdown: (request) => parts.shutdown.begin(request),
+    prepareResetOf: (...request) => parts.power.prepareReset(...request),
     adopt: () => adoptDisk(driver),
     reset: () =>
       resetMachine(driver, config.stateDirectory, async () => {

@@ -19,6 +19,7 @@ import { localHealth } from '../observe/health/local-health.ts'
 import { type Inquiry, startInquiry } from '../observe/inquiry/start-inquiry.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { powerSwitch } from '../shutdown/power-off.ts'
+import { PowerRequests } from '../shutdown/power-requests.ts'
 import { keepShutdown, uptimeNow } from '../shutdown/record-file.ts'
 import { Shutdown } from '../shutdown/shutdown.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
@@ -34,6 +35,7 @@ interface Served extends MeshParts, FileParts, SystemParts {
 export interface Services extends Pick<DaemonView, 'order' | 'image' | 'apps' | 'hasLeftovers'> {
   readonly inquiry: Inquiry
   readonly shutdown: Shutdown
+  readonly power: PowerRequests
 }
 
 export function startServices(base: DaemonContext, parts: Served): Services {
@@ -81,11 +83,18 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   opened.defer(apps.stop)
   base.problems.push(apps.problems)
 
-  const shutdown = startShutdown(base, parts, (...question) => inquiry.ask(...question))
-  const factoryReset = startResetPart(base, driver)
+  const shutdown: Shutdown = startShutdown(base, parts, (...request) => power.shutdown(...request))
+  const power = new PowerRequests({
+    self: identity.id,
+    plan: driver.plan,
+    answerShutdown: (given, from) => shutdown.answer(given, from),
+    prepareReset: startResetPart(base, driver).prepare,
+    log: log.write,
+  })
+  network.onOpen((joined) => power.join(joined))
 
   const inquiry: Inquiry = startInquiry({
-    prepareReset: factoryReset.prepare,
+    answerPower: (question, from) => power.answerInquiry(question, from),
     config,
     version: base.version,
     log,
@@ -112,16 +121,18 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   members.ask = inquiry.ask
   base.problems.push(inquiry.problems)
   network.onOpen(inquiry.join)
-  return { order, image, inquiry, shutdown, apps: apps.list, hasLeftovers: apps.hasLeftovers }
+  return { order, image, inquiry, shutdown, power, apps: apps.list, hasLeftovers: apps.hasLeftovers }
 }
 
-function startShutdown(base: DaemonContext, parts: Served, ask: Inquiry['ask']): Shutdown {
+function startShutdown(base: DaemonContext, parts: Served, call: PowerRequests['shutdown']): Shutdown {
   const { driver, distribution, backups } = parts
   const shutdown = new Shutdown(
     {
       status: driver.status,
+      id: base.identity.id,
+      plan: driver.plan,
       uptime: uptimeNow,
-      ask,
+      call,
       withApi: (use) => withOwnApi(controlPlaneOf(base, distribution), use),
       backUp: async () => (await backups.beforeShutdown()).about.name,
       keep: (record) => keepShutdown(base.config.stateDirectory, record),

@@ -2,9 +2,8 @@
 import { mayStartApps } from '../../core/shutdown/return.ts'
 import { hasKubernetes } from '../../core/status/status.ts'
 import { markedNodes, SHUT_DOWN, startApps } from './apps.ts'
-import { isServing } from './going-down.ts'
+import { isServing, otherMembers } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
-import { askForReport } from './peers.ts'
 
 export class ComingBack {
   readonly #machine: ShutdownMachine
@@ -21,12 +20,9 @@ export class ComingBack {
 
   /** A machine that reboots at once finds the others still up. A server that does not answer may just have gone. */
   async isShutdownOver(ending: AbortSignal): Promise<boolean> {
-    const { self, nodes } = this.#machine.status()
-    const servers = nodes.filter(({ id, role, alive }) => role === 'server' && alive && id !== self.id)
-    const reports = await Promise.all(
-      servers.map(({ id }) => askForReport(this.#machine.ask, id, null, ending)),
-    )
-    return reports.every((report) => report === 'older' || (report !== 'none' && report.stage === null))
+    const servers = otherMembers(this.#machine).filter(({ role, alive }) => role === 'server' && alive)
+    const reports = await Promise.all(servers.map(({ id }) => this.#machine.call(id, null, ending)))
+    return reports.every((report) => report?.stage === null)
   }
 
   /** @param ending is aborted if a new shutdown begins */

@@ -1,7 +1,9 @@
 /** Does the work of each stage of a shutdown (core/shutdown/stages.ts), until this machine is told to power off. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
-import { REMARK_MAX, type ShutdownOrder, type ShutdownRecord, stayingOn } from '../../core/shutdown/order.ts'
+import type { Member } from '../../core/plan/genesis.ts'
+import { mayOrder } from '../../core/shutdown/calls.ts'
+import { REMARK_MAX, type ShutdownRecord, stayingOn } from '../../core/shutdown/order.ts'
 import {
   advance,
   isWorker,
@@ -33,6 +35,15 @@ const POWER_PAUSE_MS = 1_000
 export const isServing = (status: StatusDocument): boolean =>
   status.self.role === 'server' && status.self.stage === 'ready' && status.distribution.healthy
 
+export function otherMembers(
+  machine: ShutdownMachine,
+  { nodes } = machine.status(),
+): (Member & { readonly alive: boolean })[] {
+  const alive = new Map(nodes.map((node) => [node.id, node.alive]))
+  const others = machine.plan()?.members.filter(({ id }) => id !== machine.id) ?? []
+  return others.map((member) => ({ ...member, alive: alive.get(member.id) === true }))
+}
+
 export class GoingDown {
   readonly #machine: ShutdownMachine
   readonly #record: RecordHolder
@@ -44,11 +55,8 @@ export class GoingDown {
   constructor(machine: ShutdownMachine, record: RecordHolder) {
     this.#machine = machine
     this.#record = record
-    const order = (): ShutdownOrder => {
-      const { phase, expected, failure, ...rest } = record.current()
-      return rest
-    }
-    this.#calls = new PeerCalls({ ask: machine.ask, uptime: machine.uptime, order, onNews: record.wake })
+    const { call, uptime } = machine
+    this.#calls = new PeerCalls({ call, uptime, record: record.current, onNews: record.wake })
   }
 
   get calls(): Pick<PeerCalls, 'heardFrom' | 'callAgain'> {
@@ -92,13 +100,14 @@ export class GoingDown {
 
   #view(): ShutdownView {
     const status = this.#machine.status()
-    const { self, nodes, distribution } = status
-    const others = nodes.filter(({ id, role }) => id !== self.id && role !== 'pending')
+    const { id, plan } = this.#machine
+    const role = mayOrder(plan(), id) ? 'server' : 'agent'
+    const others = role === 'server' ? otherMembers(this.#machine, status) : []
     return {
-      self: { ...self, isServing: isServing(status) },
-      peers: self.role === 'server' ? this.#calls.of(others) : [],
+      self: { id, role, isServing: isServing(status) },
+      peers: others.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
       hasApps: hasKubernetes(status),
-      hasDatastore: distribution.kind !== 'none',
+      hasDatastore: status.distribution.kind !== 'none',
     }
   }
 

@@ -1,15 +1,20 @@
+import type { NodeId } from '../../core/base/ids.ts'
+import type { Plan } from '../../core/plan/plan.ts'
 import type { ShutdownHold, ShutdownRecord, Uptime } from '../../core/shutdown/order.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { KubernetesApi } from '../distribution/kubernetes/api.ts'
-import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
 import type { PowerSwitch } from './power-off.ts'
+import type { PowerRequests } from './power-requests.ts'
 
 /** What a shutdown needs of its daemon. */
 export interface ShutdownMachine {
+  readonly id: NodeId
+  /** Says who is a member, and who a server. The status only says how they are. */
+  plan(): Plan | null
   status(): StatusDocument
   uptime(): Uptime
-  readonly ask: InquiryRouter['ask']
+  readonly call: PowerRequests['shutdown']
   /** This server's Kubernetes. */
   withApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T>
   /** @returns its name */

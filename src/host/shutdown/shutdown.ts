@@ -2,8 +2,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { aborted, isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { memberOf } from '../../core/plan/plan.ts'
+import { answerToCall, mayOrder } from '../../core/shutdown/calls.ts'
 import {
   holdOf,
   recordAt,
@@ -17,7 +20,7 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { ControllerLoop } from '../base/controller-loop.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import { ComingBack } from './coming-back.ts'
-import { GoingDown, isServing } from './going-down.ts'
+import { GoingDown, isServing, otherMembers } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'
 
 export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
@@ -58,11 +61,12 @@ export class Shutdown {
 
   /** A person's order, which goes on whether or not anybody reads its progress. */
   begin(request: ShutdownRequest): CommandAnswer | AsyncIterable<ShutdownProgress> {
-    const { self, nodes } = this.#machine.status()
-    if (self.role === 'pending')
+    const { id } = this.#machine
+    const plan = this.#machine.plan()
+    if (plan === null || memberOf(plan, id) === undefined)
       return no('this machine is not in a cluster', '`poweroff` switches off this machine alone')
-    if (self.role !== 'server') {
-      const servers = nodes.flatMap(({ name, role }) => (role === 'server' ? name : []))
+    if (!mayOrder(plan, id)) {
+      const servers = plan.members.flatMap(({ name, role }) => (role === 'server' ? name : []))
       return no(
         'only a server can shut the cluster down',
         `run it on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
@@ -75,19 +79,15 @@ export class Shutdown {
     return this.#follow(this.#goingDown())
   }
 
-  /** Another member's question. Only a server's order counts (rule 9). */
-  answer(order: ShutdownOrder | null, from: string | undefined): ShutdownReport {
-    const status = this.#machine.status()
-    const isLawful = status.nodes.some(({ id, role }) => id === from && role === 'server')
-    if (order !== null && from !== undefined && isLawful) {
+  /** Another member's call. */
+  answer(order: ShutdownOrder | null, from: NodeId): ShutdownReport {
+    const { plan, status, uptime } = this.#machine
+    const isFromServer = mayOrder(plan(), from)
+    if (order !== null && isFromServer) {
       this.#take(order)
       this.#going?.calls.heardFrom(from, order)
     }
-    const record = this.#record
-    const stage = record?.phase === 'going' ? record.stage : null
-    const why = isLawful ? (record?.failure ?? 'the order is over for it') : 'it does not know that server'
-    const stays = order === null || stage !== null ? null : why
-    return { ...this.#machine.uptime(), stage, isServing: isServing(status), stays }
+    return { ...uptime(), ...answerToCall(this.#record, order, isFromServer), isServing: isServing(status()) }
   }
 
   isQuiet(about: 'machines' | 'apps'): boolean {
@@ -105,8 +105,8 @@ export class Shutdown {
   }
 
   #take(order: ShutdownOrder): void {
-    const { status, uptime } = this.#machine
-    const alive = status().nodes.flatMap(({ id, role, alive }) => (alive && role !== 'pending' ? id : []))
+    const { id, uptime } = this.#machine
+    const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
     // A machine that stood still may hear a server before its own loop wakes up.
     this.#age()
     const record = takeOrder(this.#record, order, uptime(), alive)

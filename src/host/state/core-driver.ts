@@ -45,7 +45,7 @@ import type {
   MeshOrder,
 } from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
-import { type EraRoot, memberOf } from '../../core/plan/plan.ts'
+import { type EraRoot, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
@@ -108,6 +108,8 @@ export interface CoreDriver {
     readonly settings: ClusterSettings
     readonly before: KubernetesSettings | null
   } | null
+  /** The newest certified one. */
+  plan(): Plan | null
   members(): ReturnType<typeof otherMembers>
   /** Must be cheap: called for every chunk of a download. */
   isMember(id: NodeId): boolean
@@ -439,6 +441,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const before = k3s === undefined ? null : withoutHeartbeat({ ...plan.settings, k3s }).k3s
       return { index, settings: withoutHeartbeat(plan.settings), before }
     },
+    plan: () => planOf(state),
     members: () => otherMembers(state, clock()),
     isMember: (id) => {
       const plan = planOf(state)
@@ -497,6 +500,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     status: () => statusWithBugs(state, bugs, []),
     history: () => [],
     settings: () => null,
+    plan: () => null,
     members: () => [],
     isMember: () => false,
     mayHaveManifests: () => false,

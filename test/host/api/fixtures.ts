@@ -312,6 +312,8 @@ export class FakeDaemon implements DaemonView {
     return Promise.reject(new InquiryError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
   }
 
+  prepareResetOf: DaemonView['prepareResetOf'] = async () => ({ ok: true, way: 'muster' })
+
   readonly shutdowns: RequestOf<'shutdown'>[] = []
   shutdownProgress: readonly ShutdownProgress[] = []
 

@@ -1,14 +1,12 @@
 /** Rule 15, on machines that call each other in memory. Their clocks move only when a test says so. */
-import { Readable } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
 import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/order.ts'
 import type { ShutdownProgress } from '../../../src/core/shutdown/stages.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
-import { InquiryError, questionSchema } from '../../../src/host/observe/inquiry/protocol.ts'
 import { Shutdown } from '../../../src/host/shutdown/shutdown.ts'
+import { ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
 import { node, readyStatus } from '../api/fixtures.ts'
-
-const TIMEOUT_MS = 100_000
 
 interface Machine {
   readonly index: number
@@ -16,7 +14,6 @@ interface Machine {
   disk: ShutdownRecord | null
   boots: number
   uptimeMs: number
-  isOlder: boolean
   /** What `poweroff` says. `ignored`: it succeeds, and nothing happens. */
   fault: string | null
   backUp(): Promise<string>
@@ -32,6 +29,7 @@ afterEach(() => {
 })
 
 const at = (index: number): Machine => machines[index] ?? expect.fail('there are four')
+const idOf = (index: number) => node(index).id as NodeId
 const nameOf = ({ index }: Machine): string => node(index).name
 const codesOf = ({ daemon }: Machine): string[] => daemon?.problems().map(({ code }) => code) ?? []
 const isAllOff = (): boolean => machines.every(({ daemon }) => daemon === null)
@@ -63,14 +61,15 @@ function startDaemon(machine: Machine): void {
     {
       status: () => statusOf(machine),
       uptime,
-      async ask(id, sent) {
+      id: idOf(machine.index),
+      plan: () =>
+        planWith(machines.map(({ index }) => node(index, { role: index < 3 ? 'server' : 'agent' }))),
+      async call(id, order) {
         await new Promise(setImmediate)
         if (id === node(3).id) await machine.wayToAgent
-        const { daemon, isOlder } = machines.find(({ index }) => node(index).id === id) ?? {}
-        const question = questionSchema.parse(JSON.parse(JSON.stringify(sent)))
-        if (!daemon || machine.daemon === null || question.about !== 'shutdown') throw new Error('silent')
-        if (isOlder) throw new InquiryError('MUSTER_E_OLDER', 'it is older', 'update it')
-        return Readable.from([daemon.answer(question.order, node(machine.index).id)])
+        const { daemon } = machines.find(({ index }) => node(index).id === id) ?? {}
+        if (!daemon || machine.daemon === null) return null
+        return daemon.answer(order, idOf(machine.index))
       },
       async withApi() {
         if (machine.disk?.phase === 'going') happened.push('apps')
@@ -113,7 +112,7 @@ function cluster(distribution: typeof kind = 'etcd'): void {
     happened.push('backup')
     return 'shop-12-today'
   }
-  const blank = { daemon: null, disk: null, boots: 0, uptimeMs: 0, isOlder: false, fault: null, backUp }
+  const blank = { daemon: null, disk: null, boots: 0, uptimeMs: 0, fault: null, backUp }
   machines = [0, 1, 2, 3].map((index) => ({ ...blank, index }))
   boot(...machines)
 }
@@ -201,15 +200,14 @@ describe('a shutdown', () => {
     expect(at(2).disk?.remarks.backup).toBe('the backup is the-second')
   })
 
-  it('names machines with an older muster, and those that refuse to power off', async () => {
+  it('names machines that refuse to power off', async () => {
     cluster()
-    at(3).isOlder = true
     at(0).fault = 'Access denied'
     expect((await shutDown(at(0)))?.machines).toMatchObject([
       { state: 'stays', why: 'Access denied' },
       {},
       {},
-      { state: 'older' },
+      { state: 'off' },
     ])
     expect(codesOf(at(0))).toEqual(['shutdown.failed'])
   })
@@ -219,29 +217,18 @@ describe('a shutdown', () => {
     expect(at(3).daemon?.begin({ who: 'root', why: null, timeoutMs: TIMEOUT_MS })).toMatchObject({
       ok: false,
     })
-    expect(at(0).daemon?.answer(ORDER, node(3).id).stage).toBeNull()
-    expect(at(0).daemon?.answer(ORDER, node(1).id).stage).not.toBeNull()
+    expect(at(0).daemon?.answer(ORDER, idOf(3)).stage).toBeNull()
+    expect(at(0).daemon?.answer(ORDER, idOf(1)).stage).not.toBeNull()
   })
 })
-
-const ORDER = {
-  ids: ['old'],
-  who: 'root',
-  why: null,
-  boot: 'boot 1',
-  until: TIMEOUT_MS,
-  timeoutMs: TIMEOUT_MS,
-  stage: 'announce',
-  remarks: { apps: null, backup: null },
-} as const
 
 describe('an old order', () => {
   it('means nothing to another boot, or after its end', () => {
     cluster()
     boot(at(3))
-    expect(at(3).daemon?.answer(ORDER, node(0).id).stage).toBeNull()
+    expect(at(3).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
     pass(TIMEOUT_MS)
-    expect(at(2).daemon?.answer(ORDER, node(0).id).stage).toBeNull()
+    expect(at(2).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
   })
 
   it('leaves a machine on that is back before the others are off, and that stays quiet', async () => {
@@ -250,7 +237,7 @@ describe('an old order', () => {
     boot(at(3))
     await expect.poll(() => at(3).daemon?.problems()[0]?.code).toBe('shutdown.returning')
     const again = { ...ORDER, ids: at(0).disk?.ids ?? [], boot: 'boot 2' }
-    expect(at(3).daemon?.answer(again, node(0).id).stage).toBeNull()
+    expect(at(3).daemon?.answer(again, idOf(0)).stage).toBeNull()
     pass(0.75 * TIMEOUT_MS)
     await expect
       .poll(() => machines.map(({ daemon }) => daemon !== null))

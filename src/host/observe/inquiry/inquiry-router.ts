@@ -1,6 +1,6 @@
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
-import type { Network } from '../../net/p2p/network.ts'
+import { connectSoon, type MemberNetwork } from '../../net/p2p/connections/connect-soon.ts'
 import { askMember, isSilent } from './ask-member.ts'
 import { type InquiryServerOptions, serveInquiries } from './inquiry-server.ts'
 import { INQUIRY, InquiryError, type InquiryQuestion } from './protocol.ts'
@@ -12,28 +12,14 @@ export interface InquiryRouterOptions extends InquiryServerOptions {
 export interface InquiryRouter {
   /** @param node a name or the beginning of an ID; null for this machine */
   ask(node: string | null, question: InquiryQuestion, signal: AbortSignal): Promise<AsyncIterable<unknown>>
-  join(network: Pick<Network, 'streams' | 'dial' | 'connected'>): Promise<void>
+  join(network: MemberNetwork): Promise<void>
   stop(): Promise<void>
 }
-
-/** For a live member without a connection. */
-const CONNECT_MS = 5_000
-const CONNECT_LOOK_MS = 100
 
 export function startInquiryRouter(options: InquiryRouterOptions): InquiryRouter {
   const { status, answer } = options
   const served = serveInquiries(options)
-  let network: Pick<Network, 'streams' | 'dial' | 'connected'> | null = null
-
-  const connected = async (id: NodeId, signal: AbortSignal): Promise<boolean> => {
-    const until = performance.now() + CONNECT_MS
-    network?.dial(id, [])
-    while (network?.connected().includes(id) !== true) {
-      if (signal.aborted || performance.now() > until) return false
-      await new Promise((resolve) => setTimeout(resolve, CONNECT_LOOK_MS))
-    }
-    return true
-  }
+  let network: MemberNetwork | null = null
 
   return {
     async ask(node, question, signal) {
@@ -41,7 +27,7 @@ export function startInquiryRouter(options: InquiryRouterOptions): InquiryRouter
       const meant = node === null ? self : meantBy(node, nodes)
       if (meant.id === self.id) return answer(question, signal)
       const id = meant.id as NodeId
-      if (network === null || !(await connected(id, signal))) throw isSilent(meant.name)
+      if (network === null || !(await connectSoon(network, id, signal))) throw isSilent(meant.name)
       return askMember(network.streams, { id, name: meant.name }, question, signal)
     },
     async join(joined) {
@@ -52,7 +38,8 @@ export function startInquiryRouter(options: InquiryRouterOptions): InquiryRouter
   }
 }
 
-function meantBy(word: string, nodes: readonly StatusNode[]): StatusNode {
+/** @throws InquiryError unless the word names exactly one machine */
+export function meantBy(word: string, nodes: readonly StatusNode[]): StatusNode {
   const named = nodes.filter(({ name }) => name === word)
   const found = named.length > 0 ? named : nodes.filter(({ id }) => id.startsWith(word))
   const [node] = found

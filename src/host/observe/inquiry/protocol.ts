@@ -24,6 +24,13 @@ export const QUESTION_BYTES_MAX = 4 * 1024
 const ANSWER_BYTES_MAX = 64 * 1024
 const BEGIN_MS = 10_000
 
+/** How release 15 sends the requests of shutdown/power-requests.ts. Each is answered by one item. @until 15 */
+const powerQuestionSchema = z.discriminatedUnion('about', [
+  z.object({ about: z.literal('shutdown'), order: shutdownOrderSchema.nullable() }),
+  z.object({ about: z.literal('factory-reset'), mark: resetMarkSchema.nullable() }),
+])
+export type PowerQuestion = z.infer<typeof powerQuestionSchema>
+
 export const questionSchema = z.discriminatedUnion('about', [
   z.object({
     about: z.literal('logs'),
@@ -67,10 +74,7 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('file'), ...artefactSchema.pick({ sha256: true }).shape }),
   /** What the last command of `muster act run --all` printed. Only servers may ask. */
   z.object({ about: z.literal('errand-output') }),
-  /** One item: how far the machine is with a shutdown. A server may give it the order with the question. */
-  z.object({ about: z.literal('shutdown'), order: shutdownOrderSchema.nullable() }),
-  /** Prepares a factory reset, or without a mark only checks. One item names the way. Only servers may ask. */
-  z.object({ about: z.literal('factory-reset'), mark: resetMarkSchema.nullable() }),
+  ...powerQuestionSchema.options,
   z.object({ about: z.literal('support') }),
 ])
 export type InquiryQuestion = z.infer<typeof questionSchema>

@@ -1,11 +1,11 @@
 /** What a daemon tells people beyond its status: any machine's logs, events and support archives. */
 
+import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { Token } from '../../../core/base/token.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
-import type { ShutdownOrder } from '../../../core/shutdown/order.ts'
-import type { ShutdownReport } from '../../../core/shutdown/stages.ts'
+import { isServer } from '../../../core/plan/plan.ts'
 import type { Outage } from '../../../core/status/apps/outages.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import { forRelease14, type Notice } from '../../../core/status/notices.ts'
@@ -14,8 +14,6 @@ import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes
 import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
 import type { Content } from '../../downloads/content.ts'
 import { errandDirectory, readErrandOutput } from '../../os/errands/errand-output.ts'
-import { NoResetError } from '../../os/factory-reset/errors.ts'
-import type { FactoryReset } from '../../os/factory-reset/factory-reset.ts'
 import type { CoreDriver } from '../../state/core-driver.ts'
 import type { Identity } from '../../state/identity/identity.ts'
 import type { LocalHealth } from '../health/local-health.ts'
@@ -33,7 +31,7 @@ import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../preflight
 import { type CheckResult, checkEnvironment } from '../preflight/environment.ts'
 import { deliveredByOthers } from './delivered-events.ts'
 import { type InquiryRouter, startInquiryRouter } from './inquiry-router.ts'
-import { type AnswerInquiry, InquiryError } from './protocol.ts'
+import { type AnswerInquiry, InquiryError, type PowerQuestion } from './protocol.ts'
 import { supportFiles } from './support-files.ts'
 
 export interface InquiryOptions {
@@ -48,20 +46,20 @@ export interface InquiryOptions {
   hasLeftovers(name: string): Promise<boolean>
   readonly log: Log
   readonly onBug: OnBug
-  readonly driver: Pick<CoreDriver, 'status' | 'history' | 'settings' | 'isMember'>
+  readonly driver: Pick<CoreDriver, 'status' | 'history' | 'settings' | 'isMember' | 'plan'>
   readonly identity: Identity
   readonly tokens: () => readonly Token[]
   /** How the mesh's datagrams reached each peer lately. */
   readonly paths: () => object
   readonly health: LocalHealth
-  readonly prepareReset: FactoryReset['prepare']
+  /** @until 15 */
+  answerPower(question: PowerQuestion, from: NodeId): Promise<unknown>
   readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
   readonly content: Pick<Content, 'adoptFromPeer' | 'isShared'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
   readonly holding: (request: HoldingRequest) => Promise<Holding>
   readonly settings: () => Readonly<Record<string, string>>
   readonly shutdown: {
-    answer(order: ShutdownOrder | null, from: string | undefined): ShutdownReport
     isQuiet(about: 'machines' | 'apps'): boolean
   }
 }
@@ -112,12 +110,14 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
 
-  const isServer = (node: string | undefined): boolean =>
-    status().nodes.some(({ id, role }) => id === node && role === 'server')
+  const isFromServer = (from: NodeId | undefined): boolean => {
+    const plan = driver.plan()
+    return plan !== null && from !== undefined && isServer(plan, from)
+  }
 
   /** For what only root may do here: the token is enough to become an agent. */
-  const requireServer = (from: string | undefined): void => {
-    if (from === undefined || isServer(from)) return
+  const requireServer = (from: NodeId | undefined): void => {
+    if (from === undefined || isFromServer(from)) return
     throw new InquiryError(
       'MUSTER_E_NOT_SERVER',
       'only a server may ask for this',
@@ -157,7 +157,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'holding':
         return yield await parts.holding(question)
       case 'store':
-        if (!isServer(from)) return
+        if (!isFromServer(from)) return
         await parts.content.adoptFromPeer(question, signal)
         return yield question.sha256
       case 'file':
@@ -171,14 +171,8 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
         )
       }
       case 'shutdown':
-        return yield parts.shutdown.answer(question.order, from)
       case 'factory-reset':
-        requireServer(from)
-        return yield await parts.prepareReset(question.mark).catch((error: unknown) => {
-          throw error instanceof NoResetError
-            ? new InquiryError(error.code, error.message, error.hint)
-            : error
-        })
+        return yield await parts.answerPower(question, from ?? identity.id)
       case 'support': {
         const censor = new Redactor(await secrets())
         const events = notices.recent()
