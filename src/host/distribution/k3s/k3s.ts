@@ -31,6 +31,7 @@ import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { writeFiles } from './config-files.ts'
 import { syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
+import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
 import { k3sPaths } from './paths.ts'
@@ -69,6 +70,7 @@ export function k3sDistro(options: K3sOptions): Distro {
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
     k3sConfig(order, { ...context, paths, endpoint, isRooted: root !== '/' })
   const podNetwork = new PodNetwork()
+  const nameServers = new PodNameServers(root, paths.agent)
   let config: K3sConfig | null = null
   const updateExternalIp = async (
     { role, settings }: KubernetesOrder,
@@ -128,6 +130,9 @@ export function k3sDistro(options: K3sOptions): Distro {
       const observed = await clients.observe(order)
       await correctInternalIp(order, observed.self)
       await updateExternalIp(order, observed.self)
+      const api = observed.self?.ready === true ? (clients.current?.api ?? null) : null
+      // The next poll retries.
+      await nameServers.follow(order.self.name, api).catch(() => undefined)
       if (!isRestoreUnfinished(paths, order)) return observed
       // Nobody can join with the plan's token until `renewToken` finishes the restore, so the datastore does
       // not count as founded.

@@ -1,0 +1,67 @@
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { PodNameServers } from '../../../../src/host/distribution/k3s/name-servers.ts'
+import type { Pod } from '../../../../src/host/distribution/kubernetes/nodes/pods.ts'
+
+const GOOGLE = 'nameserver 8.8.8.8\n'
+const OF_PODS = 'agent/etc/resolv.conf'
+const OF_DHCP = 'run/systemd/resolve/resolv.conf'
+const KUBELET = 'agent/etc/kubelet.conf.d/00-k3s-defaults.conf'
+
+let root: string
+let servers: PodNameServers
+let evicted: string[]
+
+function put(path: string, text: string): void {
+  mkdirSync(dirname(join(root, path)), { recursive: true })
+  writeFileSync(join(root, path), text)
+}
+const ofPods = (): string => readFileSync(join(root, OF_PODS), 'utf8').replace(/^#.*\n/gm, '')
+
+const pod = (name: string): Pod => ({
+  namespace: 'kube-system',
+  name,
+  uid: name,
+  isLeaving: false,
+  isOver: false,
+  isMirror: false,
+  controller: 'ReplicaSet',
+})
+const api = {
+  pods: async () => [pod('coredns-1'), pod('traefik-1')],
+  async evict({ name }: Pod) {
+    evicted.push(name)
+    return null
+  },
+}
+
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-name-servers-'))
+  servers = new PodNameServers(root, join(root, 'agent'))
+  evicted = []
+  put('etc/resolv.conf', 'nameserver 127.0.0.53\nsearch .\n')
+  put(OF_PODS, GOOGLE)
+  put(KUBELET, `resolvConf: ${join(root, OF_PODS)}\n`)
+})
+afterEach(() => rmSync(root, { recursive: true }))
+
+it('pods get the name servers of a router that boots last, and CoreDNS restarts once', async () => {
+  await servers.follow('ada', api)
+  expect([ofPods(), evicted]).toEqual([GOOGLE, []])
+  put(OF_DHCP, '# by DHCP\nnameserver 192.168.7.1\nnameserver fe80::1%2\nsearch shop\n')
+  await servers.follow('ada', null)
+  expect(ofPods()).toBe('nameserver 192.168.7.1\nsearch shop\n')
+  await servers.follow('ada', { ...api, evict: async () => 'its disruption budget' })
+  await servers.follow('ada', api)
+  await servers.follow('ada', api)
+  expect(evicted).toEqual(['coredns-1'])
+})
+
+it('a file that the kubelet does not use restarts nothing', async () => {
+  put(KUBELET, 'resolvConf: /etc/of-a-person.conf\n')
+  put(OF_DHCP, 'nameserver 192.168.7.1\n')
+  await servers.follow('ada', api)
+  expect([ofPods(), evicted]).toEqual([GOOGLE, []])
+})
