@@ -57,15 +57,23 @@ export function k3sExitReason(output: string): ExitReason {
   if (began.cause === 'never-began') return began
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
-  return reason.cause === 'other' ? { ...reason, text: reasonIn(last) ?? reason.text } : reason
+  // A machine that is cut off logs many errors, which did not end k3s.
+  const isVague = reason.cause === 'other' || reason.cause === 'unreachable'
+  return isVague ? { ...reason, text: reasonIn(last) ?? reason.text } : reason
 }
 
-/** Since November 2025 k3s stops its components one by one, and their complaints follow this line. */
+const SHUTDOWN = 'Shutdown request received: '
+/** Kubernetes' controllers end the whole process when they lose their lease, with a line that is a mere error. */
+const LAST_WORDS = /level=fatal|leaderelection lost|^panic: /i
+
+/** The first line that ends k3s. Since November 2025 it stops its components one by one, and they complain. */
 function reasonIn(last: string): string | null {
-  const line = last.split('\n').find((line) => line.includes('Shutdown request received: '))
+  const line = last.split('\n').find((line) => line.includes(SHUTDOWN) || LAST_WORDS.test(line))
   if (line === undefined) return null
+  const { text } = findExitReason([], line)
+  if (!line.includes(SHUTDOWN)) return text
   // The reason has quotes of its own, and may be truncated within them.
-  return /: "(.+?)"?$/.exec(findExitReason([], line).text)?.[1]?.replaceAll('\\"', '"') ?? null
+  return /: "(.+?)"?$/.exec(text)?.[1]?.replaceAll('\\"', '"') ?? null
 }
 
 /** k3s warns of each flag before it exits; old releases name none. */

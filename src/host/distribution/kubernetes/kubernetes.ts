@@ -113,6 +113,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   /** What the last start wrote is on the disk. */
   #isSynced = false
   #isRemoved = false
+  /** Why the program first exited since it was last ready. */
+  #firstExit: string | null = null
   /** Since its last start. A program that this daemon adopted may have been ready until now. */
   #readyAt = performance.now()
   /** SHA-256 of a program that others get from here, though the settings name none. */
@@ -161,7 +163,11 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
     const own = this.#ownOrder()
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
-    return this.#distro.exitProblem(reason, how, failures, own)
+    // A founding that begins anew counts its failures anew, but is still the same series.
+    const isFirst = failures === 1 && own?.action !== 'initialise'
+    const first = isFirst ? reason.text : (this.#firstExit ?? reason.text)
+    this.#firstExit = first
+    return this.#distro.exitProblem(first === reason.text ? reason : { ...reason, first }, how, failures, own)
   }
 
   // --- the disk ---
@@ -341,6 +347,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       if (!this.#isRenewed) return 'it restarts with its new token'
     }
     if (isReady(order, observed, this.#distro.hasNode(order))) {
+      this.#firstExit = null
       this.#outputErrors.forget()
       return null
     }

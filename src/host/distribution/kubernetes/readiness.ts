@@ -56,7 +56,7 @@ function whyNotReady(
     const port = `agents must reach TCP port ${API_PORT} there`
     return [{ ...serverUnreachable(kind, addresses, port), severity: 'warning' }]
   }
-  return [notReady(order.kind, whatLacks(order, observed))]
+  return [notReady(kind, order.self.name, whatLacks(order, observed))]
 }
 
 function whatLacks(order: KubernetesOrder, observed: ClusterObservation): string {

@@ -35,6 +35,8 @@ export interface ExitReason {
   readonly cause: ExitCause
   /** One line, at most 300 characters. */
   readonly text: string
+  /** That of the first exit in a row, if it was another: the later ones may only follow from it. */
+  readonly first?: string
 }
 
 /**

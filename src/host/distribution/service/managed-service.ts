@@ -19,8 +19,12 @@ export interface ServiceStatus {
   readonly pid: number | null
   readonly isActive: boolean
   readonly restarts: number
-  /** Of the last process: `exit-code 1`. */
-  readonly how: string
+}
+
+export interface EndedRun {
+  /** Such as `code 1`; null where the init system does not tell. */
+  readonly how: string | null
+  readonly output: string
 }
 
 /** Each role has a unit of its own, and only one of them may run. */
@@ -40,6 +44,8 @@ export interface InitSystem {
   disable(role: NodeRole): Promise<void>
   /** Since the unit's last start, or the daemon's own. */
   output(role: NodeRole): Promise<string>
+  /** The last one. By the time that muster notices an exit, the next run has usually begun. */
+  endedRun(role: NodeRole): Promise<EndedRun>
   /** Limits the unit's log, where nobody else does. */
   rotate(): void
 }
@@ -126,14 +132,15 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       const before = seen
       seen = await manager.status(role)
       const hasEnded = seen.restarts > before.restarts || (!seen.isActive && before.isActive)
-      const output = hasEnded ? await manager.output(role) : ''
+      const ended = hasEnded ? await manager.endedRun(role) : null
       manager.rotate()
-      if (!hasEnded) return false
+      if (ended === null) return false
       failures += Math.max(1, seen.restarts - before.restarts)
-      const reason = program.exitReason(output)
+      const reason = program.exitReason(ended.output)
+      const how = ended.how ?? 'code unknown'
       wasRemoved = reason.cause === 'removed'
-      failure = owner.exitProblem(reason, seen.how, failures)
-      owner.note('warn', 'datastore.exited', { how: seen.how, said: reason.text, failures })
+      failure = owner.exitProblem(reason, how, failures)
+      owner.note('warn', 'datastore.exited', { how, said: reason.text, failures })
       return true
     },
     async start(launch) {

@@ -21,6 +21,8 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   let last: number | null = null
   /** Where the last start's output begins. */
   let offset = log.size()
+  /** The output as it was in the pause before a restart, if muster looked then. */
+  let inPause: string | null = null
   return {
     program,
     unitPath: (role) => join(root, 'etc/init.d', services[role]),
@@ -36,12 +38,13 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       if (pid !== null) {
         if (last !== null && last !== pid) restarts += 1
         last = pid
-      }
-      return { pid, isActive: isStarted, restarts, how: `status ${exitCode ?? 'unknown'}` }
+      } else if (last !== null) inPause = log.tail(offset)
+      return { pid, isActive: isStarted, restarts }
     },
     async start(role) {
       last = null
       offset = log.size()
+      inPause = null
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
       // It was started at boot, and waits for the permission that is there now.
       if ((await statusOf(services[role])) === STARTING) return
@@ -57,6 +60,12 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
         await runProgram('rc-update', ['del', services[role], 'default'], { timeoutMs: TOOL_MS })
     },
     output: async () => log.tail(offset),
+    async endedRun() {
+      const output = inPause ?? log.tail(offset)
+      inPause = null
+      // supervise-daemon tells the exit code only to syslog.
+      return { how: null, output }
+    },
     rotate: () => log.rotate(),
   }
 }

@@ -5,7 +5,7 @@ import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths, NodeRole } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
-import { environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
+import { type EndedRun, environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
 import type { Launch } from './service.ts'
 import { systemdCommand, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
 
@@ -27,6 +27,11 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   let sinceS = nowS()
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
+  const journal = async (role: NodeRole, lines: number): Promise<string> => {
+    const which = ['--unit', unit(role), '--since', `@${sinceS}`, '--lines', `${lines}`]
+    const form = ['--output', 'cat', '--no-pager', '--quiet']
+    return (await runProgram('journalctl', [...which, ...form], { timeoutMs: TOOL_MS })).stdout
+  }
   return {
     program,
     unitPath: (role) => join(directory, unit(role)),
@@ -56,25 +61,42 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
       await rm(dropIn(role), { force: true })
       await systemctl(kind, 'disable', unit(role))
     },
-    async output(role) {
-      const { stdout } = await runProgram(
-        'journalctl',
-        [
-          ...['--unit', unit(role), '--since', `@${sinceS}`],
-          ...['--lines', '200', '--output', 'cat', '--no-pager', '--quiet'],
-        ],
-        { timeoutMs: TOOL_MS },
-      )
-      return stdout
-    },
+    output: (role) => journal(role, LINES),
+    endedRun: async (role) => endedRunIn(await journal(role, LINES_SEARCHED), unit(role)),
     // journald rotates.
     rotate: () => undefined,
   }
 }
 
+/** Of one run. */
+const LINES = 200
+/** A k3s that has started again logs a thousand lines within seconds. */
+const LINES_SEARCHED = 3_000
+
+/** `systemctl show` forgets how a process ended once the next one starts. The journal has systemd's own lines. */
+export function endedRunIn(journal: string, unit: string): EndedRun {
+  const runs = journal.split(new RegExp(`^${unit}: Scheduled restart job.*`, 'm'))
+  const end = new RegExp(
+    `^${unit}: (?:Main process exited|Failed with result|Deactivated successfully|Succeeded).*`,
+    'm',
+  )
+  const run = runs.findLast((each) => end.test(each)) ?? journal
+  const line = end.exec(run)?.[0] ?? ''
+  const [, code, status, name] = /code=(\w+), status=(\d+)\/(\S+)/.exec(line) ?? []
+  // systemd names no status of 0. `protocol`: the program exited so before it was ready.
+  const clean = /successfully|Succeeded|'protocol'/.test(line) ? 'code 0' : null
+  const how = code === undefined ? clean : code === 'exited' ? `code ${status}` : `signal SIG${name}`
+  // Only systemd can tell why a program did not even begin.
+  const ofSystemd = new RegExp(
+    `^${unit}: (?!Failed at step)|^(?:Start|Stopp|Failed to start).* managed by muster`,
+  )
+  const own = run.split('\n').filter((each) => !ofSystemd.test(each))
+  return { how, output: own.slice(-LINES).join('\n') }
+}
+
 const nowS = (): number => Math.floor(Date.now() / 1_000)
 
-const PROPERTIES = ['LoadState', 'ActiveState', 'MainPID', 'NRestarts', 'Result', 'ExecMainStatus']
+const PROPERTIES = ['LoadState', 'ActiveState', 'MainPID', 'NRestarts']
 const TOOL_MS = 120_000
 
 async function systemctl(kind: KubernetesKind, verb: string, ...args: string[]): Promise<void> {
@@ -97,6 +119,5 @@ export function parseShow(text: string): ServiceStatus {
     pid: pid === 0 ? null : pid,
     isActive: ['active', 'activating', 'reloading', 'refreshing'].includes(values.get('ActiveState') ?? ''),
     restarts: number('NRestarts'),
-    how: `${values.get('Result') ?? 'unknown'}, status ${number('ExecMainStatus')}`,
   }
 }

@@ -18,7 +18,7 @@ import { kubernetesExitProblem } from '../../../../src/host/distribution/kuberne
 import { ownArchitecture, programFormat } from '../../../../src/host/distribution/kubernetes/program/elf.ts'
 import { versionIn } from '../../../../src/host/distribution/kubernetes/program/program-info.ts'
 import { flagIn } from '../../../../src/host/distribution/service/exit-reason.ts'
-import { parseShow } from '../../../../src/host/distribution/service/systemd.ts'
+import { endedRunIn, parseShow } from '../../../../src/host/distribution/service/systemd.ts'
 
 import { pathsIn } from './fixtures.ts'
 
@@ -204,6 +204,7 @@ describe('what k3s says at its end', () => {
       '/data/server/tls/client-ca.crt, /data/server/tls/client-ca.key newer than datastore and could cause a cluster outage. Remove the file(s) from disk and restart to be recreated from datastore.',
       'newer-files',
     ],
+    ['failed to create temporary datastore client: failed to read consistent index', 'never-began'],
     ['something that nobody foresaw', 'other'],
   ])('%s', (message, cause) => {
     expect(k3sExitReason(fatal(message))).toEqual({ cause, text: message })
@@ -339,11 +340,41 @@ describe('ranges of pods and services', () => {
 
 describe('what systemd says of a unit', () => {
   it.each([
-    ['ActiveState=active\nMainPID=42\nNRestarts=3\nResult=success\nExecMainStatus=0', 42, true, 3],
-    ['ActiveState=activating\nMainPID=0\nNRestarts=1\nResult=exit-code\nExecMainStatus=1', null, true, 1],
+    ['ActiveState=active\nMainPID=42\nNRestarts=3', 42, true, 3],
+    ['ActiveState=activating\nMainPID=0\nNRestarts=1', null, true, 1],
     ['LoadState=not-found\nActiveState=inactive\nMainPID=0\nNRestarts=0', null, false, 0],
     ['', null, false, 0],
   ])('%j', (text, pid, isActive, restarts) => {
     expect(parseShow(text)).toMatchObject({ pid, isActive, restarts })
+  })
+})
+
+describe('the journal of a k3s that systemd has started again', () => {
+  const run = (...lines: string[]): string[] => [
+    'k3s.service: Scheduled restart job, restart counter is at 1.',
+    'Starting k3s.service - Lightweight Kubernetes (server), managed by muster...',
+    'time="x" level=info msg="Starting k3s v1.36.3+k3s1"',
+    ...lines,
+  ]
+  const CHANCE = 'time="x" level=error msg="Health check error: no route to host"'
+  const LOST = 'E1226 10:00:00.000000 7 controllermanager.go:368] "leaderelection lost"'
+
+  it.each([
+    ['Main process exited, code=exited, status=1/FAILURE', 'code 1'],
+    ['Main process exited, code=killed, status=9/KILL', 'signal SIGKILL'],
+    ["Failed with result 'protocol'.", 'code 0'],
+    ['Deactivated successfully.', 'code 0'],
+  ])('tells how and why the run before ended: %s', (end, how) => {
+    const earlier = run(
+      'panic: of old',
+      'k3s.service: Main process exited, code=exited, status=2/INVALIDARGUMENT',
+    )
+    const journal = [...earlier, ...run(CHANCE, LOST, CHANCE, `k3s.service: ${end}`), ...run(CHANCE)]
+    const ended = endedRunIn(journal.join('\n'), 'k3s.service')
+    expect([ended.how, k3sExitReason(ended.output).text]).toEqual([how, '"leaderelection lost"'])
+  })
+
+  it('claims no exit code that it does not have', () => {
+    expect(endedRunIn('', 'k3s.service').how).toBeNull()
   })
 })

@@ -137,6 +137,25 @@ it('a founder that was healthy once goes on with its data: the others may have r
   expect(starts()[1]).not.toContain('--cluster-init')
 })
 
+it('a k3s that always ends just after etcd began is explained by its first reason, and fills no disk', async () => {
+  const { distribution, data } = cutOff('always')
+  rmSync(data, { recursive: true })
+  const binary = join(root, 'always/k3s')
+  writeFileSync(
+    binary,
+    readFileSync(binary, 'utf8').replace('exec sleep 1000', 'echo Error: no containerd; exit 1'),
+  )
+  distribution.apply(order({ action: 'initialise' }))
+  // This is shown only in a pause: otherwise muster begins anew at once.
+  const { message, hint } = await until('it says why', () =>
+    distribution.facts().problems.find(({ code }) => code === 'k3s.never-began'),
+  )
+  await distribution.stop()
+  expect(message).toMatch(/^k3s first exited with: Error: no containerd; now/)
+  expect(hint).toContain('`muster logs ada --k3s`')
+  expect(existsSync(join(data, 'server.aside-1-1'))).toBe(true)
+})
+
 it('waits for the time where the clock is in 2000: its authorities would be over once it is set', async () => {
   vi.useFakeTimers({ toFake: ['Date'], now: Date.UTC(2000, 0, 1) })
   onTestFinished(() => void vi.useRealTimers())

@@ -17,8 +17,8 @@ import {
   systemdUnit,
 } from '../../../../src/host/distribution/service/unit.ts'
 
-const IDLE: ServiceStatus = { pid: null, isActive: false, restarts: 0, how: '' }
-const RUNS: ServiceStatus = { pid: 42, isActive: true, restarts: 0, how: '' }
+const IDLE: ServiceStatus = { pid: null, isActive: false, restarts: 0 }
+const RUNS: ServiceStatus = { pid: 42, isActive: true, restarts: 0 }
 const LAUNCH: Launch = {
   role: 'server',
   binary: '/opt/k3s',
@@ -67,6 +67,7 @@ beforeEach(() => {
     enable: ask('enable'),
     disable: ask('disable'),
     output: async () => 'something',
+    endedRun: async () => ({ how: 'code 1', output: 'something' }),
     rotate: () => void asked.push('rotate'),
   }
   service = managedService(manager, run, {
@@ -145,9 +146,9 @@ describe('k3s as a service of the machine', () => {
   it('tells of ends that its keeper mended', async () => {
     await service.start(LAUNCH)
     expect(await service.checkExit(0)).toBe(false)
-    seen.set('server', { ...RUNS, restarts: 2, how: 'exit-code, status 1' })
+    seen.set('server', { ...RUNS, restarts: 2 })
     expect(await service.checkExit(0)).toBe(true)
-    expect(service.failure?.message).toBe('exit-code, status 1 2')
+    expect(service.failure?.message).toBe('code 1 2')
     service.forgetFailures()
     expect(service.failure).toBeNull()
   })

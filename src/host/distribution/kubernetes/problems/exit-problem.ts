@@ -27,14 +27,16 @@ import {
 import { formerAddress } from './restore-problems.ts'
 
 export function kubernetesExitProblem(
-  { cause, text }: ExitReason,
+  reason: ExitReason,
   how: string,
   failures: number,
   order: KubernetesOrder | null,
   paths: KubernetesPaths,
 ): HostProblem | null {
+  const { cause, text } = reason
   const { kind } = paths.program
   const name = order?.self.name ?? 'this machine'
+  const cluster = order ?? { self: { name }, members: [] }
   switch (cause) {
     case 'unknown-flag':
       return unknownFlag(kind, flagIn(text))
@@ -71,7 +73,7 @@ export function kubernetesExitProblem(
     case 'no-space':
       return noSpace(text).problem
     case 'damaged':
-      return damagedData(text, order ?? { self: { name }, members: [] }).problem
+      return damagedData(text, cluster).problem
     case 'unwritable':
       return unwritable(text).problem
     case 'learner-waits':
@@ -80,11 +82,11 @@ export function kubernetesExitProblem(
     case 'no-etcd':
       return null
     case 'never-began':
-      return neverBegan(kind, text)
+      return neverBegan(kind, reason, cluster, order?.action ?? 'run')
     case 'unreachable':
       return serverUnreachable(kind, order?.members.map(({ address }) => address) ?? [], text)
     case 'other':
-      return failures < FAILURES_SHOWN ? null : keepsFailing(kind, failures, how, text)
+      return failures < FAILURES_SHOWN ? null : keepsFailing(kind, name, failures, how, reason)
     default:
       return assertNever(cause)
   }

@@ -2,7 +2,14 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
-import { DatastoreError, failure, howToRejoin, RESTORE_HINT } from '../../datastore-problems.ts'
+import {
+  DatastoreError,
+  failure,
+  howToRejoin,
+  RESTORE_HINT,
+  type ServerAndPeers,
+} from '../../datastore-problems.ts'
+import type { ExitReason } from '../../service/exit-reason.ts'
 import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 
 // --- the program ---------------------------------------------------------------------------------------
@@ -79,8 +86,11 @@ export const wrongArchitecture = (
     `use the binary for ${own}, which ${kind} releases call ${called}`,
   )
 
+const replaceHint = (kind: KubernetesKind): string =>
+  `replace it with the binary of a ${kind} release; if it is part of a read-only system, build the image again with that binary, and install it or upgrade to it`
+
 export const noProgram = (kind: KubernetesKind, path: string): DatastoreError =>
-  failure(`${kind}.no-program`, `${path} is not a program`, `replace it with the binary of a ${kind} release`)
+  failure(`${kind}.no-program`, `${path} is not a program`, replaceHint(kind))
 
 export const noMachine = (kind: KubernetesKind, arch: string): DatastoreError =>
   failure(`${kind}.wrong-architecture`, `there is no ${kind} for ${arch} machines`, 'use amd64, arm64 or arm')
@@ -89,7 +99,7 @@ export const unusableBinary = (kind: KubernetesKind, path: string, output: strin
   failure(
     `${kind}.unusable-binary`,
     `${path} does not report its version: ${output.trim().slice(0, 300) || 'no output'}`,
-    `replace it with the binary of a ${kind} release`,
+    replaceHint(kind),
   )
 
 export const wrongVersion = (
@@ -150,18 +160,23 @@ export const rangesOverlap = (
     how,
   )
 
+const dropInHint = (kind: KubernetesKind): string =>
+  kind === 'k3s'
+    ? '; if it is not there, look in /etc/rancher/k3s/config.yaml.d on this machine, where a key for servers can stop an agent'
+    : ''
+
 export const unknownFlag = (kind: KubernetesKind, flag: string): HostProblem =>
   failure(
     `${kind}.unknown-flag`,
     `${kind} does not know the flag ${flag}`,
-    'correct muster.distribution.args or .agent.args, and apply the change with `muster config apply FILE`',
+    `correct muster.distribution.args or .agent.args, and apply the change with \`muster config apply FILE\`${dropInHint(kind)}`,
   ).problem
 
 export const badArgument = (kind: KubernetesKind, output: string): HostProblem =>
   failure(
     `${kind}.bad-argument`,
     `${kind} rejects one of its settings: ${output}`,
-    'correct muster.distribution.args, and apply the change with `muster config apply FILE`',
+    `correct muster.distribution.args, and apply the change with \`muster config apply FILE\`${dropInHint(kind)}`,
   ).problem
 
 export const noEndpoint = (kind: KubernetesKind): DatastoreError =>
@@ -282,7 +297,7 @@ export const nodePassword = (kind: KubernetesKind, name: string): HostProblem =>
   failure(
     `${kind}.node-password`,
     `the cluster already has another machine called ${name}: the node passwords differ`,
-    `if this machine replaces the other one, run this on a server: \`${kind} kubectl delete node ${name}; ${kind} kubectl -n kube-system delete secret ${name}.node-password.${kind}\``,
+    `if this machine replaces the other one, or has lost its password, run this with the file of \`muster kubeconfig\`: \`kubectl delete node ${name}; kubectl -n kube-system delete secret ${name}.node-password.${kind}\``,
   ).problem
 
 export const duplicateName = (kind: KubernetesKind, name: string): HostProblem =>
@@ -331,12 +346,25 @@ export const learnerWaits = (kind: KubernetesKind): HostProblem =>
     'muster keeps trying; a server that does not finish joining is removed from the datastore after a few minutes',
   ).problem
 
-export const neverBegan = (kind: KubernetesKind, output: string): HostProblem =>
-  failure(
+const logsOf = (name: string): string => `\`muster logs ${name} --k3s\``
+
+export function neverBegan(
+  kind: KubernetesKind,
+  { text, first }: ExitReason,
+  cluster: ServerAndPeers,
+  action: KubernetesOrder['action'],
+): HostProblem {
+  const before = first === undefined ? '' : `${kind} first exited with: ${first}; now `
+  const cure =
+    action === 'initialise'
+      ? 'muster moves this unfinished datastore aside and begins anew, with longer and longer pauses'
+      : `if this lasts, the data is damaged; ${howToRejoin(cluster) ?? RESTORE_HINT}`
+  return failure(
     `${kind}.never-began`,
-    `the datastore on this machine lacks the bootstrap data of ${kind}: ${output}`,
-    'if the founding of the cluster was interrupted, muster moves this datastore aside and creates a new one; otherwise it is damaged: `muster snapshot restore` restores a backup',
+    `${before}the datastore on this machine lacks the bootstrap data of ${kind}: ${text}`,
+    `${cure}. ${logsOf(cluster.self.name)} shows the full output`,
   ).problem
+}
 
 export const isHalfFounded = ({ action }: KubernetesOrder, failed: HostProblem | null): boolean =>
   action === 'initialise' && failed?.code === 'k3s.never-began'
@@ -360,11 +388,17 @@ export const otherSettings = (kind: KubernetesKind, output: string): HostProblem
     `muster gives all servers the same settings, but ${kind} also reads /etc/rancher/${kind}/config.yaml.d: compare that directory on this machine and the others`,
   ).problem
 
-export const keepsFailing = (kind: KubernetesKind, times: number, how: string, output: string): HostProblem =>
+export const keepsFailing = (
+  kind: KubernetesKind,
+  name: string,
+  times: number,
+  how: string,
+  { text, first }: ExitReason,
+): HostProblem =>
   failure(
     `${kind}.keeps-failing`,
-    `${kind} exited ${times} times in a row (${how}); its last message: ${output}`,
-    `\`muster logs --k3s\` shows its full output; ${kind} restarts by itself`,
+    `${kind} exited ${times} times in a row (${how})${first === undefined ? '' : `, first with: ${first}`}; its last message: ${text}`,
+    `${logsOf(name)} shows its full output; ${kind} is started again and again, so it comes up once the cause is gone`,
   ).problem
 
 // --- this machine --------------------------------------------------------------------------------------
@@ -397,11 +431,11 @@ export const fileMovedAside = (kind: KubernetesKind, path: string): HostProblem 
   hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes it',
 })
 
-export const notReady = (kind: KubernetesKind, what: string): HostProblem => ({
+export const notReady = (kind: KubernetesKind, name: string, what: string): HostProblem => ({
   code: `${kind}.not-ready`,
   severity: 'warning',
   message: `${kind} runs, but ${what}`,
-  hint: `\`${kind} kubectl get nodes\` and \`${kind} kubectl describe node\` on a server show more`,
+  hint: `a start can take minutes on a slow machine; ${logsOf(name)} shows what it waits for`,
 })
 
 export const notAServer = (kind: KubernetesKind): DatastoreError =>
