@@ -96,6 +96,39 @@ describe('servers of k3s', () => {
     })
   })
 
+  test('do not call the datastore lost while it elects a leader, and never name their own member', async () => {
+    const stage = await running({ count: 3 })
+    const server = stage.actor(0)
+    stage.pass(5_000)
+    const members = planIn(server).plan.members.map(({ name }) => ({ name, voter: true, healthy: false }))
+    stage.tell(server, { kind: 'distribution', facts: factsOf(stage, server, { healthy: false, members }) })
+    const lost = () => statusIn(stage, server).problems.find(({ code }) => code === 'datastore-lost')
+    stage.pass(6_000)
+    expect(lost()).toBeUndefined()
+    stage.pass(10_000)
+    expect(lost()?.message).toMatch(/but host-\d, host-\d do not answer/)
+    expect(lost()?.message).not.toContain(statusIn(stage, server).self.name)
+  })
+
+  test('that boot first after a shutdown show no error, and know that the datastore was formed', async () => {
+    const stage = await running({ count: 3 })
+    const server = stage.actor(0)
+    for (const actor of stage.actors) stage.switchOff(actor)
+    stage.switchOn(server)
+    stage.tell(server, { kind: 'shutdown', hold: 'returning' })
+    stage.tell(server, {
+      kind: 'distribution',
+      facts: factsOf(stage, server, { healthy: false, members: [] }),
+    })
+    stage.pass(30_000)
+    const errors = () =>
+      statusIn(stage, server).problems.flatMap(({ code, severity }) => (severity === 'error' ? code : []))
+    expect(errors()).toEqual([])
+    expect(statusIn(stage, server).distribution.silent).toBe(true)
+    stage.tell(server, { kind: 'shutdown', hold: null })
+    expect(errors()).toEqual(['leader.none', 'datastore-lost'])
+  })
+
   test('see the others late while they join, and do not call the datastore lost', async () => {
     const stage = await formed({ count: 3, cluster: K3S })
     const late = (actor: Actor): Partial<DistributionFacts> => {

@@ -251,9 +251,8 @@ function datastoreWords({ cluster, distribution, nodes }: StatusDocument, termin
     const isFormedElsewhere = nodes.some(({ stage }) => stage === 'ready')
     // Or the others have not reported their stage yet.
     const isUnheard = cluster.id !== null && nodes.some(({ alive, stage }) => alive && stage === null)
-    return isFormedElsewhere || isUnheard
-      ? `${kind}, not heard from on this machine yet`
-      : `${kind}, not formed yet`
+    if (isFormedElsewhere || isUnheard) return `${kind}, not heard from on this machine yet`
+    return distribution.silent === true ? `${kind}, formed, but not answering yet` : `${kind}, not formed yet`
   }
   const { tone, text } = datastoreHealth({ healthy, members })
   const list = members.map(({ name, voter, healthy: isWell }) => {

@@ -43,6 +43,10 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   const text = encodeToken(token)
   if (json) context.printJson({ token: text, expect: machines, network })
   else context.print(text)
+  if (machines === 2)
+    context.remark(
+      'Two machines do not outlive a failure: the cluster stops if a server fails. That takes three, of which one may be small and run no apps.',
+    )
   context.remark('This is a secret: whoever has it can join. Put it into the configuration of every machine.')
   context.remark(
     'Once the cluster is formed, hand out pinned tokens (`muster token pin`), which only join that cluster.',

@@ -1,7 +1,7 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { LEADERLESS_MS } from '../base/timing.ts'
+import { ELECTING_MS, LEADERLESS_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isUnreachable } from '../consensus/mesh-paths.ts'
 import { planOf } from '../consensus/voters.ts'
@@ -14,19 +14,20 @@ import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 import { isDistributed } from './distribution.ts'
 
-export function distributionProblems(state: NodeState, now: Millis): HostProblem[] {
+/** @param quorumlessMs how long {@link missingForQuorum} has named somebody */
+export function distributionProblems(state: NodeState, now: Millis, quorumlessMs: number): HostProblem[] {
   const plan = planOf(state)
   if (plan === null || plan.settings.distribution === 'none') return []
   return [
-    ...datastoreLost(state, plan, now),
+    ...datastoreLost(state, plan, now, quorumlessMs),
     ...serversUnreachable(state, plan, now),
     ...rolloutWaits(plan),
     ...nodeProblems(state, plan, now),
   ]
 }
 
-/** Nothing happens by itself then, so every node names the missing members. */
-function datastoreLost(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+/** The members that fail the datastore, if they are too many for a quorum. */
+export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): NodeId[] {
   const { clusterId, members } = plan.datastore
   const isKept = plan.settings.k3s?.external !== true
   if (clusterId === null || !isKept || now - state.startedAt < LEADERLESS_MS) return []
@@ -37,9 +38,20 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis): HostProblem[]
     const told = word?.members.find(({ name }) => name === nameOf(plan, id))
     return !isAlive(state, id, now) || told?.healthy === false
   })
+  return isMajorityOf(members.length - down.length, members.length) ? [] : down
+}
+
+/** Nothing happens by itself then, so every node names the missing members. */
+function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: number): HostProblem[] {
+  const { members } = plan.datastore
+  const down = missingForQuorum(state, plan, now)
   const needed = majorityOf(members.length)
-  if (members.length - down.length >= needed) return []
-  const names = down.map((id) => nameOf(plan, id))
+  // While etcd elects a leader, none of its members is healthy.
+  const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
+  if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
+  // The member here does answer, if it has told that it votes.
+  const others = down.filter((id) => id !== state.id || !state.distribution.voter)
+  const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
   const are = names.length === 1 ? 'does' : 'do'
   return [
     {
@@ -104,7 +116,7 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
         code: `distribution.not-ready.${name}`,
         severity: 'warning',
         message: `Kubernetes says that ${name} is not ready`,
-        hint: `\`${plan.settings.distribution} kubectl describe node ${name}\` on a server says why`,
+        hint: `\`kubectl describe node ${name}\` and \`muster logs ${name} --k3s\` say why`,
       })
     }
     const wanted = revisionFor(plan, member.id)?.settings.version ?? null

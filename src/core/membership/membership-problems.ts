@@ -119,7 +119,10 @@ function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
       code: 'servers.two',
       severity: 'info',
       message: 'there are only two servers, so the cluster stops if one fails',
-      hint: 'add a third server: `muster node promote NAME`',
+      hint:
+        members.length > 2
+          ? 'add a third server: `muster node promote NAME`'
+          : 'add a third machine with the token of `muster token pin`; if it joins as an agent, run `muster node promote NAME`',
     },
   ]
 }

@@ -50,12 +50,18 @@ export function shutdownProblems(
       },
     ]
   const names = status === null ? [] : missing(record, status)
+  const off = status?.nodes
+    .filter(({ name, alive }) => !alive && names.includes(name))
+    .map(({ name }) => name)
   return [
     {
       code: 'shutdown.returning',
       severity: 'info',
       message: `the cluster is starting after a shutdown${names.length === 0 ? '' : `, and waits for ${joinNames(names)}`}`,
-      hint: `power on the other machines; ${RETURN_MS / 60_000} minutes after this one started, those that are missing count as lost`,
+      hint:
+        off?.length === 0
+          ? 'all machines are on, and nothing need be done: a start can take a few minutes'
+          : `power on ${off === undefined ? 'the other machines' : joinNames(off)}; ${RETURN_MS / 60_000} minutes after this one started, those that are missing count as lost`,
     },
   ]
 }

@@ -16,7 +16,11 @@ import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
-import { distributionProblems, waitingForDistribution } from '../datastore/distribution-problems.ts'
+import {
+  distributionProblems,
+  missingForQuorum,
+  waitingForDistribution,
+} from '../datastore/distribution-problems.ts'
 import { oldAgentProblems } from '../datastore/manifest-access.ts'
 import { eraProblems } from '../eras/era-problems.ts'
 import { awaitedReboot, awaitsReboot } from '../errands/awaited-reboot.ts'
@@ -33,6 +37,7 @@ import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
+import { excusedByShutdown } from './after-shutdown.ts'
 import { configDiffers } from './config-differs.ts'
 import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
@@ -42,6 +47,9 @@ import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
 import { noteSeen, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
+
+/** A key of the clock, for a datastore without a quorum. */
+const QUORUMLESS = 'waiting.quorum'
 
 /** In the order in which they are shown. A bug in one source hides only its own problems. */
 const SOURCES: Readonly<Record<string, ProblemSource>> = {
@@ -57,7 +65,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   config: ofMember((state, plan) => configDiffers(state.settings, plan)),
   clones: cloneProblems,
   others: problemsOfOthers,
-  datastore: distributionProblems,
+  datastore: (state, now) => distributionProblems(state, now, now - sinceOf(state.since, QUORUMLESS, now)),
   rollouts: (state, now) => {
     const plan = planOf(state)
     return plan === null ? [] : rolloutProblems({ state, now }, plan)
@@ -69,9 +77,9 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
 }
 
 export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostProblem[] =>
-  Object.entries(SOURCES).flatMap(([name, source]) =>
-    guarded(onBug, `status.problems.${name}`, () => source(state, now), []),
-  )
+  Object.entries(SOURCES)
+    .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
+    .map((problem) => excusedByShutdown(state, problem))
 
 /** Other nodes have no path in the mesh, and no say in settings. */
 function ofMember(
@@ -424,7 +432,9 @@ export function tickProblems(step: Step): void {
 function noteProblems(step: Step, onBug: OnBug): void {
   const { state, now } = step
   const problems = problemsOf(state, now, onBug)
+  const plan = planOf(state)
   const current = new Set([
+    ...(plan !== null && missingForQuorum(state, plan, now).length > 0 ? [QUORUMLESS] : []),
     ...problems.map((problem) => problem.code),
     ...guarded(onBug, 'status.waiting', () => waitingFor(state, now), []).map(
       (item) => `waiting.${item.key}`,

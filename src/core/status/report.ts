@@ -147,7 +147,7 @@ function clusterState(
   const hurt =
     isLeaderless ||
     servers.some((server) => !isAlive(state, server.id, now)) ||
-    (isIn && problems.some(({ severity }) => severity === 'error'))
+    (isIn && problems.some(({ code, severity }) => severity === 'error' || code === 'datastore-lost'))
   return hurt ? 'degraded' : 'formed'
 }
 
@@ -255,11 +255,14 @@ function datastore(
   const isOwn = facts.running && (plan === null || isServer(plan, state.id))
   const own = isOwn ? facts : state.heartbeats.view.datastore
   if (kind === 'none') return { kind, version: null, healthy: plan !== null, members: [] }
+  const members = own?.members ?? []
+  const isFormed = plan !== null && (plan.datastore.clusterId ?? plan.datastore.remains) !== null
   return {
     kind,
     version: facts.version ?? own?.version ?? null,
     healthy: own?.healthy === true && !problems.some(isSpaceAlarm),
-    members: own?.members ?? [],
+    members,
+    ...(isFormed && members.length === 0 && own?.healthy !== true ? { silent: true } : {}),
   }
 }
 

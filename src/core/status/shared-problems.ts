@@ -11,6 +11,7 @@ import { recordOf } from '../gossip/gossip.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
+import { excusedByShutdown } from './after-shutdown.ts'
 
 export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>
 
@@ -38,7 +39,9 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
   const found =
     blocked ??
-    [...distribution.problems, ...mesh.problems].find(({ severity }) => severity === 'error') ??
+    [...distribution.problems, ...mesh.problems].find(
+      (one) => excusedByShutdown(state, one).severity === 'error',
+    ) ??
     (plan === null ? undefined : awaitedReboot(state, plan, now)[0]) ??
     state.standIn
   if (found === null) return null

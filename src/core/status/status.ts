@@ -129,6 +129,8 @@ export const statusSchema = z.object({
     version: z.string().nullable(),
     healthy: z.boolean(),
     members: z.array(z.object({ name: z.string(), voter: z.boolean(), healthy: z.boolean() })),
+    /** The datastore was formed, but does not answer now. */
+    silent: z.boolean().optional(),
   }),
   act: actSchema.nullable(),
   /** Agents changing to another image. People end these turns like acts. */

@@ -39,6 +39,7 @@ export class ScheduledBackups {
   readonly #saver: BackupSaver
   readonly #defaultSchedule: DefaultSchedule
   readonly #begunAt = performance.now()
+  #wasReady = false
   #failedAt = Number.NEGATIVE_INFINITY
   /** Null on a machine that keeps no backups, and before the first look. */
   #looked: Looked | null = null
@@ -65,6 +66,7 @@ export class ScheduledBackups {
       this.#looked = null
       return
     }
+    this.#wasReady ||= cluster.isReady
     if (!cluster.isRestoring) await forgetOpened(this.#options.directory)
     if (performance.now() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
     // A backup that is being saved is copied anyway. Nobody waits: a slow upload must not delay a due backup.
@@ -85,7 +87,9 @@ export class ScheduledBackups {
   problems(): HostProblem[] {
     if (this.#looked === null) return []
     const { schedule, seen, failure, isForgotten } = this.#looked
-    const late = schedule === null ? null : overdueMs(schedule, seen, this.#since(), Date.now())
+    // A datastore that has not come up yet has problems of its own, and nothing to save.
+    const isTooEarly = !this.#wasReady && seen.length === 0
+    const late = schedule === null || isTooEarly ? null : overdueMs(schedule, seen, this.#since(), Date.now())
     const lacking = new Map<{ readonly name: string }, ReadonlyMap<string, BackupError>>(
       this.#places.external.lacking,
     )

@@ -1,5 +1,6 @@
 /** Explains why mDNS can find nobody. */
 import { networkInterfaces } from 'node:os'
+import { MESH_INTERFACE } from '../../../../core/base/mesh-defaults.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import { isLinkLocal, isLoopback } from '../addresses/addresses.ts'
 import { type Interfaces, isVirtualInterface } from '../addresses/interfaces.ts'
@@ -11,15 +12,16 @@ export function multicastProblem(
   listening: readonly string[],
   interfaces: Interfaces = networkInterfaces(),
 ): HostProblem | null {
+  // Node lists no card that lacks a link.
   const outward = Object.entries(interfaces).flatMap(([name, list = []]) =>
-    isVirtualInterface(name) ? [] : list.filter(({ internal }) => !internal),
+    isVirtualInterface(name) || name === MESH_INTERFACE ? [] : list.filter(({ internal }) => !internal),
   )
   if (outward.length === 0) {
     return {
       code: 'network.no-interface',
       severity: 'warning',
-      message: 'no network interface has an address, so mDNS cannot find other machines',
-      hint: `connect the machine, ${PEERS_HINT}`,
+      message: 'no network card has a link and an address, so mDNS cannot find other machines',
+      hint: `check its cable and the switch, ${PEERS_HINT}`,
     }
   }
   if (outward.every(({ address, family }) => family === 'IPv6' && isLinkLocal(address))) {

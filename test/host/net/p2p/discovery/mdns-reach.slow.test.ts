@@ -105,6 +105,7 @@ it('queries leave by each LAN once, and not to containers, pods or the mesh', ()
 
 it.each([
   ['no cable', { lo: [on('127.0.0.1', true)], vnet0: [on('fe80::1')] }, 'network.no-interface'],
+  ['a mesh, but no cable', { muster0: [on('10.86.0.1')] }, 'network.no-interface'],
   ['no DHCP', { eth0: [on('fe80::1')] }, 'network.no-address'],
   ['an address of its own choice', { eth0: [on('169.254.7.1'), on('fe80::1')] }, undefined],
   ['IPv6 alone', { eth0: [on('fd78::1'), on('fe80::1')] }, undefined],

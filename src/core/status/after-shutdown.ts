@@ -1,0 +1,19 @@
+/** After a shutdown the first machine to boot has no quorum. That is no error, and no reason for `muster recover`. */
+import type { HostProblem, ProblemCode } from '../base/problem.ts'
+import type { NodeState } from '../state.ts'
+
+const EXPECTED: ReadonlySet<ProblemCode> = new Set<ProblemCode>([
+  'leader.none',
+  'datastore-lost',
+  'datastore.no-quorum',
+  'distribution.no-server',
+])
+
+export const excusedByShutdown = ({ shutdown }: NodeState, problem: HostProblem): HostProblem =>
+  shutdown === 'returning' && EXPECTED.has(problem.code)
+    ? {
+        ...problem,
+        severity: 'info',
+        hint: 'this is normal after a shutdown, until most servers have started',
+      }
+    : problem
