@@ -13,7 +13,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { offeredImage, uploadedBytes } from '../../src/host/api/daemon-requests.ts'
+import { offeredImage, uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
 import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
 import { type Content, startContent } from '../../src/host/downloads/content.ts'
@@ -114,6 +114,7 @@ beforeEach(async () => {
       return await uploadedBytes(slots.addToUpload(piece, body))
     },
   }
+  member.daemon.compareBlocks = ({ body, ...piece }) => withRefusal(slots.compareBlocks(piece, body))
   computer = laptop(work)
   const key = await computer.newKey('me.pem')
   member.lets({ operators: [key.id] })
@@ -258,5 +259,40 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect((await computer.type(['image', 'extract', at('shop-12.img'), file])).stderr).toContain(
       'already exists',
     )
+  })
+})
+
+describe('a member with an older system in a slot', () => {
+  let next: Buffer
+  beforeEach(() => {
+    const old = Buffer.concat([system, randomBytes(10 * 2 ** 20)])
+    mkdirSync(join(work, 'run/initramfs/cos-state/cOS'), { recursive: true })
+    written('run/initramfs/cos-state/cOS/passive.img', old)
+    next = Buffer.concat([system, randomBytes(1.5 * 2 ** 20), old.subarray(system.length)])
+  })
+
+  it('gets only what changed, and the dry run says how much that is', async () => {
+    const { code, stderr } = await upgrade(written('next.img', next), '--dry-run')
+    expect(stderr).toMatch(/sent 2 MiB of changes for (\d+) MiB of \1 MiB \(100 %\)/)
+    expect(code).toBe(0)
+    expect(await content.find(sumOf(next))).not.toBeNull()
+  })
+
+  it('gets it although it restarts between the IDs of a piece and its blocks', async () => {
+    onPiece = async () => {
+      onPiece = async () => undefined
+      await stopDaemon()
+      await startDaemon()
+    }
+    expect((await upgrade(written('next.img', next), '--yes')).code).toBe(0)
+    expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
+  })
+
+  it('gets the whole file if its release compares no blocks', async () => {
+    const message = 'this concerns only one machine, and cannot be done from elsewhere'
+    member.daemon.compareBlocks = () =>
+      errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
+    expect((await upgrade(written('next.img', next), '--yes')).stderr).not.toContain('of changes')
+    expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
   })
 })

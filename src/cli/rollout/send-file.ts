@@ -1,8 +1,6 @@
 /** Sends a file of this computer to the member that takes the command. The member says where to go on. */
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { promisify } from 'node:util'
-import { zstdCompress } from 'node:zlib'
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -13,12 +11,11 @@ import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
 import { isDaemonAway, isUnknownRoute } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
+import { PieceSender, type UploadAnswer } from './piece-sender.ts'
 
 /** Longer than a router or the member takes to restart. */
 const PATIENCE_MS = 5 * 60_000
 const RETRY_MS = 2_000
-
-type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
 /** @returns the source by which the member knows the file */
 export async function sendFile(
@@ -37,14 +34,13 @@ export async function sendFile(
   if (bytes === wanted.size) context.remark('the cluster has this file already')
   else if (bytes > 0) context.remark(`${inMebibytes(bytes)} have arrived before; sending the rest`)
   using progress = progressOf(wanted.size, context)
+  const sender = new PieceSender(client, wanted)
   while (bytes < wanted.size) {
-    progress.show(bytes)
+    progress.show(bytes, sender.changedBytes)
     let offset = bytes
     for await (const piece of piecesOf(file.read(), UPLOAD_PIECE_BYTES, bytes)) {
-      const asked = { sha256: wanted.sha256, offset, body: await promisify(zstdCompress)(piece) }
-      const answer = await patiently(() => client.uploadPiece(asked), progress.remark, context)
-      bytes = arrived(answer, file)
-      progress.show(bytes)
+      bytes = arrived(await patiently(() => sender.send(piece, offset), progress.remark, context), file)
+      progress.show(bytes, sender.changedBytes)
       offset += piece.length
       if (bytes !== offset) break
     }
@@ -110,9 +106,10 @@ function progressOf(size: number, { io: { stderr }, remark }: Context) {
     isLineOpen = false
   }
   return {
-    show(bytes: number): void {
+    show(bytes: number, changedBytes: number | null): void {
+      const done = `${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`
       const line = plain(
-        `sent ${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`,
+        changedBytes === null ? `sent ${done}` : `sent ${inMebibytes(changedBytes)} of changes for ${done}`,
       )
       const before = tenths
       tenths = Math.floor((10 * bytes) / size)

@@ -64,7 +64,7 @@ export async function isOnAnotherMember(
 const MEMBERS_MS = 15_000
 const MEMBERS_ASKED = 16
 
-async function withRefusal<Fields extends object>(
+export async function withRefusal<Fields extends object>(
   work: Promise<Fields>,
 ): Promise<(Fields & { ok: true }) | { ok: false; message: string; hint: string }> {
   try {

@@ -26,6 +26,7 @@ import { logLineSchema } from '../observe/journal/log-line.ts'
 import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from '../os/bundles/manifest.ts'
 import { errandOutputSchema } from '../os/errands/errand-output.ts'
 import {
+  comparedSchema,
   UPLOAD_PIECE_BYTES,
   uploadAnswerSchema,
   uploadPieceSchema,
@@ -84,6 +85,13 @@ const IMAGE_MS = 4 * 3_600_000
 
 /** For a piece at 128 kbit/s, or for reading gigabytes that came before a restart. */
 const PIECE_MS = 10 * 60_000
+const ABOUT_A_PIECE = {
+  request: uploadPieceSchema.extend({ body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array> }),
+  takesBytes: true,
+  // Packing makes random bytes a little longer.
+  bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
+  timeoutMs: PIECE_MS,
+} as const
 
 const row =
   (method: Route['method'], timeoutMs: number) =>
@@ -166,15 +174,10 @@ export const ROUTES = {
     timeoutMs: PIECE_MS,
     isFirstStep: true,
   }),
-  uploadPiece: post('/v1/uploads/piece', 'prepare', {
-    request: uploadPieceSchema.extend({
-      body: z.instanceof(Uint8Array) as z.ZodType<Uint8Array, Uint8Array>,
-    }),
-    takesBytes: true,
-    // Packing makes random bytes a little longer.
-    bytesMax: UPLOAD_PIECE_BYTES + 64 * 1024,
-    answer: uploadAnswerSchema,
-    timeoutMs: PIECE_MS,
+  uploadPiece: post('/v1/uploads/piece', 'prepare', { ...ABOUT_A_PIECE, answer: uploadAnswerSchema }),
+  compareBlocks: post('/v1/uploads/blocks', 'prepare', {
+    ...ABOUT_A_PIECE,
+    answer: outcomeOf(comparedSchema),
   }),
   /** Stores what Kubernetes is to apply, once the plan names its checksum. */
   takeManifest: post('/v1/manifests', 'prepare', {

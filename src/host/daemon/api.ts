@@ -6,6 +6,7 @@ import {
   resetMachine,
   storedFile,
   uploadedBytes,
+  withRefusal,
 } from '../api/daemon-requests.ts'
 import { startPageServer } from '../api/page/page-server.ts'
 import { trackPreviousSettings } from '../api/previous-settings.ts'
@@ -86,6 +87,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
       return await uploadedBytes((await parts.slots).beginUpload(wanted, isOnPeer))
     },
     uploadPiece: async ({ body, ...piece }) => uploadedBytes((await parts.slots).addToUpload(piece, body)),
+    compareBlocks: async ({ body, ...piece }) => withRefusal((await parts.slots).compareBlocks(piece, body)),
     loadBundle: ({ path }, signal) => bundles.load(path, signal),
     bundleFile: bundles.get,
     takeFile: ({ path }) => storedFile(content.adoptLocal(path)),

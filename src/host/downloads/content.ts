@@ -6,6 +6,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type Artefact, artefactSchema } from '../../core/file-sources.ts'
 import { LogThrottle } from '../base/log/log-throttle.ts'
+import { BlockIndex } from './blocks/block-index.ts'
 import { ByteRateLimit } from './byte-rate-limit.ts'
 import { Download } from './download.ts'
 import type { ContentNetwork, LogAndCount, Progress } from './download-options.ts'
@@ -32,6 +33,8 @@ export interface ContentOptions extends LogAndCount {
 export interface EnsureOptions {
   readonly signal?: AbortSignal
   readonly progress?: (progress: Progress) => void
+  /** Files that may have most of its blocks, such as older images. Members then send only the others. */
+  readonly similar?: readonly string[]
 }
 
 export interface Content {
@@ -135,7 +138,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     return gone
   }
 
-  const begin = (artefact: Artefact): ActiveDownload => {
+  const begin = (artefact: Artefact, known: BlockIndex | null): ActiveDownload => {
     const { sha256 } = artefact
     const controller = new AbortController()
     const listeners = new Set<(progress: Progress) => void>()
@@ -143,6 +146,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       store,
       origin: options.origin,
       pace: receiving,
+      known,
       network: () => network,
       makeRoom: async () => void (await collect()),
       onProgress: (progress) => {
@@ -196,8 +200,11 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       stopping.signal.throwIfAborted()
       ensuring.signal?.throwIfAborted()
       if ((await open(artefact.sha256)) !== null) return store.path(artefact.sha256)
+      const { similar = [], signal = stopping.signal } = ensuring
+      const known = similar.length === 0 ? null : await BlockIndex.of(similar, signal)
+      stopping.signal.throwIfAborted()
       for (let under = downloads.get(artefact.sha256); ; under = downloads.get(artefact.sha256)) {
-        if (under === undefined) return await join(begin(artefact), ensuring)
+        if (under === undefined) return await join(begin(artefact, known), ensuring)
         if (!under.controller.signal.aborted) return await join(under, ensuring)
         // Nobody wanted it any more: it is just ending.
         await under.path.catch(() => undefined)

@@ -1,6 +1,7 @@
 import type { NodeId } from '../../core/base/ids.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
+import type { BlockIndex } from './blocks/block-index.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import type { ContentError } from './errors.ts'
 import type { OriginOptions } from './origin.ts'
@@ -40,6 +41,8 @@ export interface DownloadOptions extends LogAndCount {
   readonly store: ContentStore
   readonly origin: OriginOptions
   readonly pace: ByteRateLimit
+  /** Members need not send these blocks. */
+  readonly known: BlockIndex | null
   network(): ContentNetwork | null
   makeRoom(): Promise<void>
   onProgress(progress: Progress): void

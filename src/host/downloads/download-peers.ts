@@ -39,7 +39,7 @@ interface DownloadPeer {
   isOlder: boolean
 }
 
-type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'pace' | 'log' | 'count'>
+type DownloadPeersOptions = Pick<DownloadOptions, 'network' | 'pace' | 'known' | 'log' | 'count'>
 
 export class DownloadPeers {
   readonly #sha256: string
@@ -48,6 +48,7 @@ export class DownloadPeers {
   readonly #signal: AbortSignal
   readonly #onNews: () => void
   readonly #all = new Map<NodeId, DownloadPeer>()
+  #sentBytes = 0
 
   constructor(
     { sha256, name }: { readonly sha256: string; readonly name: string },
@@ -60,6 +61,11 @@ export class DownloadPeers {
     this.#ports = ports
     this.#signal = signal
     this.#onNews = onNews
+  }
+
+  /** What came over the network. With known blocks the file grows by much more. */
+  get sentBytes(): number {
+    return this.#sentBytes
   }
 
   look(everyMs: number, source: NodeId | null): void {
@@ -217,6 +223,11 @@ export class DownloadPeers {
     const network = this.#ports.network()
     if (network === null) return Promise.reject(new Error('there is no network yet'))
     const to = { peer: id, protocol: FILE_PROTOCOL, answerMs: from === null ? ANSWER_MS : BEGIN_MS }
-    return getFile(network.streams, to, { file: this.#sha256, from, others }, this.#ports.pace, signal)
+    const { pace, known } = this.#ports
+    const spend = (bytes: number): Promise<void> => {
+      this.#sentBytes += bytes
+      return pace.spend(bytes)
+    }
+    return getFile(network.streams, to, { file: this.#sha256, from, others }, { spend }, signal, known)
   }
 }

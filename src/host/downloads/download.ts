@@ -48,7 +48,7 @@ type BytesFrom = NodeId | 'origin' | 'an earlier run'
 interface CurrentSource {
   readonly source: NodeId | 'origin'
   readonly leaving: AbortController
-  trial: { readonly since: number; readonly from: number }
+  trial: { readonly since: number; readonly from: number; readonly sent: number }
 }
 
 const clock = (): Millis => millis(Math.round(performance.now()))
@@ -213,7 +213,7 @@ export class Download {
     const leaving = new AbortController()
     const signal = AbortSignal.any([this.#signal, leaving.signal])
     const from = part.bytes
-    this.#taking = { source, leaving, trial: { since: clock(), from } }
+    this.#taking = { source, leaving, trial: { since: clock(), from, sent: this.#peers.sentBytes } }
     try {
       const pieces =
         choice.kind === 'member'
@@ -310,13 +310,14 @@ export class Download {
     const { source, trial } = taking
     if (clock() - trial.since < TRIAL_MS) return
     const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
-    const got = part.bytes - trial.from
+    // On a thin line a pack of blocks takes longer than a trial, and the file grows only when all of it is here.
+    const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
     if (got < Math.min(DEAD_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
       taking.leaving.abort()
     } else if (got < Math.min(SLOW_BYTES, had)) this.#peers.slow(source)
     else this.#peers.gave(source)
-    taking.trial = { since: clock(), from: part.bytes }
+    taking.trial = { since: clock(), from: part.bytes, sent: this.#peers.sentBytes }
   }
 
   /** Each machine has its own file. */
@@ -354,6 +355,7 @@ export class Download {
       bytes: this.#ports.store.known(sha256)?.bytes ?? 0,
       fromOrigin: this.#from.origin,
       fromPeers: this.#from.peers,
+      sentByPeers: this.#peers.sentBytes,
       tookMs: clock() - this.#begunAt,
     })
     return true

@@ -5,6 +5,8 @@
  *     ← {bytes, gives, …}
  *     ← data, data, …, an empty frame     from byte `from` to the end; a growing file is sent as it grows
  *     → {more}, {more}, …         how many further bytes may be sent
+ *
+ * If both say `inBlocks`, the data is that of blocks/block-stream.ts, and `{lacks}` answers each piece.
  */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
@@ -27,6 +29,8 @@ export const questionSchema = z.object({
   from: bytes.nullable(),
   /** No data if more than so many others receive the file. */
   others: z.number().int().min(0).max(64),
+  /** The asking node has older images, and wants only the blocks that they lack. */
+  inBlocks: z.boolean().optional(),
 })
 export type FileRequest = z.infer<typeof questionSchema>
 
@@ -47,10 +51,14 @@ export const answerSchema = z.object({
   followers: z.number().int().min(0),
   /** Data follows. */
   gives: z.boolean(),
+  inBlocks: z.boolean().optional(),
 })
 export type FileInfo = z.infer<typeof answerSchema>
 
-export const grantSchema = z.object({ more: z.number().int().min(1).max(ARTEFACT_BYTES_MAX) })
+export const receiverWordSchema = z.union([
+  z.object({ more: z.number().int().min(1).max(ARTEFACT_BYTES_MAX) }),
+  z.object({ lacks: z.instanceof(Uint8Array) }),
+])
 
 const WORD_BYTES_MAX = 1_024
 

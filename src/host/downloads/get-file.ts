@@ -2,6 +2,8 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { startRequest, viaPeer } from '../net/p2p/streams/request-response.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
 import { ProtocolViolation, type TypedStream } from '../net/p2p/streams/typed-stream.ts'
+import type { BlockIndex } from './blocks/block-index.ts'
+import { fromBlocks } from './blocks/block-stream.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import { FILE_REQUEST, type FileInfo, type FileRequest } from './file-protocol.ts'
 
@@ -22,20 +24,23 @@ export async function getFile(
   streams: Pick<Streams, 'open'>,
   { peer, ...to }: { readonly peer: NodeId; readonly protocol: string; readonly answerMs: number },
   question: FileRequest,
-  pace: ByteRateLimit,
+  pace: Pick<ByteRateLimit, 'spend'>,
   signal: AbortSignal,
+  known: BlockIndex | null = null,
 ): Promise<FileResponse> {
   const { answer, conversation, roundTripMs } = await startRequest(
     viaPeer(streams, peer),
     { ...FILE_REQUEST, ...to },
-    question,
+    { ...question, ...(known !== null && { inBlocks: true }) },
     signal,
   )
   if (!answer.gives) {
     conversation.stream.abort(new Error('answered'))
     return { ...answer, pieces: nothing() }
   }
-  return { ...answer, pieces: taken(conversation, new FlowWindow(roundTripMs), pace, signal) }
+  const data = taken(conversation, new FlowWindow(roundTripMs), pace, signal)
+  if (known === null || answer.inBlocks !== true) return { ...answer, pieces: data }
+  return { ...answer, pieces: fromBlocks(data, known, (lacks) => conversation.send({ lacks })) }
 }
 
 async function* nothing(): AsyncGenerator<Uint8Array, void, undefined> {}
@@ -43,7 +48,7 @@ async function* nothing(): AsyncGenerator<Uint8Array, void, undefined> {}
 async function* taken(
   conversation: TypedStream,
   window: FlowWindow,
-  pace: ByteRateLimit,
+  pace: Pick<ByteRateLimit, 'spend'>,
   signal: AbortSignal,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const end = (): void => conversation.stream.abort(new Error('taken'))

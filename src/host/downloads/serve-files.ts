@@ -7,13 +7,15 @@ import { asError } from '../base/as-error.ts'
 import { KeyedRateLimits } from '../base/rate-limit.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
 import { closedByPeer, ProtocolViolation, TypedStream } from '../net/p2p/streams/typed-stream.ts'
+import { asBlocks, PIECE_BYTES } from './blocks/block-stream.ts'
+import { BLOCK_BYTES } from './blocks/blocks.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import {
   type FileInfo,
   type FileRequest,
-  grantSchema,
   questionSchema,
   REQUEST_CODEC,
+  receiverWordSchema,
   SLICE_BYTES,
   STREAMS_MAX,
 } from './file-protocol.ts'
@@ -65,7 +67,7 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
     if (!questions.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
     const asked = new TypedStream(stream, REQUEST_CODEC)
     const question = await asked.receive(questionSchema, AbortSignal.timeout(QUESTION_MS))
-    const { file, from, others } = question
+    const { file, from, others, inBlocks = false } = question
     const { given, ...said } = await giving.look(question, peer)
     const all = takers.get(file) ?? new Set()
     const before = [...all].findIndex((taker) => taker.peer === peer)
@@ -76,8 +78,15 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
     const taker = { peer }
     if (gives) takers.set(file, all.add(taker))
     try {
-      await asked.send({ ...said, bytes, isWhole, followers, gives } satisfies FileInfo)
-      if (gives) await sendFile(given, from, { peer, asked, giving })
+      await asked.send({
+        ...said,
+        bytes,
+        isWhole,
+        followers,
+        gives,
+        ...(inBlocks && { inBlocks }),
+      } satisfies FileInfo)
+      if (gives) await sendFile(given, from, { peer, asked, giving, inBlocks })
     } finally {
       all.delete(taker)
       if (all.size === 0) takers.delete(file)
@@ -98,23 +107,22 @@ interface FileReceiver {
   readonly peer: NodeId
   readonly asked: TypedStream
   readonly giving: FileServerOptions
+  readonly inBlocks: boolean
 }
 
 async function sendFile(
   given: ServedFile,
   from: number,
-  { peer, asked, giving }: FileReceiver,
+  { peer, asked, giving, inBlocks }: FileReceiver,
 ): Promise<void> {
   let allowed = 0
+  let lacks: Uint8Array | null = null
   let wake = (): void => undefined
-  const news = (): Promise<void> =>
-    new Promise((resolve) => {
-      wake = resolve
-    })
   const hear = async (): Promise<void> => {
     for (;;) {
-      const { more } = await asked.receive(grantSchema)
-      allowed += more
+      const word = await asked.receive(receiverWordSchema)
+      if ('lacks' in word) lacks = word.lacks
+      else allowed += word.more
       if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('allows more than there is')
       wake()
     }
@@ -124,29 +132,49 @@ async function sendFile(
     fault = asError(error)
     wake()
   })
+  const until = async <T>(look: () => T | false | null): Promise<T> => {
+    for (;;) {
+      if (fault !== null) throw fault
+      if (given.isGone) throw new Error('the file is gone')
+      if (!giving.mayHave(peer)) throw new Error('no longer a member')
+      const found = look()
+      if (found !== false && found !== null) return found
+      await new Promise<void>((resolve) => {
+        wake = resolve
+      })
+    }
+  }
+  const send = async (data: Uint8Array): Promise<void> => {
+    for (let sent = 0; sent < data.length; ) {
+      await until(() => allowed > 0)
+      const slice = data.subarray(sent, sent + Math.min(SLICE_BYTES, allowed))
+      allowed -= slice.length
+      sent += slice.length
+      await giving.pace.spend(slice.length)
+      await asked.frames.write(slice)
+    }
+  }
   const unwatch = given.watch(() => wake())
   let file: FileHandle | null = null
   try {
     const { source } = given
     if (typeof source === 'string') file = await open(source, 'r')
-    for (let at = from; at < given.bytes || !given.isWhole; ) {
-      if (fault !== null) throw fault
-      if (given.isGone) throw new Error('the file is gone')
-      if (!giving.mayHave(peer)) throw new Error('no longer a member')
-      const length = Math.min(READ_BYTES, allowed, given.bytes - at)
-      if (length <= 0) {
-        await news()
-        continue
-      }
-      const block =
+    for (let at = from; ; ) {
+      await until(() => at < given.bytes || given.isWhole)
+      if (at >= given.bytes) break
+      // After a cut in the middle of a block, a short piece leads to the beginning of the next.
+      const most = !inBlocks
+        ? READ_BYTES
+        : at % BLOCK_BYTES === 0
+          ? PIECE_BYTES
+          : BLOCK_BYTES - (at % BLOCK_BYTES)
+      const length = Math.min(most, given.bytes - at)
+      const piece =
         typeof source === 'string' ? await readAt(file, at, length) : source.subarray(at, at + length)
-      for (let sent = 0; sent < block.length; sent += SLICE_BYTES) {
-        const slice = block.subarray(sent, sent + SLICE_BYTES)
-        await giving.pace.spend(slice.length)
-        await asked.frames.write(slice)
-      }
-      at += block.length
-      allowed -= block.length
+      lacks = null
+      for await (const data of inBlocks ? asBlocks(piece, () => until(() => lacks)) : [piece])
+        await send(data)
+      at += piece.length
     }
     await asked.frames.write(new Uint8Array())
   } finally {

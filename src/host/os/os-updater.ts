@@ -1,12 +1,15 @@
 /** Carries out the core's orders for this machine's operating system, and prepares images for rollouts. */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Artefact } from '../../core/file-sources.ts'
 import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
-import type { Content } from '../downloads/content.ts'
+import type { Content, EnsureOptions } from '../downloads/content.ts'
 import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
+import { KAIROS_PATHS, layoutOf } from './engines/kairos/layout.ts'
 import { pinBranch } from './engines/ostree.ts'
 import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
 import type { RegistrySettings } from './images/registry/reference.ts'
@@ -60,6 +63,7 @@ export interface OsUpdater {
   /** These two tell how many bytes of a person's file have arrived. */
   beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
   addToUpload(piece: UploadPiece, packed: Uint8Array): Promise<number>
+  compareBlocks: Uploads['compare']
   stop(): Promise<void>
 }
 
@@ -82,7 +86,13 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   }
   const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => keep('images', sha256s))
   // A full disk may refuse uploads, but must not keep a machine from its trial boot's checks.
-  const openUploads = () => Uploads.open({ directory, content, keep: (sha256s) => keep('uploads', sha256s) })
+  const openUploads = () =>
+    Uploads.open({
+      directory,
+      content,
+      similar: () => slotFiles(options.root),
+      keep: (sha256s) => keep('uploads', sha256s),
+    })
   let opening = openUploads()
   await opening.catch(() => keep('uploads', []))
   const uploads = (): Promise<Uploads> => {
@@ -159,6 +169,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       return await (await uploads()).begin(wanted, isOnPeer)
     },
     addToUpload: async (piece, packed) => (await uploads()).add(piece, packed),
+    compareBlocks: async (piece, packed) => (await uploads()).compare(piece, packed),
     stop: async () => {
       stopping.abort(new Error('the daemon stops'))
       await Promise.all([
@@ -174,7 +185,9 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
 function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdaterOptions): SlotController {
   const { directory, root, env, os, drainer, content, onFacts, log } = options
   log('info', 'slots.found', { engine: kind })
-  const fetch = { directory: join(directory, 'images'), env, keys: keysOf(os), ensure: content.ensure }
+  const ensure = (artefact: Artefact, how: EnsureOptions) =>
+    content.ensure(artefact, { ...how, similar: slotFiles(root) })
+  const fetch = { directory: join(directory, 'images'), env, keys: keysOf(os), ensure }
   return new SlotController({
     engine,
     name: kind,
@@ -192,6 +205,12 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
     onFacts,
     log,
   })
+}
+
+/** A new image has most of their blocks. Only the Kairos layout has its systems in files. */
+function slotFiles(root: string): string[] {
+  const { active, passive } = layoutOf(KAIROS_PATHS)
+  return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))
 }
 
 const keysOf = ({ keys }: OsUpdaterOptions['os']): MinisignKey[] =>

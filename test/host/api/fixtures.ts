@@ -293,6 +293,7 @@ export class FakeDaemon implements DaemonView {
     upload: ({ size }) => ({ ok: true, bytes: size }),
     uploadPiece: () => ({ ok: false, message: 'no file is expected', hint: 'announce it' }),
   }
+  compareBlocks: DaemonView['compareBlocks'] = ({ offset }) => ({ ok: true, bytes: offset, lacks: null })
   upload: DaemonView['upload'] = (...asked) => this.uploads.upload(...asked)
   uploadPiece: DaemonView['uploadPiece'] = (...asked) => this.uploads.uploadPiece(...asked)
 

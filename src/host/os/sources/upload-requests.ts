@@ -21,8 +21,18 @@ export type UploadRequest = z.infer<typeof uploadRequestSchema>
 export const uploadPieceSchema = z.object({
   sha256: sha256Schema,
   offset: z.coerce.number<number>().int().min(0).max(ARTEFACT_BYTES_MAX),
+  /** The body has only the blocks that the daemon said it lacks. */
+  only: z.literal('lacking').optional(),
 })
 export type UploadPiece = z.infer<typeof uploadPieceSchema>
 
 /** `bytes` is how much of the file has arrived. */
 export const uploadAnswerSchema = outcomeOf(z.object({ bytes: z.number().int().min(0) }))
+
+/** To the IDs of a piece's blocks (downloads/blocks/blocks.ts). A piece that lacks none has arrived by that. */
+export const comparedSchema = z.object({
+  bytes: z.number().int().min(0),
+  /** In base64; null if the machine has no images to compare with. */
+  lacks: z.string().nullable(),
+})
+export type Compared = z.infer<typeof comparedSchema>

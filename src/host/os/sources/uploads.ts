@@ -13,19 +13,19 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
+import { BlockIndex } from '../../downloads/blocks/block-index.ts'
+import { PieceWithGaps } from '../../downloads/blocks/blocks.ts'
 import type { Content } from '../../downloads/content.ts'
 import { ContentError, diskError } from '../../downloads/errors.ts'
 import type { PartialFile } from '../../downloads/partial-file.ts'
 import { ContentStore, SPACE_RESERVE } from '../../downloads/store.ts'
-import { UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest } from './upload-requests.ts'
+import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest } from './upload-requests.ts'
 
 /** Time to run the command again, also on the next morning. */
 const KEPT_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
 /** Two tries, each for two architectures. */
 const UPLOADS_MAX = 4
-/** So that hashing a piece does not hold up heartbeats. */
-const STEP_BYTES = 1024 ** 2
 /** The archive, its layers, the unpacked tree and the file system exist at once, and layers may be packed. */
 const CONTAINER_FACTOR = 4
 
@@ -42,6 +42,8 @@ export interface UploadsOptions {
   readonly content: Pick<Content, 'find' | 'adoptPart' | 'ensure'>
   /** Gets the files that must stay among the shared ones. */
   keep(sha256s: readonly string[]): void
+  /** Older images, whose blocks need not be sent. */
+  readonly similar?: () => readonly string[]
   readonly now?: () => number
   readonly freeBytes?: (directory: string) => Promise<number>
 }
@@ -52,6 +54,9 @@ export class Uploads {
   readonly #parts: ContentStore
   /** Open, because opening one means reading all of it for its checksum. */
   readonly #open = new Map<string, PartialFile>()
+  /** For each upload that compares blocks: the last piece whose IDs came. */
+  readonly #compared = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
+  readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
   /** The oldest comes first. */
   #uploads: readonly Upload[]
@@ -93,17 +98,44 @@ export class Uploads {
    * A piece for another place than the part's end is dropped: it came twice, or a power cut shortened the part.
    * @returns how many bytes are here now
    */
-  add({ sha256, offset }: UploadPiece, packed: Uint8Array): Promise<number> {
+  add({ sha256, offset, only }: UploadPiece, packed: Uint8Array): Promise<number> {
     return this.#inTurn(async () => {
       const upload = this.#expected(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return upload.size
       const part = await this.#partOf(sha256)
       if (offset !== part.bytes) return part.bytes
       const piece = await unpacked(packed)
+      if (only === 'lacking') {
+        const compared = this.#compared.get(sha256)
+        // After a restart the command compares again.
+        if (compared?.offset !== offset) return part.bytes
+        if (!compared.piece.fill(piece) || !compared.piece.isWhole)
+          throw refused('these are not the blocks that the machine lacks')
+        return await this.#append(upload, part, compared.piece)
+      }
       if (offset + piece.length > upload.size) throw refused('the file is longer than the command said')
-      for (let at = 0; at < piece.length; at += STEP_BYTES)
-        await part.append(piece.subarray(at, at + STEP_BYTES))
-      return await this.#settle(upload, part)
+      return await this.#append(upload, part, new PieceWithGaps(piece, []))
+    })
+  }
+
+  /** @param packed the IDs of the blocks of the piece at this offset */
+  compare({ sha256, offset }: UploadPiece, packed: Uint8Array): Promise<Compared> {
+    return this.#inTurn(async () => {
+      const upload = this.#expected(sha256)
+      if ((await this.#options.content.find(sha256)) !== null) return { bytes: upload.size, lacks: '' }
+      const part = await this.#partOf(sha256)
+      const similar = this.#options.similar?.() ?? []
+      if (similar.length === 0) return { bytes: part.bytes, lacks: null }
+      if (offset !== part.bytes) return { bytes: part.bytes, lacks: '' }
+      const index = this.#compared.get(sha256)?.index ?? (await BlockIndex.of(similar, this.#stopping.signal))
+      const piece = await index.pieceOf(
+        await unpacked(packed),
+        Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
+      )
+      if (piece === null) throw refused('the file has another length than the command said')
+      this.#compared.set(sha256, { offset, piece, index })
+      const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
+      return { bytes, lacks: piece.lacks.toString('base64') }
     })
   }
 
@@ -133,6 +165,7 @@ export class Uploads {
 
   async stop(): Promise<void> {
     clearInterval(this.#timer)
+    this.#stopping.abort()
     await this.#queue.idle()
     for (const part of this.#open.values()) await part.close()
     this.#open.clear()
@@ -160,9 +193,15 @@ export class Uploads {
     return part
   }
 
+  async #append(upload: Upload, part: PartialFile, piece: PieceWithGaps): Promise<number> {
+    for (const step of piece.take()) await part.append(step)
+    return await this.#settle(upload, part)
+  }
+
   async #settle({ sha256, size }: Upload, part: PartialFile): Promise<number> {
     if (part.bytes < size) return part.bytes
     this.#open.delete(sha256)
+    this.#compared.delete(sha256)
     if (part.bytes === size && part.sum() === sha256) {
       await this.#options.content.adoptPart(part)
       return size
@@ -194,6 +233,7 @@ export class Uploads {
     for (const [sha256, part] of this.#open) {
       if (wanted.has(sha256)) continue
       this.#open.delete(sha256)
+      this.#compared.delete(sha256)
       await part.close()
     }
     await this.#parts.collect(wanted)

@@ -1,0 +1,53 @@
+/** Sends the pieces of a file: only their changed blocks if the member has older images, and else whole. */
+import { promisify } from 'node:util'
+import { zstdCompress } from 'node:zlib'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { idsOf, lackingIn } from '../../host/downloads/blocks/blocks.ts'
+import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
+import { isUnknownRoute } from '../status/daemon-away.ts'
+
+export type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
+
+type Member = Pick<DaemonClient, 'uploadPiece' | 'compareBlocks'>
+
+export class PieceSender {
+  readonly #member: Member
+  readonly #sha256: string
+  #compares: boolean
+  #sentBytes = 0
+
+  constructor(member: Member, { sha256, form }: Pick<UploadRequest, 'sha256' | 'form'>) {
+    this.#member = member
+    this.#sha256 = sha256
+    this.#compares = form === 'file-system'
+  }
+
+  /** What went over the network; null unless blocks were compared. */
+  get changedBytes(): number | null {
+    return this.#compares && this.#sentBytes > 0 ? this.#sentBytes : null
+  }
+
+  async send(piece: Uint8Array, offset: number): Promise<UploadAnswer> {
+    const request = async (bytes: Uint8Array) => {
+      const body = await promisify(zstdCompress)(bytes)
+      this.#sentBytes += body.length
+      return { sha256: this.#sha256, offset, body }
+    }
+    if (this.#compares) {
+      const compared = await this.#member.compareBlocks(await request(await idsOf(piece))).catch(ifOlder)
+      if (compared !== null && (!compared.ok || compared.bytes !== offset)) return compared
+      if (compared !== null && compared.lacks !== null) {
+        const lacking = lackingIn(piece, Buffer.from(compared.lacks, 'base64'))
+        return await this.#member.uploadPiece({ ...(await request(lacking)), only: 'lacking' })
+      }
+      this.#compares = false
+    }
+    return await this.#member.uploadPiece(await request(piece))
+  }
+}
+
+/** @until 15: its daemons compare no blocks. */
+function ifOlder(error: unknown): null {
+  if (isUnknownRoute(error)) return null
+  throw error
+}

@@ -1,0 +1,99 @@
+/**
+ * Finds blocks in the images that a machine has. Each is checked as it is read, so a file that is damaged, replaced or gone
+ * only costs bytes. No file stays open: a slot's partition could not be made read-only again.
+ */
+import { type FileHandle, open } from 'node:fs/promises'
+import { crc32 } from 'node:zlib'
+import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PieceWithGaps, STEP_BLOCKS } from './blocks.ts'
+
+/** The hash table takes 32 MiB whatever the images' size, and holds 12 GiB of different blocks. It ignores further ones. */
+const BUCKETS = 2 ** 22
+const ENTRIES_MAX = 0.75 * BUCKETS
+/** A place is the file's number, from 1, times this, plus the block's. */
+const FILE_BLOCKS = 2 ** 28
+
+/** Blocks that follow each other both in the piece and in a file. */
+interface Run {
+  readonly first: number
+  readonly place: number
+  count: number
+}
+
+export class BlockIndex {
+  readonly #paths: readonly string[]
+  readonly #sums = new Uint32Array(BUCKETS)
+  /** 0 is an empty bucket. */
+  readonly #places = new Uint32Array(BUCKETS)
+  #entries = 0
+
+  private constructor(paths: readonly string[]) {
+    this.#paths = paths
+  }
+
+  /** Reads all of the files, or as much as it can until the signal. */
+  static async of(paths: readonly string[], signal?: AbortSignal): Promise<BlockIndex> {
+    const index = new BlockIndex(paths)
+    const step = Buffer.alloc(STEP_BLOCKS * BLOCK_BYTES)
+    await index.#inEachFile(async (file, base) => {
+      for (let at = 0; signal?.aborted !== true; at += STEP_BLOCKS) {
+        const { bytesRead } = await file.read(step, 0, step.length, at * BLOCK_BYTES)
+        if (bytesRead === 0) return
+        for (const [i, block] of blocksOf(step.subarray(0, bytesRead)).entries())
+          index.#add(crc32(block), base + at + i)
+      }
+    })
+    return index
+  }
+
+  /** @returns null if these are not the IDs of so many bytes */
+  async pieceOf(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
+    if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
+    const bytes = Buffer.alloc(length)
+    const idAt = (i: number): Buffer => ids.subarray(i * ID_BYTES, (i + 1) * ID_BYTES)
+    const gaps = new Set(blocksOf(bytes).flatMap((_, i) => (ID_OF_ZEROS.equals(idAt(i)) ? [] : i)))
+    const runs: Run[] = []
+    for (const first of gaps) {
+      const place = this.#places[this.#bucketOf(idAt(first).readUInt32BE())] ?? 0
+      const run = runs.at(-1)
+      const follows = run !== undefined && first - run.first === run.count && place - run.place === run.count
+      if (follows && run.count < STEP_BLOCKS) run.count += 1
+      else if (place !== 0) runs.push({ first, place, count: 1 })
+    }
+    await this.#inEachFile(async (file, base) => {
+      for (const { first, place, count } of runs) {
+        if (place < base || place >= base + FILE_BLOCKS) continue
+        const part = bytes.subarray(first * BLOCK_BYTES, (first + count) * BLOCK_BYTES)
+        await file.read(part, 0, part.length, (place - base) * BLOCK_BYTES)
+        for (const [i, block] of blocksOf(part).entries())
+          if (idOf(block).equals(idAt(first + i))) gaps.delete(first + i)
+      }
+    })
+    return new PieceWithGaps(bytes, [...gaps])
+  }
+
+  async #inEachFile(read: (file: FileHandle, base: number) => Promise<void>): Promise<void> {
+    for (const [i, path] of this.#paths.entries()) {
+      try {
+        await using file = await open(path, 'r')
+        await read(file, (i + 1) * FILE_BLOCKS)
+      } catch {
+        // What cannot be read is sent.
+      }
+    }
+  }
+
+  #add(sum: number, place: number): void {
+    const bucket = this.#bucketOf(sum)
+    if (this.#places[bucket] !== 0 || this.#entries >= ENTRIES_MAX) return
+    this.#sums[bucket] = sum
+    this.#places[bucket] = place
+    this.#entries += 1
+  }
+
+  /** The one with this sum, or the empty one where it belongs. */
+  #bucketOf(sum: number): number {
+    let bucket = sum % BUCKETS
+    while (this.#places[bucket] !== 0 && this.#sums[bucket] !== sum) bucket = (bucket + 1) % BUCKETS
+    return bucket
+  }
+}

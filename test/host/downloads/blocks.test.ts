@@ -1,0 +1,92 @@
+import { readFile, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { BlockIndex } from '../../../src/host/downloads/blocks/block-index.ts'
+import { BLOCK_BYTES, idsOf, lackingIn } from '../../../src/host/downloads/blocks/blocks.ts'
+import { ContentStore } from '../../../src/host/downloads/store.ts'
+import { MEBIBYTE, makeNodes, type Nodes, noise, sha256 } from './nodes.ts'
+
+const scene = (): Nodes => {
+  const nodes = makeNodes()
+  onTestFinished(() => nodes.end())
+  return nodes
+}
+
+/** @returns how many bytes the receiver lacked */
+async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
+  const piece = await index.pieceOf(await idsOf(bytes), bytes.length)
+  if (piece === null) throw new Error('the IDs were refused')
+  const lacking = lackingIn(bytes, piece.lacks)
+  piece.fill(lacking)
+  expect(sha256(Buffer.concat([...piece.take()]))).toBe(sha256(bytes))
+  return lacking.length
+}
+
+describe('a piece of an image', () => {
+  it('costs only the blocks that are in no slot, in whatever order they lie there', async () => {
+    const nodes = scene()
+    const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
+    const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
+    const index = await BlockIndex.of(await Promise.all(slots))
+    const free = [...old, Buffer.alloc(BLOCK_BYTES)]
+    const choices = fc.array(fc.nat(free.length + 1), { minLength: 1, maxLength: 30, size: 'max' })
+    await fc.assert(
+      fc.asyncProperty(choices, fc.nat(BLOCK_BYTES - 1), async (chosen, tail) => {
+        const bytes = Buffer.concat([...chosen.map((i) => free[i] ?? noise(BLOCK_BYTES)), noise(tail)])
+        expect(await exchange(index, bytes)).toBe(
+          chosen.filter((i) => i >= free.length).length * BLOCK_BYTES + tail,
+        )
+      }),
+      { numRuns: 40 },
+    )
+  })
+
+  it('arrives right although the slot was damaged, cut short or deleted after it was read', async () => {
+    const bytes = noise(4 * BLOCK_BYTES)
+    const slot = await scene().file(bytes)
+    const index = await BlockIndex.of([join(slot, 'missing'), slot])
+    await writeFile(slot, Buffer.from(bytes).fill(7, 5_000, 5_100))
+    expect(await exchange(index, bytes)).toBe(BLOCK_BYTES)
+    await writeFile(slot, bytes.subarray(0, 5_000))
+    expect(await exchange(index, bytes)).toBe(3 * BLOCK_BYTES)
+    await rm(slot)
+    expect(await exchange(index, bytes)).toBe(bytes.length)
+  })
+
+  it('takes neither IDs nor blocks that do not fit it', async () => {
+    const index = await BlockIndex.of([])
+    const ids = await idsOf(noise(BLOCK_BYTES))
+    expect(await index.pieceOf(ids, BLOCK_BYTES + 1)).toBeNull()
+    for (const length of [0, 1, 2 * BLOCK_BYTES])
+      expect((await index.pieceOf(ids, BLOCK_BYTES))?.fill(noise(length))).toBe(false)
+  })
+})
+
+describe('an image from another member', () => {
+  const old = noise(9 * MEBIBYTE)
+  const image = Buffer.concat([
+    old.subarray(MEBIBYTE),
+    noise(MEBIBYTE / 2),
+    old.subarray(0, MEBIBYTE),
+    noise(9),
+  ])
+
+  it.each([0, 10_001])(
+    'costs little more than what changed, with %d bytes from before a cut',
+    async (had) => {
+      const nodes = scene()
+      const artefact = await (await nodes.start()).content.adoptLocal(await nodes.file(image))
+      const directory = await nodes.directory()
+      const part = await (await ContentStore.open(directory)).partial(artefact.sha256)
+      await part.append(image.subarray(0, had))
+      await part.close()
+      const { content, log } = await nodes.start({ directory })
+      const path = await content.ensure(artefact, { similar: [await nodes.file(old)] })
+      expect(sha256(await readFile(path))).toBe(artefact.sha256)
+      const fields = log.find(({ event }) => event === 'content.fetched')?.fields
+      expect(fields?.fromPeers).toBe(image.length - had)
+      expect(fields?.sentByPeers).toBeLessThan(0.55 * MEBIBYTE)
+    },
+  )
+})
