@@ -50,7 +50,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [k3s-1, k3s-2, k3s-3, k0s]
+        part: [k3s-1, k3s-2, k3s-3, add-ons, k0s]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
@@ -67,6 +67,7 @@ jobs:
           get() { curl --fail --silent --show-error --location --retry 3 --output "$2" "https://github.com/${1//+/%2B}"; }
           from=k3s-io/k3s/releases/download/$K3S_VERSION
           get "$from/k3s" k3s
+          get "$from/k3s-airgap-images-amd64.tar.zst" k3s-airgap-images-amd64.tar.zst
           get "$from/sha256sum-amd64.txt" k3s.sums
           from=k0sproject/k0s/releases/download/$K0S_VERSION k0s=k0s-$K0S_VERSION-amd64
           get "$from/$k0s" "$k0s"
@@ -77,4 +78,5 @@ jobs:
         env:
           PART: ${{ matrix.part }}
           K3S_BIN: /opt/k3s
+          K3S_IMAGES: ${{ matrix.part == 'add-ons' && '/opt/k3s-airgap-images-amd64.tar.zst' || '' }}
           K0S_BIN: /opt/k0s
