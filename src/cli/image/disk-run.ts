@@ -106,7 +106,7 @@ export class DiskRun {
         program: programOf(config),
         blocks,
         others,
-        machineFaults: this.#disk.machineFaults.map(
+        machineFaults: [...this.#disk.machineFaults, ...this.#disk.machineRemarks].map(
           (fault) => `${locationText(fault)}: ${fault.message}; ${fault.hint}`,
         ),
         files,

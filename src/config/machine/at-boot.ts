@@ -6,6 +6,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } fr
 import { dirname, join } from 'node:path'
 import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
+import { readPart } from '../../host/base/files/file-part.ts'
 import type { ConfigFault } from '../config-error.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
@@ -46,7 +47,10 @@ export function applyCloudConfig(machine: Machine): readonly ConfigFault[] {
   write(join(root, LOGIN_COPY), loginPart(written))
   writeNetwork(machine, config)
   // In recovery no files are written and no commands run: they may be what broke the machine.
-  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, userIds(root)))
+  write(
+    join(root, CLOUD_INIT),
+    cloudInitOf(isRecovery ? loginPart(config) : config, userIds(root), groupNames(root)),
+  )
   if (!isRecovery) rename(machine, config)
   return faults
 }
@@ -93,6 +97,11 @@ function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void 
   if (name === null || !isMadeUp || isKnown()) return
   for (const file of [KEPT_NAME, 'etc/hostname']) writeDurablySync(join(root, file), `${name}\n`, 0o644)
 }
+
+const groupNames = (root: string): string[] =>
+  readPart(join(root, 'etc/group'), 0)
+    .toString()
+    .match(/^[^:\n]+/gm) ?? []
 
 function userIds(root: string): UserIds {
   const accounts = readFileSync(join(root, 'etc/passwd'), 'utf8').trim().split('\n')

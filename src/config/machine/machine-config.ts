@@ -7,6 +7,7 @@ import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { holdsToken } from '../reading/secrecy.ts'
+import { checkCommands, NEEDLESS_KEYS, WHAT_INSTEAD } from './cloud-habits.ts'
 import { networkSchema } from './network.ts'
 import { isShadowField, passwordOf } from './password.ts'
 import {
@@ -19,6 +20,7 @@ import {
   matching,
   named,
   oneOf,
+  type Refuse,
   refusing,
   text,
   textThat,
@@ -33,7 +35,7 @@ const sshKey = matching(
 )
 
 const oneOrMore = <Item extends z.ZodType>(item: Item) =>
-  z.preprocess((given) => (typeof given === 'string' ? [given] : given), listOf(item))
+  z.preprocess((given) => (typeof given === 'string' ? [given] : (given ?? [])), listOf(item))
 
 const accountName = matching(
   /^[a-z_][a-z0-9_.-]{0,31}$/i,
@@ -165,7 +167,7 @@ export interface MachinePart {
 /** A key with a fault anywhere below it is left out as a whole: half a list of commands may do harm. */
 export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): MachinePart {
   const top = [...new Set(document.topKeys())]
-  const known = [...Object.keys(KEYS), ...RECIPE_KEYS, 'muster', ...KAIROS_BLOCKS]
+  const known = [...Object.keys(KEYS), ...RECIPE_KEYS, 'muster', ...KAIROS_BLOCKS, ...NEEDLESS_KEYS.keys()]
   const unknown = top.filter((key) => !known.includes(key))
   const meant = [
     ...Object.keys(KEYS),
@@ -173,7 +175,8 @@ export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[
     'muster',
     ...musterKeys().flatMap((key) => (unknown.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [])),
   ]
-  faults.push(...unknownKeys(unknown, meant, [], document))
+  for (const fault of unknownKeys(unknown, meant, [], document))
+    faults.push({ ...fault, hint: WHAT_INSTEAD.get(fault.key ?? '') ?? fault.hint })
   const written = Object.fromEntries(
     Object.entries(KEYS).flatMap(([key, schema]) => {
       const given = document.texts(key, faults)
@@ -184,6 +187,25 @@ export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[
     }),
   )
   return { config: machineSchema.parse(written), written }
+}
+
+/** As the build reads it, which is stricter than a boot. */
+export function reviewMachineConfig(document: ConfigDocument): {
+  readonly config: MachineConfig
+  readonly faults: ConfigFault[]
+  readonly remarks: ConfigFault[]
+} {
+  const faults: ConfigFault[] = []
+  const remarks: ConfigFault[] = []
+  const into =
+    (list: ConfigFault[]): Refuse =>
+    (path, message, hint) =>
+      void list.push({ ...document.place(path), message, hint })
+  const { config } = readMachineConfig(document, faults)
+  for (const [key, why] of NEEDLESS_KEYS)
+    if (document.topKeys().includes(key)) into(remarks)([key], 'has no effect in muster’s image', why)
+  checkCommands(config, into(faults), into(remarks))
+  return { config, faults, remarks }
 }
 
 /** Whether somebody can log in, by SSH or at the machine. */

@@ -78,7 +78,11 @@ export interface UserIds {
 
 const FIRST_USER_ID = 1_000
 
-export function cloudInitOf(config: MachineConfig, ids: UserIds): object {
+export function cloudInitOf(
+  config: MachineConfig,
+  ids: UserIds,
+  systemGroups: readonly string[] = [],
+): object {
   const { hostname, network, users = [], ...rest } = config
   // /etc/passwd is new at each boot and /home is not. So an account gets the ID of its files, and never that of another's.
   const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
@@ -91,7 +95,16 @@ export function cloudInitOf(config: MachineConfig, ids: UserIds): object {
     taken.add(free)
     return free
   }
-  return { ...rest, users: users.map((user) => ({ ...accountOf(user), uid: idOf(user) })) }
+  // useradd makes a group of the account's name, and fails if there is one. Joining that one could give rights: `admin`.
+  const groups = new Set(systemGroups)
+  const groupOf = (user: Account): string | undefined => {
+    for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())
+    return user.primary_group ?? (groups.has(user.name) && !ids.system.has(user.name) ? 'users' : undefined)
+  }
+  return {
+    ...rest,
+    users: users.map((user) => ({ ...accountOf(user), uid: idOf(user), primary_group: groupOf(user) })),
+  }
 }
 
 /** By itself cloud-init would lock a password. An account without one is always locked, and its SSH keys still work. */

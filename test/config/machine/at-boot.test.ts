@@ -144,6 +144,17 @@ describe('what cloud-init gets', () => {
     expect(written(CLOUD_INIT).users).toMatchObject([{ [kind]: value, lock_passwd: false }])
   })
 
+  it('makes an account that is named as a group, without putting it into that group', () => {
+    files.write('etc/group', 'root:x:0:\nadmin:x:999:\n')
+    boot(`${HEAD}users: [root, admin, {name: a, groups: 'b, a'}, b, c, {name: d, groups: c}]`)
+    const accounts: { name: string; primary_group?: string }[] = written(CLOUD_INIT).users
+    expect(accounts.filter((each) => each.primary_group === 'users').map(({ name }) => name)).toEqual([
+      'admin',
+      'a',
+      'b',
+    ])
+  })
+
   it('gives an account the ID of its home, and a new one not that of somebody who left', () => {
     const ids = {
       system: new Map([['root', 0]]),

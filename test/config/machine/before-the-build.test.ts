@@ -1,5 +1,6 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { readDiskConfig } from '../../../src/config/image/disk-config.ts'
+import { run } from '../../cli/run.ts'
 import { makeFiles, TOKEN } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
 
@@ -54,6 +55,10 @@ describe('the machine’s part of a cloud-config', () => {
       'has the token in a file that every account can read',
     ],
     ['runcmd:\n- echo a: b', '4: runcmd.0: is not a command'],
+    ['runcmd: [date, reboot]', 'runcmd.1: runs at every boot'],
+    ['bootcmd: [[/sbin/shutdown, -r, now]]', 'bootcmd.0: runs at every boot'],
+    ['runcmd: [sleep 5 && sudo systemctl reboot]', 'runs at every boot'],
+    ['chpasswd: {expire: false}', 'give the account in `users:` a `passwd`'],
     ['network: {version: 1}', 'network.version: is none of the known values; write 2'],
     ['network: {tunnels: {}}', 'network.tunnels: nothing reads this key'],
     [card('addresses: [192.0.2.11]'), 'is not an address with the length of its network'],
@@ -78,6 +83,26 @@ describe('the machine’s part of a cloud-config', () => {
     ['{macaddress: "52:54:00:00:00:02"}', '{macaddress: "52:54:00:00:00:01"}', 'is also the card of one'],
   ])('finds an entry that was copied and has, for %s, %s', (right, wrong, fault) => {
     expect(faults(THREE_MACHINES.replace(right, wrong))).toEqual([expect.stringContaining(fault)])
+  })
+
+  it.each([
+    ['package_update: true', ['package_update']],
+    ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
+    ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
+    ['users:\n- name: anna\n  ssh_authorized_keys:', []],
+  ])('takes %j, with remarks on %j', (text, keys) => {
+    expect(read(`${HEAD}${text}`)).toMatchObject({
+      machineFaults: [],
+      machineRemarks: keys.map((key) => ({ key })),
+    })
+  })
+
+  it('is checked by `muster config check FILE`, too', async () => {
+    const { code, stdout } = await run(['config', 'check', files.write('a.yaml', `${HEAD}runcmd: [reboot]`)])
+    expect(stdout).toMatch(
+      /`muster image build` would refuse the file:\n.*a.yaml:3: runcmd.0: runs at every boot/,
+    )
+    expect(code).toBe(0)
   })
 
   it('needs no card’s address for the only machine', () => {

@@ -1,0 +1,54 @@
+/** What files for clouds often have, and what becomes of it on a read-only system whose every boot is cloud-init's first. */
+import type { Refuse } from './values.ts'
+
+const BUILT = 'each build takes that day’s packages'
+const GROWS = 'the last partition grows by itself'
+
+/** These are left out with a remark. */
+export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
+  ['package_update', BUILT],
+  ['package_upgrade', BUILT],
+  ['package_reboot_if_required', BUILT],
+  ['growpart', GROWS],
+  ['resize_rootfs', GROWS],
+  ['manage_etc_hosts', 'muster writes the machines’ names into /etc/hosts'],
+  ['preserve_hostname', 'a machine gets its name once, and keeps it'],
+  ['final_message', 'the machine’s screen says when it is ready'],
+])
+
+/** These are refused, because a machine would lack what they ask for. */
+export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
+  ['chpasswd', 'give the account in `users:` a `passwd`'],
+  ['password', 'there is no default account: write one into `users:`, with a `passwd`'],
+  ['ssh_import_id', 'machines fetch no keys: copy them into `ssh_authorized_keys`'],
+  ['fqdn', 'write its first part as `hostname`'],
+  ['power_state', 'take it out: it would end every boot'],
+  ['autoinstall', 'it is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
+])
+
+/** Only as a whole command: behind a condition it may run just once. */
+const ENDS_THE_BOOT =
+  /^(sleep \S+ *(;|&&) *)?(sudo )?(\/\S*\/)?((systemctl )?(reboot|poweroff|halt)|shutdown(?! -c))( .*)?$/
+const INSTALLS = /^(sudo |\w+=\S+ )*apt(-get)? (-\S+ )*(install|(dist-|full-)?upgrade)\b/m
+const STARTS_KUBERNETES = /\bget\.(k3s\.io|k0s\.sh)\b/
+
+type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | string[])[] | undefined }
+
+/** For the build alone: a machine that has such a file goes on doing what it says. */
+export function checkCommands(config: Commands, refuse: Refuse, remark: Refuse): void {
+  for (const key of ['bootcmd', 'runcmd'] as const) {
+    for (const [index, command] of (config[key] ?? []).entries()) {
+      const line = [command].flat().join(' ').trim()
+      if (ENDS_THE_BOOT.test(line))
+        refuse([key, index], 'runs at every boot, so the machine would never stay up', 'take it out')
+      else if (INSTALLS.test(line))
+        remark([key, index], 'cannot install into the read-only system', 'name the packages in `packages:`')
+      else if (STARTS_KUBERNETES.test(line))
+        remark(
+          [key, index],
+          'would start another cluster at every boot',
+          'take it out: muster runs Kubernetes',
+        )
+    }
+  }
+}
