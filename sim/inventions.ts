@@ -2,7 +2,8 @@
 
 import { statement } from '../src/core/base/codec.ts'
 import { compareText, type Digest, digest, type NodeId, type Term, term } from '../src/core/base/ids.ts'
-import { type NodeRecord, RELEASE } from '../src/core/base/record.ts'
+import { LEVEL } from '../src/core/base/levels.ts'
+import type { NodeRecord } from '../src/core/base/record.ts'
 import { type Genesis, genesisIdOf, genesisWithoutSecrets } from '../src/core/plan/genesis.ts'
 import type { CertifiedPlan } from '../src/core/plan/plan.ts'
 import type { Proposal } from '../src/core/protocol.ts'
@@ -34,7 +35,7 @@ export const boast = (keys: Keys, { id, seq, network, expect, name }: Boast): No
   addresses: [],
   endpoints: [],
   version: 'lie',
-  rules: RELEASE,
+  rules: LEVEL,
 })
 
 type Boast = Pick<NodeRecord, 'id' | 'seq' | 'network' | 'expect'> & { readonly name: string }

@@ -18,7 +18,7 @@ export interface Story {
   readonly distribution?: 'k3s' | 'etcd' | 'none'
   readonly k3s?: Partial<KubernetesSettings>
   readonly membership?: Partial<
-    Pick<ClusterSettings, 'promote' | 'replaceAfterMs' | 'admission' | 'maxNodes'>
+    Pick<ClusterSettings, 'promote' | 'replaceAfterMs' | 'admission' | 'maxNodes' | 'failoverAfterMs'>
   >
   readonly operator?: boolean
   readonly hasSlots?: boolean

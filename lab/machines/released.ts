@@ -10,7 +10,7 @@ import { installProgram, type MusterProgram } from './program.ts'
 const ROOT = join(import.meta.dirname, '../..')
 
 /** The latest release: a cluster must run on it and on this one together, machine by machine. */
-export const RELEASE_BEFORE = '3613af61'
+export const RELEASE_BEFORE = '741021ba'
 /** Its clusters must be updated all at once. Later releases open its state. */
 export const FIRST_RELEASE = '0536c11'
 

@@ -43,7 +43,7 @@ export const failoverMutants: readonly Mutant[] = [
     plays: 'failover',
     name: 'failover: it cannot be switched off',
     file,
-    from: '?.settings.k3s ?? null) ?? 0',
-    to: '?.settings.k3s ?? null) || 6_000',
+    from: '.failoverAfterMs ?? 0',
+    to: '.failoverAfterMs || 6_000',
   },
 ]

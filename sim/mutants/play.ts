@@ -1,9 +1,3 @@
-/**
- * One changed core against the simulator, in a process of its own. First come the schedules that were kept
- * for this bug, then a few seeds, because most bugs die in them, then all of the corpus, then seeds again.
- * Ends at the first failure, and says what failed.
- */
-import { failoverAfterMs } from '../../src/core/kubernetes/failover-setting.ts'
 import { tallyOf } from '../campaign.ts'
 import { readCorpus } from '../corpus.ts'
 import { flagsOf, runCommand, wholeNumber } from '../flags.ts'
@@ -60,7 +54,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     const isWanted =
       (!values.slots || schedule.hasSlots === true) &&
       (!values.address || schedule.cluster.address !== undefined) &&
-      (!values.failover || failoverAfterMs(schedule.cluster.k3s) !== null) &&
+      (!values.failover || schedule.cluster.failoverAfterMs !== undefined) &&
       (!values.errands || schedule.hasErrands === true) &&
       (!values.ruins || schedule.faults.some(({ kind }) => kind === 'ruin'))
     return isWanted ? schedule : nextFrom(seed + 1)

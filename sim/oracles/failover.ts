@@ -1,8 +1,8 @@
 /** Rule 14: Kubernetes is told to give up only a machine that is silent, out of reach, and not one of most. */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { failoverAfterMs } from '../../src/core/kubernetes/failover-setting.ts'
 import type { FailoverOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
+import { settingsOf } from '../../src/core/plan/plan.ts'
 import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
 import type { Copies } from './copies.ts'
@@ -36,7 +36,7 @@ export function createFailoverOracle(
 
   const faultOf = (leader: Machine, plan: Plan, id: NodeId, isNew: boolean): string | null => {
     const { now, swift } = world()
-    const waitMs = failoverAfterMs(plan.settings.k3s)
+    const waitMs = settingsOf(plan).failoverAfterMs ?? null
     if (!waitMs) return 'failover_after is off'
     if (!swift) return null
     const witnesses = plan.voters.filter(

@@ -58,6 +58,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
     must: ['members', 'departed'],
     may: ['secrets', 'rollout', 'os', 'errand', 'nextAddress', 'act'],
   },
+  raised: { must: ['level', 'raisedFrom'] },
   demote: { must: TURN },
   'act-broken': { may: ['act', 'rollout', 'os', 'errand', 'datastore'] },
   configured: { may: ['settings', 'rollout', ...TURN] },
@@ -116,6 +117,9 @@ export function unexplained(before: Plan, after: Plan): string | null {
     ...effects.flatMap((one) => [...(one?.must ?? []), ...(one?.some ?? []), ...(one?.may ?? [])]),
   ])
   if (lines.some(({ by }) => by !== null)) may.add('commands')
+  // Settings move into fields of their own.
+  if (before.level !== after.level)
+    for (const field of ['level', 'settings', 'rollout'] as const) may.add(field)
   const stray = changed.find((field) => !may.has(field))
   return stray === undefined ? unrotated(before, after, lines) : `'${what}' changes '${stray}'`
 }

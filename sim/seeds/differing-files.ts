@@ -18,7 +18,11 @@ type Choices<T> = { readonly [Key in keyof T]-?: readonly Exclude<T[Key], undefi
 const file = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
 const ARGUMENTS = { args: ['--later'], env: { LATER: '1' }, replaceArgs: false, replaceEnv: false }
 
-const OF_CLUSTER: Choices<Omit<OwnFile, 'k3s'>> = {
+/** These are all compared by one table, so `address` stands for each that may be absent. */
+type Drawn = Pick<OwnFile, 'servers' | 'admission' | 'promote' | 'replaceAfterMs' | 'maxNodes' | 'address'>
+type Written = Omit<KubernetesSettings, 'etcdHeartbeatMs'>
+
+const OF_CLUSTER: Choices<Drawn> = {
   servers: ['auto', 3],
   admission: ['open'],
   promote: ['any', 'founders'],
@@ -27,7 +31,7 @@ const OF_CLUSTER: Choices<Omit<OwnFile, 'k3s'>> = {
   address: ['192.0.2.10', '192.0.2.11'],
 }
 
-const OF_KUBERNETES: Choices<KubernetesSettings> = {
+const OF_KUBERNETES: Choices<Written> = {
   version: ['v1.30.4+k3s1'],
   artefacts: [[{ arch: 'amd64', url: null, sha256: '1'.repeat(64) }]],
   images: [[file('images.tar', '2')]],
@@ -89,7 +93,7 @@ function later(firstDay: ClusterSettings, random: Random): OwnFile {
     return Object.fromEntries(entries.filter(([, value]) => value !== undefined))
   }
   return {
-    ...edited<Omit<OwnFile, 'k3s'>>(firstDay, tokenOnly(firstDay), OF_CLUSTER),
-    k3s: firstDay.k3s && edited(firstDay.k3s, plainKubernetes(), OF_KUBERNETES),
+    ...edited<Drawn>(firstDay, tokenOnly(firstDay), OF_CLUSTER),
+    k3s: firstDay.k3s && edited<Written>(firstDay.k3s, plainKubernetes(), OF_KUBERNETES),
   }
 }

@@ -1,5 +1,3 @@
-/** Seeds with `failover_after`. Machines lose power, alone or most at once, or only their daemon or their mesh. */
-import { withFailover } from '../../src/core/kubernetes/failover-setting.ts'
 import type { Fault } from '../faults/list.ts'
 import type { Subject } from '../schedule.ts'
 
@@ -28,10 +26,10 @@ export const withFailoverSetting: Subject = (schedule, random) => {
   }
   return {
     ...schedule,
-    cluster: { ...cluster, k3s: withFailover(cluster.k3s, ms) },
+    cluster: { ...cluster, failoverAfterMs: ms },
     machines: machines.map((machine) => {
       const { file } = machine
-      return file?.k3s == null ? machine : { ...machine, file: { ...file, k3s: withFailover(file.k3s, ms) } }
+      return file?.k3s == null ? machine : { ...machine, file: { ...file, failoverAfterMs: ms } }
     }),
     faults,
   }

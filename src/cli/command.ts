@@ -19,6 +19,7 @@ const VERBS: Verbs = {
   act: async () => (await import('./act/act.ts')).addAct,
   rollout: async () => (await import('./rollout/rollout.ts')).addRollout,
   upgrade: async () => (await import('./rollout/upgrade.ts')).addUpgrade,
+  level: async () => (await import('./level.ts')).addLevel,
   k3s: async () => (await import('./k3s.ts')).addK3s,
   k0s: async () => (await import('./k3s.ts')).addK0s,
   image: async () => (await import('./image/image.ts')).addImage,

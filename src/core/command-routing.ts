@@ -2,7 +2,6 @@
 
 import { type Statement, statement } from './base/codec.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from './base/ids.ts'
-import { DOWNGRADE_GUARD_SINCE, DRY_RUN_SINCE, MANIFESTS_AT_ONCE_SINCE } from './base/record.ts'
 import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
@@ -15,9 +14,11 @@ import { errandActFault } from './errands/errand-queue.ts'
 import type { Event } from './events.ts'
 import { recordOf } from './gossip/gossip.ts'
 import { releasesWith } from './kubernetes/releases.ts'
+import { olderMembersFault, olderSlotsFault, raiseFault } from './membership/level-faults.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionFault, removalFault } from './membership/server-replacement.ts'
 import type { CommandCause } from './plan/causes.ts'
+import { levelRefusal } from './plan/changes/level.ts'
 import { isCounted } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
 import { change } from './plan/changes.ts'
@@ -26,7 +27,7 @@ import {
   type Command,
   type CommandAnswer,
   commandStatement,
-  DRY_RUN_UNCHECKED,
+  levelOfCommand,
   no,
   type OrderedCommand,
   yes,
@@ -108,8 +109,8 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
   }
   const unlawful = authorityFault(step.crypto, certified.plan, ordered)
   if (unlawful !== null) return no(unlawful.message, unlawful.hint)
-  const unchecked = dryRunWithOlder(step, certified.plan, command)
-  if (unchecked !== null) return unchecked
+  const tooNew = levelFault(state, certified.plan, command)
+  if (tooNew !== null) return tooNew
   if (commands.waiting.has(ordered.id))
     return no('the same command is already under way', 'wait for its answer')
   const until = after(step, COMMAND_WAIT_MS)
@@ -118,13 +119,11 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
   return null
 }
 
-/** An older leader would drop the message. @until 14 */
-function dryRunWithOlder(step: Step, plan: Plan, command: Command): CommandAnswer | null {
-  if (!('dryRun' in command) || command.verb === 'upgrade') return null
-  const servers = { ...plan, members: plan.members.filter(({ id }) => plan.voters.includes(id)) }
-  const older = releaseFault(step, servers, DRY_RUN_SINCE)
-  // The real change of a manifest is refused for the same reason.
-  return older === null || command.verb === 'manifest' ? older : yes(DRY_RUN_UNCHECKED)
+/** The leader checks this, too, but an older one could not even read the command. */
+function levelFault(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
+  if (command.verb === 'raise') return olderMembersFault(state, plan, command.level)
+  const found = levelRefusal(plan, levelOfCommand(command))
+  return found && no(found.refused, found.hint)
 }
 
 /** Leaves room for the reason. */
@@ -265,6 +264,8 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     return
   }
   if (isTooEarly(step, plan, ordered.command)) return
+  // A change that is under way may admit an older machine.
+  if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
   const meant = commandTargets(state, plan, ordered.command)
   if ('ok' in meant) {
     answer(step, to, ordered.id, meant)
@@ -281,9 +282,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     ordered.command.verb === 'promote' && member !== undefined ? sealServerSecret(step, plan, member) : null
   const [before = null] = ordered.command.verb === 'upgrade' ? servingVersions(step, plan) : []
   const rotated = ordered.command.verb === 'rotate' ? (rotatedSecrets(step, plan) ?? []) : []
-  const isAtOnce =
-    ordered.command.verb === 'config' && releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE) === null
-  const atOnce = isAtOnce ? ({ manifestsAtOnce: true } as const) : {}
+  const atOnce = ordered.command.verb === 'config' ? ({ manifestsAtOnce: true } as const) : {}
   const what: CommandCause = { kind: 'command', ordered, ...meant, sealed, rotated, before, ...atOnce }
   const refused = refusalNow(step, plan, what, index + 1)
   if (refused !== null) {
@@ -350,7 +349,7 @@ function answer(step: Step, to: NodeId, id: Digest, said: CommandAnswer): void {
 
 /** A new leader does not know yet what its members run. The command will be sent again soon. */
 const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolean =>
-  (verb === 'config' || verb === 'upgrade' || verb === 'rollout' || verb === 'run-all') &&
+  (verb === 'config' || verb === 'upgrade' || verb === 'rollout' || verb === 'run-all' || verb === 'raise') &&
   plan.members.some(({ id }) => isReporting(state, id, now) && factsOf(state, id) === undefined)
 
 // --- whether now -------------------------------------------------------------------------------------------
@@ -374,24 +373,17 @@ function timingFault(
     const { k3s } = command.settings
     const found = k3s == null ? null : settingsFault(step, plan, k3s)
     if (found !== null) return no(found.fault, found.hint)
-    // @until 14: nobody can say `allowDowngrade` while a member cannot read it, and a rollback must stay
-    // possible. Only the command line guards then.
-    const unguarded = releaseFault(step, plan, DOWNGRADE_GUARD_SINCE)
-    if (command.allowDowngrade === true) return unguarded
-    const back = k3s == null || unguarded !== null ? null : downgradeFault(step, plan, k3s)
+    const back = k3s == null || command.allowDowngrade === true ? null : downgradeFault(step, plan, k3s)
     return back === null ? null : no(back.fault, back.hint)
   }
-  if (command.verb === 'rollout' && command.to === 'rollback' && command.keepDatastore !== true) {
+  if (command.verb === 'rollout' && command.to === 'rollback') {
+    const older = olderSlotsFault(state, plan)
+    if (older !== null || command.keepDatastore === true) return older
     const found = command.restoreSnapshot ? restoreFaultNow(step, plan) : rollbackFault(step, plan)
     if (found !== null) return no(found.fault, found.hint)
   }
   if (command.verb === 'rotate') return rotationFault(step, plan)
-  if (command.verb === 'manifest') return releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
-  if (command.verb === 'restore' && command.manifests !== undefined) {
-    const old = releaseFault(step, plan, MANIFESTS_AT_ONCE_SINCE)
-    const way = 'or add --keep-manifests, if the present manifests have all that the backup’s had'
-    return old && no(`the manifests must change with this backup, and ${old.message}`, `${old.hint}; ${way}`)
-  }
+  if (command.verb === 'raise') return raiseFault(step, plan, command.level)
   if (id === undefined) return null
   const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
   if (isOfServers && isEraFull(state)) return no(ERA_FULL.message, ERA_FULL.hint)
@@ -426,6 +418,7 @@ function timingFault(
     case 'act-run':
       return errandFaultNow(step, plan, command, id)
     case 'restore':
+    case 'manifest':
     case 'approve':
     case 'act-break':
     case 'run-all':
@@ -435,16 +428,6 @@ function timingFault(
     default:
       return assertNever(command)
   }
-}
-
-/** Older releases could not read a plan with such a command. @param since the first release that can */
-function releaseFault({ state }: Step, plan: Plan, since: number): CommandAnswer | null {
-  const old = plan.members.filter(({ id }) => (recordOf(state, id)?.rules ?? since) < since)
-  if (old.length === 0) return null
-  return no(
-    `muster is too old for this command on ${old.map(({ name }) => name).join(', ')}`,
-    'update muster there first',
-  )
 }
 
 function rotationFault({ state }: Step, plan: Plan): CommandAnswer | null {

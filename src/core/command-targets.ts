@@ -36,6 +36,7 @@ const wordsOf = (command: Command): string[] => {
     case 'rollout':
     case 'upgrade':
     case 'rotate':
+    case 'raise':
       return []
     default:
       return assertNever(command)

@@ -3,6 +3,7 @@
  * reboot, or lost promises, the node takes no part until a person decides or the cause is gone.
  */
 
+import { has } from './base/levels.ts'
 import { log, persist, type Step } from './base/step.ts'
 import { beginReplication } from './consensus/election.ts'
 import { beginRecall, OLD_COPY } from './consensus/recall.ts'
@@ -18,7 +19,7 @@ import {
   renewedHardwareIds,
   sameHardwareIds,
 } from './membership/hardware-ids.ts'
-import type { NodeState } from './state.ts'
+import type { Durable, NodeState } from './state.ts'
 
 export function blockIfForeign(step: Step, given: NodeStart): void {
   const { state } = step
@@ -59,7 +60,18 @@ function isForeign({ durable, fingerprint, signs, knownSigns }: NodeState): bool
 function keepSigns({ state, effects }: Step, signs: HardwareIds): void {
   if (sameHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, signs)) return
   state.knownSigns = signs
-  effects.push({ kind: 'signs', signs })
+  if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
+}
+
+/** A new era may begin with a plan from before the level rose. */
+const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
+  hardware !== undefined || has(certified?.plan, 'state.hardware')
+
+/** Moves the hardware's IDs into the state once its level allows, and keeps them current there. */
+export function storeHardware(step: Step): void {
+  const { knownSigns, durable } = step.state
+  if (knownSigns !== null && knownSigns !== durable.hardware && isHardwareInState(durable))
+    persist(step, { hardware: knownSigns })
 }
 
 /** `muster adopt` */

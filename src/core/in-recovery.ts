@@ -1,7 +1,6 @@
 /**
  * A machine in its recovery system says so, and does nothing else. Its state is a copy in memory, so whatever it
- * signed or promised would be forgotten (rule 2): it reads no message, and sends none but `trouble`, which every
- * release knows.
+ * signed or promised would be forgotten (rule 2): it reads no message, and sends none but `trouble`.
  *
  * To the others that message is no sign of life. The machine runs neither pods nor a datastore, so its pods move and
  * its place as a server is filled as if it were off.
@@ -20,7 +19,7 @@ const isRecovery = ({ standIn }: NodeState): boolean => standIn?.code === 'boot.
 export function isAboutRecovery(step: Step, from: NodeId, message: Message): boolean {
   const { state, now } = step
   if (isRecovery(state)) return true
-  if (message.kind === 'trouble' && message.problem?.code === 'boot.recovery') {
+  if (message.kind === 'trouble' && message.inRecovery === true) {
     handleSharedProblem(step, from, message)
     return true
   }

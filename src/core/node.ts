@@ -18,6 +18,7 @@
 import { sameItems } from './base/codec.ts'
 import type { Crypto } from './base/crypto.ts'
 import { assertNever, type Millis, term } from './base/ids.ts'
+import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
 import { MESH_PATIENCE_MS } from './base/timing.ts'
 import { commandDeadlines, startCommands, takeCommand, tickCommands } from './command-routing.ts'
@@ -57,7 +58,7 @@ import { startErrand } from './errands/errand-phase.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
 import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
 import { handleProbe, takeProbed } from './failover/witness.ts'
-import { adoptMachine, blockIfForeign, tickClone } from './foreign-state.ts'
+import { adoptMachine, blockIfForeign, storeHardware, tickClone } from './foreign-state.ts'
 import { foundingDeadlines, startFounding, tickFounding } from './founding/founding.ts'
 import { startJoining } from './founding/joining.ts'
 import { blocksFounding } from './founding/refusal.ts'
@@ -72,7 +73,7 @@ import {
   startGossip,
   tickGossip,
 } from './gossip/gossip.ts'
-import { isCompatibleMessage } from './gossip/release-compatibility.ts'
+import { isCompatibleMessage, levelOfPeer } from './gossip/release-compatibility.ts'
 import { giveHostOrders } from './host-orders.ts'
 import { isAboutRecovery, meetsRecovery, onlyReports } from './in-recovery.ts'
 import { actResultTold } from './locks/act-result.ts'
@@ -82,11 +83,12 @@ import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
 import { secretDeadlines, startSecrets, tickSecrets } from './membership/secrets.ts'
 import { membershipDeadlines, startMembership, tickMembership } from './membership/server-replacement.ts'
 import { startSilence } from './membership/silence.ts'
+import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
 import { osDeadlines, takeOsFacts, tickOsTurn } from './os/os-turn.ts'
 import { signedResult } from './plan/causes.ts'
-import { damagedView, hasDamage } from './plan/damaged-data.ts'
+import { hasDamage } from './plan/damaged-data.ts'
 import { genesisIdOf } from './plan/genesis.ts'
 import { genesisRoot } from './plan/plan.ts'
 import type { NodeFacts } from './protocol.ts'
@@ -116,7 +118,7 @@ export function start(
     version: given.version,
     fingerprint: given.fingerprint,
     signs: given.signs ?? NO_HARDWARE_IDS,
-    knownSigns: given.knownSigns ?? null,
+    knownSigns: durable.hardware ?? given.knownSigns ?? null,
     boot: given.boot,
     wallOffsetMs: given.wallMs - now,
     entropy: given.entropy,
@@ -209,12 +211,14 @@ function handleEvent(step: Step, event: Event): void {
   switch (event.kind) {
     case 'timer':
       return
-    case 'message':
-      if (isAboutRecovery(step, event.from, event.message)) return
+    case 'message': {
+      const message = fromOldMessage(event.message)
+      if (isAboutRecovery(step, event.from, message)) return
       noteAlive(step, event.from)
-      if (isCompatibleMessage(state, event.from, event.message) && mayHear(step, event.from, event.message))
-        handleMessage(step, event.from, event.message, factsNow)
+      if (isCompatibleMessage(state, event.from, message) && mayHear(step, event.from, message))
+        handleMessage(step, event.from, message, factsNow)
       return
+    }
     case 'connected':
       state.links.set(event.peer, now)
       if (meetsRecovery(step)) return
@@ -345,9 +349,16 @@ function finish(step: Step): Effect[] {
   tickAddress(step)
   tickFailover(step, (request) => handleProbe(step, step.state.id, request))
   showAll(step)
+  storeHardware(step)
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
-  return onlyReports(step.state, step.effects)
+  return onlyReports(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
 }
+
+/** @until 15 */
+const forReceiver = (state: NodeState, effect: Effect): Effect =>
+  effect.kind === 'send' && levelOfPeer(state, effect.to) <= FIRST_LEVEL
+    ? { ...effect, message: toOldMessage(effect.message, state.claim.name) }
+    : effect
 
 function takePart(step: Step): void {
   tickClone(step)
@@ -458,9 +469,9 @@ function factsNow(step: Step): NodeFacts {
   }
 }
 
-function datastoreNow({ distribution, claim }: NodeState): NodeFacts['datastore'] {
+function datastoreNow({ distribution }: NodeState): NodeFacts['datastore'] {
   const { running, version, healthy, members, problems } = distribution
-  if (!healthy && hasDamage(problems)) return damagedView(claim.name)
+  if (!healthy && hasDamage(problems)) return { version: null, healthy, members: [], damaged: true }
   return running ? { version, healthy, members: members.slice(0, 16).map((member) => ({ ...member })) } : null
 }
 

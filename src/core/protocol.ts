@@ -1,6 +1,9 @@
 /**
  * All messages between cores, under their released names. A schema checks only the shape. The connection
  * (noise) proves the sender's ID, so a message is signed only to convince a third party.
+ *
+ * Keys that this release does not know are dropped, so a later one can add some. Only what is signed or hashed is
+ * strict: it grows with the format level (base/levels.ts).
  */
 import * as z from 'zod'
 import { decode, encode } from './base/codec.ts'
@@ -78,10 +81,11 @@ const osSeenSchema = osFactsSchema.pick({
   open: true,
   trial: true,
   problem: true,
+  levels: true,
 })
 export type OsSeen = z.infer<typeof osSeenSchema>
 
-const aliveSchema = z.strictObject({
+const aliveSchema = z.object({
   id: nodeIdSchema,
   alive: z.boolean(),
   stage: stageSchema,
@@ -90,21 +94,20 @@ const aliveSchema = z.strictObject({
 })
 export type NodeView = z.infer<typeof aliveSchema>
 
-const datastoreViewSchema = z.strictObject({
+const datastoreViewSchema = z.object({
   version: z.string().max(64).nullable(),
   healthy: z.boolean(),
-  members: z
-    .array(z.strictObject({ name: z.string().max(63), voter: z.boolean(), healthy: z.boolean() }))
-    .max(16),
+  members: z.array(z.object({ name: z.string().max(63), voter: z.boolean(), healthy: z.boolean() })).max(16),
 })
 export type DatastoreView = z.infer<typeof datastoreViewSchema>
 
-const factsSchema = z.strictObject({
+const factsSchema = z.object({
   stage: stageSchema,
   mesh: z.boolean(),
-  datastore: datastoreViewSchema.nullable(),
+  /** `damaged`: it crashes at every start. */
+  datastore: datastoreViewSchema.extend({ damaged: z.literal(true).optional() }).nullable(),
   distribution: z
-    .strictObject({
+    .object({
       version: z.string().max(64).nullable(),
       revision: countSchema.nullable(),
       prepared: countSchema.nullable(),
@@ -123,14 +126,14 @@ const factsSchema = z.strictObject({
   unguarded: countSchema.nullable(),
   /** Round trips to servers that are not near. */
   far: z
-    .array(z.strictObject({ id: nodeIdSchema, ms: countSchema }))
+    .array(z.object({ id: nodeIdSchema, ms: countSchema }))
     .max(8)
     .optional(),
 })
 export type NodeFacts = z.infer<typeof factsSchema>
 
 /** The leader's, or only its changes since the reader's version. */
-const viewSchema = z.strictObject({
+const viewSchema = z.object({
   version: countSchema,
   /** `nodes` is complete. A reader with another term's view starts afresh. */
   whole: z.boolean(),
@@ -151,60 +154,60 @@ const partSchema = z
 
 export const messageSchema = z.discriminatedUnion('kind', [
   // gossip.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('digest'),
     records: z.string().length(16),
     genesis: digestSchema.nullable(),
-    plan: z.strictObject({ term: termSchema, index: countSchema }).nullable(),
+    plan: z.object({ term: termSchema, index: countSchema }).nullable(),
     /** Null in the first era, nearly always the only one. */
     era: digestSchema.nullable(),
     pull: z.boolean(),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('inventory'),
     seqs: z.array(z.tuple([nodeIdSchema, countSchema])).max(RECORDS_MAX),
     /** Buckets covered; null: all. */
     parts: z.array(partSchema).max(RECORD_BUCKETS).nullable(),
     pull: z.boolean(),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('summary'),
     /** First 8 hexadecimal digits of each bucket's hash; `digest` has the whole store's. */
     parts: z.array(z.string().length(8)).length(RECORD_BUCKETS),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('records'),
     records: z.array(signedRecordSchema).max(RECORDS_PER_MESSAGE),
   }),
   // founding.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('prepare'),
     term: termSchema,
     expect: expectSchema,
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('promise'),
     promise: promiseSchema,
     proposal: proposalSchema.nullable(),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('founding.refused'),
     term: termSchema,
     reason: z.enum(refusalReasons),
     promised: termSchema,
     expect: expectSchema,
   }),
-  z.strictObject({ kind: z.literal('propose'), term: termSchema, proposal: proposalSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('propose'), term: termSchema, proposal: proposalSchema }),
+  z.object({
     kind: z.literal('accepted'),
     term: termSchema,
     genesis: digestSchema,
     acceptance: acceptanceSchema,
   }),
-  z.strictObject({ kind: z.literal('genesis.pull') }),
-  z.strictObject({ kind: z.literal('genesis.share'), certified: certifiedGenesisSchema }),
+  z.object({ kind: z.literal('genesis.pull') }),
+  z.object({ kind: z.literal('genesis.share'), certified: certifiedGenesisSchema }),
   // replication.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('poll'),
     pre: z.boolean(),
     era: digestSchema,
@@ -212,7 +215,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     lastTerm: termSchema,
     lastIndex: countSchema,
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('poll.answer'),
     pre: z.boolean(),
     era: digestSchema,
@@ -221,7 +224,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** For the leader record. Only on granted votes, not on pre-votes. */
     signature: signatureSchema.nullable(),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('offer'),
     era: digestSchema,
     term: termSchema,
@@ -231,7 +234,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     baseIndex: countSchema,
     causes: z.array(causeSchema).max(CAUSES_MAX),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('signed'),
     era: digestSchema,
     term: termSchema,
@@ -239,7 +242,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     plan: digestSchema,
     signature: planSignatureSchema,
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('certify'),
     era: digestSchema,
     term: termSchema,
@@ -248,35 +251,35 @@ export const messageSchema = z.discriminatedUnion('kind', [
     signatures: z.array(planSignatureSchema).max(16),
   }),
   /** Leadership transfer. */
-  z.strictObject({
+  z.object({
     kind: z.literal('resign'),
     era: digestSchema,
     term: termSchema,
     successor: nodeIdSchema.nullable(),
   }),
-  z.strictObject({ kind: z.literal('plan.pull'), era: digestSchema, index: countSchema }),
-  z.strictObject({ kind: z.literal('plan.share'), certified: certifiedPlanSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('plan.pull'), era: digestSchema, index: countSchema }),
+  z.object({ kind: z.literal('plan.share'), certified: certifiedPlanSchema }),
+  z.object({
     kind: z.literal('plan.patch'),
     certified: certifiedPlanSchema.omit({ plan: true }),
     patch: planPatchSchema,
   }),
   // eras.ts
-  z.strictObject({ kind: z.literal('era.pull'), era: digestSchema }),
-  z.strictObject({ kind: z.literal('era.share'), era: eraSchema }),
+  z.object({ kind: z.literal('era.pull'), era: digestSchema }),
+  z.object({ kind: z.literal('era.share'), era: eraSchema }),
   // recover.ts
-  z.strictObject({ kind: z.literal('survey'), era: digestSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('survey'), era: digestSchema }),
+  z.object({
     kind: z.literal('survey.word'),
     era: digestSchema,
-    plan: z.strictObject({ term: termSchema, index: countSchema }),
+    plan: z.object({ term: termSchema, index: countSchema }),
     /** An entry that the sender signed and does not know to be committed. */
-    signed: z.strictObject({ term: termSchema, index: countSchema }).nullable(),
+    signed: z.object({ term: termSchema, index: countSchema }).nullable(),
     nextAddress: countSchema,
     blocked: z.string().max(64).nullable(),
     leader: nodeIdSchema.nullable(),
     datastore: z
-      .strictObject({
+      .object({
         epoch: countSchema,
         healthy: z.boolean(),
         /** Names; empty if unknown. */
@@ -286,7 +289,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
       .nullable(),
   }),
   // heartbeats.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('lead'),
     era: eraTagSchema,
     term: termSchema,
@@ -295,7 +298,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     indexOfAll: countSchema.optional(),
     view: viewSchema.nullable(),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('beat'),
     era: eraTagSchema,
     term: termSchema,
@@ -305,7 +308,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** Null: unchanged since the last beat with facts. */
     facts: factsSchema.nullable(),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('beat.answer'),
     era: eraTagSchema,
     term: termSchema,
@@ -315,7 +318,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     view: viewSchema.nullable(),
   }),
   // shared-address/lease.ts: sent only if the cluster has a shared address
-  z.strictObject({
+  z.object({
     kind: z.literal('address.ask'),
     /** First digits of a hash of the sender's voters. */
     voters: z.string().length(16),
@@ -329,21 +332,21 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** 0: going down. 1: up, but Kubernetes does not answer. 2: healthy. */
     fitness: z.union([z.literal(0), z.literal(1), z.literal(2)]),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('address.answer'),
     run: z.string().length(16),
     asked: countSchema,
     /** `taken`: promised to another server. */
     answer: z.enum(['granted', 'refused', 'taken']),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('address.release'),
     run: z.string().length(16),
     /** Of the last request that is void. */
     asked: countSchema,
   }),
   // failover/lost-machines.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('probe'),
     /** The answer repeats both. */
     run: z.string().max(64),
@@ -351,7 +354,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** To try. Without any, the sender only wants an answer. */
     nodes: z.array(nodeIdSchema).max(PROBED_MAX),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('probe.answer'),
     run: z.string().max(64),
     asked: countSchema,
@@ -359,21 +362,21 @@ export const messageSchema = z.discriminatedUnion('kind', [
     unreachable: z.array(nodeIdSchema).max(PROBED_MAX).nullable(),
   }),
   // admission.ts
-  z.strictObject({ kind: z.literal('join'), era: digestSchema, record: signedRecordSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('join'), era: digestSchema, record: signedRecordSchema }),
+  z.object({
     kind: z.literal('join.answer'),
     era: digestSchema,
     leader: nodeIdSchema.nullable(),
     state: z.enum(['queued', 'elsewhere', 'pending', 'full']),
   }),
   // recall.ts
-  z.strictObject({ kind: z.literal('recall'), era: digestSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('recall'), era: digestSchema }),
+  z.object({
     kind: z.literal('recalled'),
     era: digestSchema,
     /** The receiver's latest signed entry and vote that the sender knows. */
     entry: z
-      .strictObject({
+      .object({
         before: z.array(nodeIdSchema).max(16),
         voters: z.array(nodeIdSchema).max(16),
         term: termSchema,
@@ -384,7 +387,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
       })
       .nullable(),
     vote: z
-      .strictObject({
+      .object({
         term: termSchema,
         candidate: nodeIdSchema,
         signature: signatureSchema,
@@ -392,8 +395,8 @@ export const messageSchema = z.discriminatedUnion('kind', [
       .nullable(),
   }),
   // command-routing.ts
-  z.strictObject({ kind: z.literal('command'), era: digestSchema, ordered: orderedCommandSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('command'), era: digestSchema, ordered: orderedCommandSchema }),
+  z.object({
     kind: z.literal('command.answer'),
     era: digestSchema,
     id: digestSchema,
@@ -403,29 +406,31 @@ export const messageSchema = z.discriminatedUnion('kind', [
     later: z.boolean(),
   }),
   // shared-problems.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('trouble'),
     /** Null: the problem is gone. */
     problem: z
-      .strictObject({
+      .object({
         code: z.string().max(64),
         message: z.string().max(512),
         hint: z.string().max(512),
       })
       .nullable(),
+    /** The sender is the machine's recovery system (in-recovery.ts). */
+    inRecovery: z.literal(true).optional(),
   }),
   // departure.ts
   /** The sender is being reset. */
-  z.strictObject({ kind: z.literal('leave'), era: digestSchema }),
+  z.object({ kind: z.literal('leave'), era: digestSchema }),
   // locks/permits.ts
-  z.strictObject({
+  z.object({
     kind: z.literal('permit.ask'),
     era: digestSchema,
     act: ownActKindSchema,
     attempt: countSchema,
     nonce: z.string().min(1).max(64),
   }),
-  z.strictObject({
+  z.object({
     kind: z.literal('permit'),
     era: digestSchema,
     act: ownActKindSchema,
@@ -434,8 +439,8 @@ export const messageSchema = z.discriminatedUnion('kind', [
     signature: signatureSchema,
   }),
   // secrets.ts
-  z.strictObject({ kind: z.literal('secret.ask'), era: digestSchema, generation: countSchema }),
-  z.strictObject({
+  z.object({ kind: z.literal('secret.ask'), era: digestSchema, generation: countSchema }),
+  z.object({
     kind: z.literal('secret'),
     era: digestSchema,
     generation: countSchema,

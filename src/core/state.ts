@@ -1,6 +1,7 @@
 /** All that a node knows: plain data, in a defined order. */
 import * as z from 'zod'
 import { type Digest, type Millis, type NodeId, term } from './base/ids.ts'
+import { levelNeeded, levelOf } from './base/levels.ts'
 import {
   bytesSchema,
   type Claim,
@@ -29,6 +30,7 @@ import type { GossipState } from './gossip/gossip.ts'
 import type { ActState } from './locks/permits.ts'
 import type { AdmissionState } from './membership/admission.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
+import { hardwareIdsSchema } from './membership/hardware-ids.ts'
 import type { SecretsState } from './membership/secrets.ts'
 import type { MembershipState } from './membership/server-replacement.ts'
 import type { SilenceState } from './membership/silence.ts'
@@ -51,6 +53,8 @@ export const durableSchema = z.strictObject({
   version: z.literal(1),
   /** Of the machine that this state was made on. */
   fingerprint: digestSchema.nullable(),
+  /** Of that machine, too. At level 15 they are in a file beside the state. */
+  hardware: hardwareIdsSchema.optional(),
   /** Own records' numbers are reserved up to here. */
   seq: countSchema,
   founding: z.strictObject({
@@ -110,6 +114,15 @@ export const durableSchema = z.strictObject({
 })
 export type Durable = z.infer<typeof durableSchema>
 export type PlanEntry = NonNullable<Durable['voting']['accepted']>
+
+/** The level that a muster must know to read this state. */
+export const levelOfState = ({ certified, voting, eras, consent, ...rest }: Durable): number =>
+  Math.max(
+    levelNeeded('state', rest),
+    ...[certified, voting.accepted, consent?.start.base, ...eras.map(({ start }) => start.base)].map(
+      (entry) => levelOf(entry?.plan),
+    ),
+  )
 
 export const freshDurable = (fingerprint: Digest | null): Durable => ({
   version: 1,

@@ -1,6 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { authorizedKeysIn } from '../../src/core/base/settings.ts'
+import { type AuthorizedKeys, readKeys } from '../../src/core/base/settings.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, startMember } from './remote-member.ts'
@@ -16,7 +16,7 @@ async function staffed() {
   member.daemon.onOrder = () => {
     const command = member.daemon.orders.at(-1)?.command
     const { operators } = command?.verb === 'config' ? command.settings : {}
-    if (operators !== undefined) member.lets(authorizedKeysIn({ operators }))
+    if (operators !== undefined) member.lets({ readers: [], ...readKeys(operators) } as AuthorizedKeys)
   }
   for (const [name, { file }] of [
     ['boss', boss],

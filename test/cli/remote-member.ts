@@ -4,11 +4,7 @@ import { join } from 'node:path'
 import { afterEach } from 'vitest'
 import { freePort } from '../../lab/machines/free-port.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
-import {
-  type AuthorizedKeys,
-  authorizedKeysSetting,
-  type ClusterSettings,
-} from '../../src/core/base/settings.ts'
+import type { AuthorizedKeys, ClusterSettings } from '../../src/core/base/settings.ts'
 import { credentialsOf } from '../../src/host/api/remote/certificate.ts'
 import { type RemoteApi, type RemoteOptions, startRemoteApi } from '../../src/host/api/remote/https-server.ts'
 import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
@@ -91,8 +87,10 @@ export async function startMember(
     address: `${host}:${at}`,
     daemon,
     lets: ({ operators = [], readers = [] }) => {
-      const named = authorizedKeysSetting({ operators, readers })
-      daemon.planSettings = { index: 15, settings: { ...SETTINGS, operators: named } }
+      daemon.planSettings = {
+        index: 15,
+        settings: { ...SETTINGS, operators, ...(readers.length > 0 && { readers }) },
+      }
     },
     stop: () => remote.close(),
     listenAgain: async () => {

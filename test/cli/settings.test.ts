@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
-import { failoverAfterMs, withFailover } from '../../src/core/kubernetes/failover-setting.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { fromOldSettings, toOldSettings } from '../../src/core/old-formats/settings.ts'
 import { useDaemon } from './daemon.ts'
 import { type CliRunOptions, type CommandResult, documentOf, run, Screen } from './run.ts'
 
@@ -384,10 +384,12 @@ describe('muster config apply', () => {
 })
 
 describe('failover_after', () => {
-  const planned = (ms: number | null) => ({ ...settings, k3s: withFailover(k3s, ms) })
+  const planned = (ms: number | null) => ({ ...settings, k3s, ...(ms !== null && { failoverAfterMs: ms }) })
   const orderedMs = () => {
     const command = lab().daemon.orders.at(-1)?.command
-    return command?.verb === 'config' ? failoverAfterMs(command.settings.k3s ?? null) : undefined
+    return command?.verb === 'config'
+      ? (fromOldSettings(command.settings).failoverAfterMs ?? null)
+      : undefined
   }
   const fileWith = (more: string): string => {
     const path = join(lab().directory, 'failover.yaml')
@@ -421,7 +423,7 @@ describe('failover_after', () => {
       undefined,
       planned(6_000),
     )
-    expect(ordered()).toMatchObject({ settings: { k3s: withFailover(k3s, 0) } })
+    expect(ordered()).toMatchObject({ settings: { k3s: toOldSettings(planned(0)).k3s } })
   })
 
   it.each([

@@ -16,7 +16,7 @@ const PLAYS = { ...MACHINE_PLAYS, ...CONFIG_PLAYS }
 const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
-  'test/core/datastore/manifest-lease.test.ts': ['release.needs-manifests'],
+  'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
   'test/core/eras/enter-era.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
   'test/core/rollouts/errand-rollout.test.ts': ['act.no-reboot'],

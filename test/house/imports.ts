@@ -108,6 +108,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
 const FLOORS: readonly (readonly string[])[] = [
   ['base'],
   ['kubernetes'],
+  ['old-formats'],
   ['plan'],
   ['gossip'],
   ['consensus'],

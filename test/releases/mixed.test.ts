@@ -162,39 +162,3 @@ it.for([
     await expectUnderstood(hosts)
   },
 )
-
-const FAILED = /core\.failed|bug in muster/
-
-it('recovers, with its manifest applied, where 3613af61 failed at every start because no file named one', async ({
-  onTestFinished,
-}) => {
-  const cluster = await createK3sCluster({ name: 'crash-loop', hosts: 3 })
-  onTestFinished(() => cluster.lab.destroy())
-  const { hosts } = cluster.lab
-  const before = bringRelease(cluster.lab, made)
-  for (const host of hosts) host.install(before)
-  await startAll(hosts)
-  const genesis = genesisOf(await untilReady(hosts))
-  /** A failed daemon of that release may never exit by itself. @returns who has failed since */
-  const restartAll = async (program: MusterProgram): Promise<() => LabHost[]> => {
-    for (const host of hosts) await host.kill9()
-    const lengths = hosts.map((host) => host.log().length)
-    for (const host of hosts) host.install(program)
-    await startAll(hosts)
-    return () => hosts.filter((host, i) => FAILED.test(host.log().slice(lengths[i])))
-  }
-  // The daemon may fail before it answers. The leader fails before it has stored the plan, the others after.
-  await applyShop(cluster, cluster.host(1), 'recovered')
-  await untilSeen(
-    hosts,
-    'most daemons fail',
-    () => hosts.filter((host) => FAILED.test(host.log())).length >= 2,
-  )
-  const failedAgain = await restartAll(before)
-  await untilSeen(hosts, 'a daemon fails at its start', () => failedAgain().length > 0)
-
-  const failedSince = await restartAll(await theProgram())
-  expect(genesisOf(await untilReady(hosts))).toBe(genesis)
-  await untilMotto(cluster, 'recovered')
-  expect(failedSince().map(({ name }) => name)).toEqual([])
-})

@@ -2,8 +2,6 @@
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
 import { machines, type Story } from '../../sim/scenario.ts'
-import { withFailover } from '../../src/core/kubernetes/failover-setting.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { crash, play } from './play.ts'
 
 const AT = 120_000
@@ -14,7 +12,7 @@ const story = (count: number, faults: Fault[], afterMs: number, waitMs: number |
   machines: machines(count).map((_, index) => ({ preference: index < 3 ? 'prefer' : 'avoid' })),
   servers: 3,
   distribution: 'k3s',
-  k3s: withFailover(plainKubernetes(), waitMs),
+  membership: waitMs === null ? {} : { failoverAfterMs: waitMs },
   network: { noticeMs: [15_000] },
   faults,
   calmAt: AT + 200_000,

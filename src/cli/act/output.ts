@@ -11,8 +11,7 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { EXIT, VerbError } from '../framework/errors.ts'
-import { isUnknownRoute } from '../status/daemon-away.ts'
+import { EXIT } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
 
 const HELP = `
@@ -81,13 +80,6 @@ async function outputOf(name: string, client: DaemonClient): Promise<MachineOutp
     }
     return { name, ...run }
   } catch (error) {
-    // @until 14
-    if (isUnknownRoute(error))
-      throw new VerbError(
-        'MUSTER_E_OLDER',
-        'the machine that was asked runs an older muster, which cannot show the output',
-        'read it on each machine in /var/lib/muster/errand, or update muster',
-      )
     if (!(error instanceof DaemonApiError && OF_ONE_MACHINE.test(error.code))) throw error
     return { name, error: { message: error.message, hint: error.hint } }
   }

@@ -70,7 +70,7 @@ export async function manifestWarnings(
   return [...leftovers, ...deletions]
 }
 
-/** That daemon has no such routes. @until 14 */
+/** That daemon has no such routes. @until 15 */
 function nullFromOlderDaemon(error: unknown): null {
   if (error instanceof DaemonApiError) return null
   throw error

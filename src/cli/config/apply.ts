@@ -3,8 +3,7 @@ import type { Command as Verb } from 'commander'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
-import { authorizedKeysIn, type ClusterSettings } from '../../core/base/settings.ts'
-import { failoverAfterMs, withFailover } from '../../core/kubernetes/failover-setting.ts'
+import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { manifestWarnings } from '../app/manifest-warnings.ts'
@@ -99,7 +98,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   }
   for (const each of [wanted, kept]) {
     refuseFixedKeys(changesBetween(current, each))
-    refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(each).operators, context)
+    refuseLockout(current.operators, each.operators, context)
   }
   const effects = await effectLines(current, wanted, options, context)
   const ifKept = await effectLines(current, kept, options, context)
@@ -136,10 +135,7 @@ function keepingCurrent(
     wanted,
   )
   const kept = all as ClusterSettings
-  // It is stored among the servers' variables, but does not go with them.
-  const failover = failoverAfterMs((settings.includes('k3s.failoverAfterMs') ? current : wanted).k3s)
-  const k3s = kept.k3s && withFailover(kept.k3s, failover)
-  return { ...kept, k3s, maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)) }
+  return { ...kept, maxNodes: Math.min(kept.maxNodes, addressCapacity(kept.vpnCidr)) }
 }
 
 /** `into` with the value of `from` at this path, if both have one. */
@@ -158,9 +154,11 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
     })
-  const flat = ({ k3s, ...others }: ClusterSettings): object => ({
+  // Scripts know these two by the names that they were released with.
+  const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
     ...others,
-    k3s: k3s && { ...withFailover(k3s, null), failoverAfterMs: failoverAfterMs(k3s) },
+    operators: writtenKeys({ ...others, readers }),
+    k3s: k3s && { ...k3s, failoverAfterMs: failoverAfterMs ?? null },
   })
   return differing(flat(from), flat(to), '')
 }

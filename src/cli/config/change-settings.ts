@@ -4,10 +4,9 @@ import type { Command as Verb } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { authorizedKeysIn, type ClusterSettings } from '../../core/base/settings.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
-import { DOWNGRADE_FLAG, versionReason } from '../../core/kubernetes/version-change.ts'
-import type { Command } from '../../core/plan/commands.ts'
+import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import { manifestWarnings } from '../app/manifest-warnings.ts'
 import {
@@ -26,6 +25,7 @@ import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 import { checkVersionChange } from './going-back.ts'
 import { restartLines } from './restart-text.ts'
+import { settingsCommand } from './settings-command.ts'
 import { changesBetween, type SettingChange, settingChangeLines } from './settings-diff.ts'
 
 export interface ChangeOptions extends CommandOptions {
@@ -87,15 +87,13 @@ export async function changeSettings(
     return options.json === true ? context.printJson(answer) : context.print(unchanged)
   }
   refuseFixedKeys(changes)
-  refuseLockout(authorizedKeysIn(current).operators, authorizedKeysIn(wanted).operators, context)
+  refuseLockout(current.operators, wanted.operators, context)
   const effects = await effectLines(current, wanted, options, context)
   const deletions = (await manifestWarnings(current, wanted, manifests, context.connect(options))).map(plain)
   const lines = diffLines(changes, about)
   if (options.dryRun === true) {
     if (options.json !== true) context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))
-    await sendChange(current, wanted, options, (command, by) =>
-      requireAccepted(command, by, context, preview),
-    )
+    await requireAccepted(await settingsCommand(current, wanted, options, context), options, context, preview)
     return options.json === true ? context.printJson(preview) : undefined
   }
   reasonAndKeyOf(options, context)
@@ -206,39 +204,13 @@ export async function sendSettings(
       'somebody else changed the settings in the meantime',
       'run the command again',
     )
-  return await sendChange(current, wanted, options, (command, by) =>
-    confirmAndSend(command, null, by, context),
+  const why = reasonFor(changesBetween(current, wanted), options.why)
+  return await confirmAndSend(
+    await settingsCommand(current, wanted, options, context),
+    null,
+    { ...options, why },
+    context,
   )
-}
-
-async function sendChange<Answer>(
-  current: ClusterSettings,
-  wanted: ClusterSettings,
-  options: ChangeOptions,
-  send: (command: Extract<Command, { verb: 'config' }>, by: CommandOptions) => Promise<Answer>,
-): Promise<Answer> {
-  const changes = changesBetween(current, wanted)
-  const settings = Object.fromEntries(
-    Object.entries(wanted).filter(
-      ([key, value]) => !isDeepStrictEqual(value, current[key as keyof ClusterSettings]),
-    ),
-  )
-  const isUnset = current.address !== undefined && wanted.address === undefined
-  const acceptDowntime = options.acceptDowntime === true
-  const by = { ...options, why: reasonFor(changes, options.why) }
-  const command = {
-    verb: 'config',
-    settings: { ...settings, ...(isUnset ? { address: null } : {}) },
-    acceptDowntime,
-  } as const
-  try {
-    return await send(command, by)
-  } catch (error) {
-    // @until 14: its daemons refuse the key, so it is sent only to a leader that asks for it.
-    const isAskedFor = error instanceof VerbError && error.hint.includes(DOWNGRADE_FLAG)
-    if (!isAskedFor || options.allowDowngrade !== true) throw error
-    return await send({ ...command, allowDowngrade: true }, by)
-  }
 }
 
 /** The changed keys, then the user's reason if there is room. */
@@ -246,7 +218,7 @@ function reasonFor(changes: readonly SettingChange[], why: string | undefined): 
   const keys = new Set(
     changes.map(({ key, to }) =>
       key === 'distribution.version' && typeof to === 'string'
-        ? versionReason(to)
+        ? `${key} to ${to}`
         : key.split('.').slice(0, 2).join('.'),
     ),
   )

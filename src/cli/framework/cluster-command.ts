@@ -2,10 +2,10 @@
 import { hostname, userInfo } from 'node:os'
 import type { Command as Verb } from 'commander'
 import { digest } from '../../core/base/ids.ts'
-import { type Command, type CommandAnswer, DRY_RUN_UNCHECKED, yes } from '../../core/plan/commands.ts'
+import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
+import { type Command, type CommandAnswer, levelOfCommand } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { DaemonApiError } from '../../host/api/errors.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
@@ -18,6 +18,7 @@ import {
   withSocket,
 } from './context.ts'
 import { UsageError, VerbError } from './errors.ts'
+import { raiseLines } from './level-question.ts'
 import { nearest } from './nearest.ts'
 
 export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
@@ -70,6 +71,7 @@ export async function confirmAndSend(
     await requireKnownMachines(command, client)
     await confirm(question, context.io)
   }
+  await raiseFor(command, options, context)
   const { ok, message, hint } = await sendCommand(command, options, context)
   if (!ok)
     throw new VerbError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
@@ -99,24 +101,57 @@ export async function sendCommand(
 }
 
 /**
- * Has the leader check a change of settings or manifests as it would check the real one.
+ * Has the leader check a command as it would check the real one.
  * @param data for the error of --json
  */
 export async function requireAccepted(
-  command: Extract<Command, { verb: 'config' | 'manifest' }>,
+  command: Extract<Command, { verb: 'config' | 'manifest' | 'raise' }>,
   options: CommandOptions,
   context: Context,
   data: VerbError['data'] = {},
 ): Promise<void> {
-  const answer = await sendCommand({ ...command, dryRun: true }, options, context).catch((error: unknown) => {
-    // @until 14: its daemons refuse the key.
-    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_BODY' && command.verb === 'config')
-      return yes(DRY_RUN_UNCHECKED)
-    throw error
-  })
+  const missing = await missingLevel(command, context.connect(options))
+  if (missing !== null)
+    context.remark(`This needs format level ${missing}, which you would be asked to raise.`)
+  const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
+  const answer = await sendCommand({ ...checked, dryRun: true }, options, context)
   if (!answer.ok)
     throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint ?? 'see `muster status`', data)
-  if (answer.message === DRY_RUN_UNCHECKED) context.remark(`warning: ${DRY_RUN_UNCHECKED}`)
+}
+
+/** The format level that the command needs, unless the cluster has it. */
+async function missingLevel(command: Command, client: DaemonClient): Promise<number | null> {
+  const needed = levelOfCommand(command)
+  return needed > FIRST_LEVEL && needed > levelOf((await client.status()).cluster) ? needed : null
+}
+
+/** Has the leader check first, so that nobody is asked in vain. @returns what a person must know */
+export async function checkRaise(
+  level: number,
+  options: CommandOptions,
+  context: Context,
+): Promise<string[]> {
+  const status = await context.connect(options).status()
+  // Its daemon does not know the command. @until 15
+  if (status.cluster.era !== null && status.cluster.level === undefined)
+    throw new VerbError(
+      'MUSTER_E_OLDER',
+      `muster on ${status.self.name} is too old for format level ${level}`,
+      'update muster there first',
+    )
+  await requireAccepted({ verb: 'raise', level }, options, context)
+  return raiseLines(status, level)
+}
+
+/** --yes agrees to the command, and not to a step that nobody can take back. */
+async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
+  const level = await missingLevel(command, context.connect(options))
+  if (level === null) return
+  const lines = await checkRaise(level, options, context)
+  const needs = `this needs format level ${level}, which the cluster does not have yet`
+  if (options.yes === true) throw new VerbError('MUSTER_E_REFUSED', needs, 'run `muster level raise` first')
+  const question = [`This needs format level ${level}.`, ...lines].join('\n')
+  context.remark(plain(await confirmAndSend({ verb: 'raise', level }, question, options, context)))
 }
 
 /** With more, the hint does not list them. */

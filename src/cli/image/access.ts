@@ -5,7 +5,7 @@ import { withOperators } from '../../config/image/disk-operator.ts'
 import { DEFAULTS } from '../../config/merging/schema.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
-import { authorizedKeysIn } from '../../core/base/settings.ts'
+import { writtenKeys } from '../../core/base/settings.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
@@ -13,8 +13,7 @@ import { readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
 import { changeContextsOf, giveTo, makeFolderFor, type Person } from '../sites/person.ts'
 
-export const namesOperators = ({ settings }: NodeConfig): boolean =>
-  authorizedKeysIn(settings.cluster).operators.length > 0
+export const namesOperators = ({ settings }: NodeConfig): boolean => settings.cluster.operators.length > 0
 
 /** @returns a warning if neither an operator nor an account could get in */
 export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null {
@@ -46,7 +45,7 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
   // A key that a context names is never made anew: the cluster that runs would not know it.
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
-  const admitted = withOperators(text, [operator, ...cluster.operators])
+  const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])
   if (admitted === null)
     throw new UsageError(
       'your key cannot be added to the `muster:` block as it is written',

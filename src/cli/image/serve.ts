@@ -1,7 +1,6 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, readConfig } from '../../config.ts'
-import { authorizedKeysIn } from '../../core/base/settings.ts'
 import type { Machine } from '../../tools/pxe/machines.ts'
 import { serveImage } from '../../tools/pxe/serve.ts'
 import type { Context } from '../framework/context.ts'
@@ -123,7 +122,7 @@ export function clusterIn(cloudConfig: string, remark: (text: string) => void): 
       isForOthers: true,
       inImage: new Map(),
     })
-    const { operators, readers } = authorizedKeysIn(settings.cluster)
+    const { operators, readers = [] } = settings.cluster
     return {
       token,
       address: settings.cluster.address ?? null,

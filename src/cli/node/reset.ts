@@ -1,11 +1,11 @@
 /** `muster node reset`: has the machine prepare, then removes it. host/os/factory-reset does the rest there. */
 import { randomBytes } from 'node:crypto'
 import type { Command as Verb } from 'commander'
-import { resetReason } from '../../core/membership/factory-reset.ts'
+import { has } from '../../core/base/levels.ts'
+import { oldResetReason } from '../../core/old-formats/plan.ts'
 import { departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { WITHOUT_ERASING } from '../../host/os/factory-reset/errors.ts'
 import { volumeLines } from '../framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
@@ -20,7 +20,6 @@ import {
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
-import { isUnknownRoute } from '../status/daemon-away.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
 
@@ -77,8 +76,13 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   }
   const mark = randomBytes(4).toString('hex')
   await prepare(machine, mark, client)
-  const reason = [resetReason(mark), why ?? []].flat().join(': ').slice(0, WHY_MAX)
-  await confirmAndSend({ verb: 'remove', node: id }, null, { ...options, why: reason }, context)
+  const hasField = has(status.cluster, 'command.remove.reset')
+  const reason = [hasField ? 'factory reset' : oldResetReason(mark), why ?? []]
+    .flat()
+    .join(': ')
+    .slice(0, WHY_MAX)
+  const command = { verb: 'remove', node: id, ...(hasField && { reset: mark }) } as const
+  await confirmAndSend(command, null, { ...options, why: reason }, context)
   const message = `${name} leaves the cluster, and then reboots and erases its data`
   if (options.json) return context.printJson({ ok: true, message })
   context.print(plain(message))
@@ -110,16 +114,7 @@ async function prepare(
   mark: string | null,
   client: DaemonClient,
 ): Promise<{ readonly way: string }> {
-  const answer = await client.prepareReset({ node: id, mark }).catch((error: unknown) => {
-    // @until 14
-    if (!isUnknownRoute(error)) throw error
-    const hint = `upgrade the cluster first; or ${WITHOUT_ERASING}`
-    return {
-      ok: false,
-      message: 'the machine that was asked runs an older muster, which has no factory reset',
-      hint,
-    } as const
-  })
+  const answer = await client.prepareReset({ node: id, mark })
   if (answer.ok) return answer
   const hint = answer.hint.replace('remove NAME', () => `remove ${name}`)
   throw new VerbError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, hint)

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as Verb } from 'commander'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
-import { type AuthorizedKeys, authorizedKeysIn, authorizedKeysSetting } from '../../core/base/settings.ts'
+import { type AuthorizedKeys, KEYS_MAX, writtenKeys } from '../../core/base/settings.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -42,8 +42,6 @@ const LIST_HELP = `
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
-/** Operators and readers together. */
-const KEYS_MAX = 16
 /** Of the history's 256 characters, some name the change and the key. */
 const REASON_MAX = 200
 
@@ -88,7 +86,7 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
   }
-  if (authorizedKeysSetting(after).length > KEYS_MAX) {
+  if (writtenKeys(after).length > KEYS_MAX) {
     throw new VerbError(
       'MUSTER_E_REFUSED',
       `there are ${KEYS_MAX} keys already, of operators and readers`,
@@ -153,7 +151,7 @@ async function change(
         'look at `muster operator list`, and run the command again',
       )
   }
-  const settings = { operators: authorizedKeysSetting(after) }
+  const settings = { operators: writtenKeys(after) }
   await confirmSendPrint(
     { verb: 'config', settings, acceptDowntime: false },
     null,
@@ -168,8 +166,10 @@ function reasonIn({ why }: CommandOptions): string {
   throw new UsageError(`--why has ${why.length} characters`, `give a reason of 1 to ${REASON_MAX} characters`)
 }
 
-const peopleOf = async (options: SocketOption, context: Context): Promise<AuthorizedKeys> =>
-  authorizedKeysIn((await context.connect(options).settings()).settings)
+async function peopleOf(options: SocketOption, context: Context): Promise<AuthorizedKeys> {
+  const { operators, readers = [] } = (await context.connect(options).settings()).settings
+  return { operators, readers }
+}
 
 function printMessage(message: string, { json }: JsonOption, context: Context): void {
   if (json) context.printJson({ ok: true, message })

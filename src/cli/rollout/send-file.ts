@@ -1,15 +1,13 @@
-/** Sends a file of this computer to the member that takes the command. The member says where to go on. */
-import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
-import { UPLOAD_PIECE_BYTES, type UploadRequest } from '../../host/os/sources/upload-requests.ts'
+import { UPLOAD_PIECE_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
-import { isDaemonAway, isUnknownRoute } from '../status/daemon-away.ts'
+import { isDaemonAway } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
 import { PieceSender, type UploadAnswer } from './piece-sender.ts'
 
@@ -30,7 +28,7 @@ export async function sendFile(
       : `reading ${file.name}`,
   )
   const wanted = { ...(await measure(file)), form: file.form, isSigned }
-  let bytes = arrived(await begin(wanted, file, client), file)
+  let bytes = arrived(await client.upload(wanted), file)
   if (bytes === wanted.size) context.remark('the cluster has this file already')
   else if (bytes > 0) context.remark(`${inMebibytes(bytes)} have arrived before; sending the rest`)
   using progress = progressOf(wanted.size, context)
@@ -52,24 +50,6 @@ export async function sendFile(
       )
   }
   return `upload:${wanted.sha256}`
-}
-
-/** @until 14: its daemons take no files. */
-async function begin(wanted: UploadRequest, file: ImageFile, client: DaemonClient): Promise<UploadAnswer> {
-  try {
-    return await client.upload(wanted)
-  } catch (error) {
-    if (!isUnknownRoute(error)) throw error
-    const { self } = await client.status()
-    const name = shellWord(file.name)
-    throw new VerbError(
-      'MUSTER_E_OLDER',
-      `${self.name} runs an older muster, which cannot receive files`,
-      file.form === 'container'
-        ? `this once, push the image to a registry and name it as docker://…; or copy it to a server, and run \`muster upgrade ocifile:PATH\` there`
-        : `this once, let the machines download it: put ${file.isInDisk ? `the file of \`muster image extract ${name} system.img\`` : `${name}, unpacked,`} on a web server, and upgrade to http://SERVER/${file.isInDisk ? 'system.img' : basename(file.name)}@sha256:${wanted.sha256}`,
-    )
-  }
 }
 
 function arrived(answer: UploadAnswer, { name, isInDisk }: ImageFile): number {

@@ -1,6 +1,5 @@
 /** Rolls back settings, after a finished or halted rollout. */
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { withSharedOf } from '../../core/kubernetes/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'
 import type { Context } from '../framework/context.ts'
@@ -25,8 +24,7 @@ export async function settingsToRollBack(
   if (flags.has('os')) return null
   if (!flags.has('settings') && (await client.status()).rollout?.kind !== 'distribution') return null
   const { settings: current, before } = await client.settings()
-  // An older daemon tells the former manifests, too, which would delete what was added since. @until 14
-  if (before != null) return { current, wanted: { ...current, k3s: withSharedOf(before, current.k3s) } }
+  if (before != null) return { current, wanted: { ...current, k3s: before } }
   throw new VerbError(
     'MUSTER_E_REFUSED',
     'this machine does not know the former settings',

@@ -80,7 +80,6 @@ async function restore(from: string, options: Options, context: Context): Promis
   if (step !== null) context.remark(step)
   const isKept = options.keepManifests === true
   const remarks = takeover ? [...manifestsText(takeover, isKept), ...takeover.remarks] : []
-  if (takeover === undefined && backup.kind !== 'etcd') remarks.push(OLDER_DAEMON)
   for (const remark of remarks) context.remark(plain(remark))
   const isSaid = takeover !== undefined && !isSameSet(takeover.manifests, takeover.present)
   const manifests = isSaid ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] } : {}
@@ -95,10 +94,6 @@ async function restore(from: string, options: Options, context: Context): Promis
 
 const FOLLOW =
   'Follow it with `muster status --watch`, or wait for its end with `muster status --wait ready --timeout 15m`.'
-
-/** @until 14 */
-const OLDER_DAEMON =
-  'warning: the daemon is of an older release, which applies the present manifests to the restored data, and deletes what they lack. If the cluster has manifests, update muster there first'
 
 /** Null if the running Kubernetes can read the backup. */
 function versionStep(made: string | null, running: string | null): string | null {

@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import { isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { keysWhere } from '../../core/base/setting-keys.ts'
+import { keysWhere, PLAIN_SETTINGS, SETTINGS, withDefaults } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { ConfigError, type ConfigFault, keyText, NOWHERE } from '../config-error.ts'
 import { readKairosBlocks } from '../kairos/kairos-blocks.ts'
@@ -46,7 +46,9 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
     else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
   }
   if (isMap(document.contents)) keepTexts(document.contents)
-  return readClusterText(String(document), null, cluster)
+  const edited = readClusterText(String(document), null, cluster)
+  const named = PLAIN_SETTINGS.filter((name) => edits.some(({ key }) => SETTINGS[name].keys.includes(key)))
+  return { ...edited, settings: withDefaults(edited.settings, named) }
 }
 
 /** Faults that existed before, by an earlier release's rules, do not prevent the change. */
@@ -58,7 +60,11 @@ export function readClusterText(text: string, file: string | null, before: Clust
   // If the k3s settings are unreadable, an existing fault says why.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
     return {
-      settings: cluster,
+      // A key that was taken out goes back to its default.
+      settings: withDefaults(
+        cluster,
+        PLAIN_SETTINGS.filter((name) => name in before),
+      ),
       manifests,
       advice: advice.filter(({ code }) => was.advice.every((known) => known.code !== code)),
     }

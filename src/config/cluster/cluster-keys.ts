@@ -1,8 +1,7 @@
 /** The cluster's settings as keys below `muster:`. */
 
-import { durationOrNever, PLAIN_SETTINGS, SETTINGS, writtenValue } from '../../core/base/setting-keys.ts'
+import { PLAIN_SETTINGS, SETTINGS, writtenValue } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings, DistributionKind } from '../../core/base/settings.ts'
-import { failoverAfterMs, withFailover } from '../../core/kubernetes/failover-setting.ts'
 import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/settings.ts'
 
 type Show = (given: K3sArguments) => K3sArguments
@@ -18,13 +17,7 @@ export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Reco
 })
 
 /** Those directly below `muster:`. */
-export function membershipKeys(cluster: ClusterSettings): object {
-  const failoverMs = failoverAfterMs(cluster.k3s)
-  return {
-    ...plainKeys(cluster, ''),
-    ...(failoverMs !== null && { failover_after: durationOrNever(failoverMs) }),
-  }
-}
+export const membershipKeys = (cluster: ClusterSettings): object => plainKeys(cluster, '')
 
 export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 'vpn.')
 
@@ -56,9 +49,9 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     kubevip,
     rules,
     ...others
-  } = withFailover(k3s, null)
+  } = k3s
   // The compiler asks here for a new setting. An external datastore is named in each server's own file.
-  const { external: _, ...unprinted } = others
+  const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
   unprinted satisfies Record<string, never>
   return {
     ...orNothing({ version }),

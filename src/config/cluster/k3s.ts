@@ -2,7 +2,6 @@
 import ipaddr from 'ipaddr.js'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../../core/base/settings.ts'
-import { failoverAfterMs, withFailover } from '../../core/kubernetes/failover-setting.ts'
 import { K3S_FILES } from '../../core/kubernetes/k3s-release.ts'
 import { releasesWith } from '../../core/kubernetes/releases.ts'
 import {
@@ -149,9 +148,7 @@ export function checkedKubernetes(
     })
   }
   if (faults.length > before) return null
-  const parsed = kubernetesSettingsSchema.safeParse(
-    withFailover(settings, muster.values.failover_after ?? failoverAfterMs(settings)),
-  )
+  const parsed = kubernetesSettingsSchema.safeParse(settings)
   if (parsed.success) return parsed.data
   const [issue] = parsed.error.issues
   const key = keyInPlan(issue?.path ?? [])

@@ -1,11 +1,15 @@
+import { SETTINGS, settingsWhere } from '../../core/base/setting-keys.ts'
 import {
   type ClusterSettings,
   type DistributionKind,
   isKubernetes,
   MEMBERSHIP_DEFAULTS,
+  readKeys,
   type Settings,
 } from '../../core/base/settings.ts'
 import { deriveKeys } from '../../core/base/token.ts'
+import { withoutUndefined } from '../../core/base/without-undefined.ts'
+import { fromOldKubernetes, OLD_VARIABLES } from '../../core/old-formats/settings.ts'
 import { foundingQuorum } from '../../core/plan/genesis.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
@@ -70,7 +74,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   const kind = distributionKind(inputs)
   const vpnCidr = values.vpn?.cidr ?? DEFAULTS.vpn.cidr
   const vpnMode = values.vpn?.mode ?? kairos.draft.vpnMode ?? DEFAULTS.vpn.mode
-  const k3s = readKubernetes(inputs, kind, { mode: vpnMode, cidr: vpnCidr })
+  const k3s = withoutOldVariables(inputs, readKubernetes(inputs, kind, { mode: vpnMode, cidr: vpnCidr }))
   if (kind === 'k0s') warnOfK3s(inputs, kind)
   if (kind !== null && !isKubernetes(kind)) {
     checkUnused(inputs, kind)
@@ -104,9 +108,32 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     k3s,
     promote: values.promote ?? MEMBERSHIP_DEFAULTS.promote,
     replaceAfterMs: values.replace_after ?? MEMBERSHIP_DEFAULTS.replaceAfterMs,
-    operators: values.operators ?? MEMBERSHIP_DEFAULTS.operators,
+    ...readKeys(values.operators ?? MEMBERSHIP_DEFAULTS.operators),
+    ...storedAsRead(values),
     ...readSharedAddress(inputs, { kind, vpnCidr, k3s }),
   }
+}
+
+function storedAsRead(values: object): Partial<ClusterSettings> {
+  const valueAt = (key: string): unknown =>
+    key.split('.').reduce<unknown>((inner, name) => Reflect.get(Object(inner), name), values)
+  const names = settingsWhere(({ isAsRead }) => isAsRead === true)
+  return withoutUndefined(Object.fromEntries(names.map((name) => [name, valueAt(SETTINGS[name].keys[0])])))
+}
+
+function withoutOldVariables(
+  { muster, foundingFaults }: KubernetesInputs,
+  k3s: ClusterSettings['k3s'],
+): ClusterSettings['k3s'] {
+  if (k3s === null) return null
+  for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env))
+    foundingFaults.push({
+      ...muster.place('distribution.env'),
+      message: `has ${name}, which is muster’s own`,
+      hint: 'take it out: muster.failover_after sets the failover, and etcd’s heartbeat follows the latency by itself',
+    })
+  const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
+  return written
 }
 
 function defaultSettleMs(expect: number, hasRendezvous: boolean): number {

@@ -242,7 +242,7 @@ export const PROBLEMS = {
 
   'plan.conflict': 'This machine has seen two plans of the cluster that contradict each other.',
 
-  'release.needs-manifests': 'An agent’s older muster waits for manifests, which agents no longer get.',
+  'release.below-level': 'Another machine’s muster is too old for the cluster’s format level.',
   'release.too-new': 'Another machine’s muster is too new to work with this one.',
   'release.too-old': 'Another machine’s muster is too old to work with this one.',
 

@@ -43,22 +43,9 @@ export const claimSchema = z.strictObject({
 })
 export type Claim = z.infer<typeof claimSchema>
 
-/**
- * `rules` in records: what a machine understands (gossip/release-compatibility.ts).
- *
- *     14   0.1.0
- *     15   0.2.0: manifests outside of rollouts, and in backups; a downgrade has to be asked for; probes
- */
-export const RELEASE = 15
-/** From this release on manifests change without a rollout, and only servers need them. @until 14 */
-export const MANIFESTS_AT_ONCE_SINCE = 15
-/** From this release on a command can have `allowDowngrade`. @until 14 */
-export const DOWNGRADE_GUARD_SINCE = 15
-/** From this release on changes of settings and manifests can have `dryRun`. @until 14 */
-export const DRY_RUN_SINCE = 15
-/** From this release on a machine knows the message `probe`. @until 14 */
-export const FAILOVER_SINCE = 15
+export const levelSchema = z.number().int().min(1).max(1_000)
 
+/** Machines of all levels read and verify records, so these get no new key. */
 export const recordSchema = z.strictObject({
   id: nodeIdSchema,
   seq: countSchema,
@@ -79,7 +66,8 @@ export const recordSchema = z.strictObject({
   /** WireGuard, `ip:port`. */
   endpoints: z.array(z.string().max(64)).max(16),
   version: z.string().max(64),
-  rules: z.number().int().min(1).max(1_000),
+  /** The highest format level that it knows (levels.ts). */
+  rules: levelSchema,
 })
 export type NodeRecord = z.infer<typeof recordSchema>
 

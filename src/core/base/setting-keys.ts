@@ -5,15 +5,19 @@
  */
 import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
 import type { ClusterSettings } from './settings.ts'
+import { writtenKeys } from './settings.ts'
+import { FAILOVER_AFTER_MS } from './timing.ts'
+import { withoutUndefined } from './without-undefined.ts'
 
 type Role = 'server' | 'agent'
-export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s'>
-/** A path in `ClusterSettings`, except for the last one: see kubernetes/failover-setting.ts. */
+/** muster sets it by itself, so it has no key. */
+type Own = 'etcdHeartbeatMs'
+export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s' | Own>
+/** A path in `ClusterSettings`. */
 export type SettingName =
   | PlainSetting
-  | `k3s.${keyof KubernetesSettings}`
+  | `k3s.${Exclude<keyof KubernetesSettings, Own>}`
   | `k3s.${Role}.${keyof K3sArguments}`
-  | 'k3s.failoverAfterMs'
 
 interface SettingRow {
   /** Messages name the first. */
@@ -27,12 +31,16 @@ interface SettingRow {
   readonly leftOut?: 'stays' | 'program'
   /** The plan has only a trace of it, and `config set` cannot change it. */
   readonly isOfMachine?: true
+  /** It is stored as the configuration's schema reads its key, so no code has to take it from there. */
+  readonly isAsRead?: true
   /** As people write it, if that is not as it is stored. */
   readonly written?: (cluster: ClusterSettings) => unknown
+  /** What a new cluster gets where its files are silent, and what `config unset` gives. Older clusters lack it. */
+  readonly ofNewCluster?: (cluster: ClusterSettings) => unknown
 }
 
 export const durationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
-export const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : durationText(ms))
+const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : durationText(ms))
 
 const ofRole = (under: string): SettingRow => ({
   keys: [`${under}.args`, `${under}.env`, `${under}.replace_args`, `${under}.replace_env`],
@@ -43,9 +51,17 @@ const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
   admission: { keys: ['admission'] },
   promote: { keys: ['promote'] },
   replaceAfterMs: { keys: ['replace_after'], written: (all) => durationOrNever(all.replaceAfterMs) },
-  operators: { keys: ['operators'], leftOut: 'stays' },
+  operators: { keys: ['operators'], leftOut: 'stays', written: writtenKeys },
+  readers: { keys: ['operators'], leftOut: 'stays', written: writtenKeys },
   maxNodes: { keys: ['max_nodes'] },
   address: { keys: ['address'] },
+  failoverAfterMs: {
+    keys: ['failover_after'],
+    isAsRead: true,
+    leftOut: 'stays',
+    written: ({ failoverAfterMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
+    ofNewCluster: ({ k3s }) => (k3s === null ? undefined : FAILOVER_AFTER_MS),
+  },
   // Addresses were given, and the datastore was made for this distribution.
   vpnMode: { keys: ['vpn.mode'], isFixed: true, leftOut: 'stays' },
   vpnCidr: { keys: ['vpn.cidr'], isFixed: true, leftOut: 'stays' },
@@ -73,7 +89,6 @@ export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
   'k3s.external': { keys: ['distribution.external_db', 'distribution.external_db_file'], isOfMachine: true },
   'k3s.kubevip': { keys: ['distribution.kubevip.eip'] },
   'k3s.rules': { keys: ['distribution.rules'] },
-  'k3s.failoverAfterMs': { keys: ['failover_after'], leftOut: 'stays' },
 }
 
 export const PLAIN_SETTINGS = Object.keys(PLAIN) as readonly PlainSetting[]
@@ -88,3 +103,9 @@ export const keysWhere = (test: (row: SettingRow) => boolean): string[] => [
 /** Undefined if it is not set. */
 export const writtenValue = (cluster: ClusterSettings, name: PlainSetting): unknown =>
   SETTINGS[name].written?.(cluster) ?? cluster[name]
+
+/** Gives each of these settings that is absent the value of a new cluster. */
+export const withDefaults = (cluster: ClusterSettings, names = PLAIN_SETTINGS): ClusterSettings => ({
+  ...withoutUndefined(Object.fromEntries(names.map((name) => [name, PLAIN[name].ofNewCluster?.(cluster)]))),
+  ...cluster,
+})

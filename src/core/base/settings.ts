@@ -1,6 +1,7 @@
 /** The core's configuration. `cluster` enters the plan at founding, and from then on the plan wins. */
 
-import type { KubernetesSettings } from '../kubernetes/settings.ts'
+import type * as z from 'zod'
+import type { clusterSettingsSchema } from '../plan/genesis.ts'
 import { type Digest, type NodeId, nodeId } from './ids.ts'
 
 /** With a datastore of their own. */
@@ -9,27 +10,12 @@ export type DistributionKind = KubernetesKind | 'etcd' | 'none'
 export type ServerTarget = 'auto' | 1 | 3 | 5 | 7
 export type VpnMode = 'wireguard' | 'none'
 
-export interface ClusterSettings {
-  readonly servers: ServerTarget
-  readonly admission: 'open' | 'approve'
-  /** Agents that may become servers without a person. */
-  readonly promote: 'founders' | 'any'
-  /** 0: never without a person. */
-  readonly replaceAfterMs: number
-  /** Ed25519 public keys, as peer IDs. With `reader:` in front one may only look. */
-  readonly operators: readonly NodeId[]
-  /** 1…4096. */
-  readonly maxNodes: number
-  readonly vpnMode: VpnMode
-  /** IPv4, /8…/24. */
-  readonly vpnCidr: string
-  readonly distribution: DistributionKind
-  /** Null for neither. Stored plans keep the name from before k0s. */
-  readonly k3s: KubernetesSettings | null
-  /** One server at a time holds it. Absent if there is none, as in stored plans. */
-  readonly address?: string | undefined
-}
+export type ClusterSettings = Readonly<z.infer<typeof clusterSettingsSchema>>
 
+/** Of operators and readers together. */
+export const KEYS_MAX = 16
+
+/** People write both kinds of keys in one list, those of readers with this in front. */
 const READER = 'reader:'
 
 export interface AuthorizedKeys {
@@ -37,13 +23,19 @@ export interface AuthorizedKeys {
   readonly readers: readonly NodeId[]
 }
 
-export const authorizedKeysIn = ({ operators }: Pick<ClusterSettings, 'operators'>): AuthorizedKeys => ({
-  operators: operators.filter((word) => !word.startsWith(READER)),
-  readers: operators.flatMap((word) => (word.startsWith(READER) ? [nodeId(word.slice(READER.length))] : [])),
-})
+type KeySettings = Pick<ClusterSettings, 'operators' | 'readers'>
 
-/** Plans have both in one list: a release without readers takes `reader:…` for a key that nobody has. */
-export const authorizedKeysSetting = ({ operators, readers }: AuthorizedKeys): readonly NodeId[] => [
+export function readKeys(words: readonly NodeId[]): KeySettings {
+  const readers = words.flatMap((word) =>
+    word.startsWith(READER) && word !== READER ? [nodeId(word.slice(READER.length))] : [],
+  )
+  return {
+    operators: words.filter((word) => !word.startsWith(READER)),
+    ...(readers.length > 0 && { readers }),
+  }
+}
+
+export const writtenKeys = ({ operators, readers = [] }: KeySettings): readonly NodeId[] => [
   ...operators,
   ...readers.map((key) => nodeId(`${READER}${key}`)),
 ]

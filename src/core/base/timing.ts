@@ -262,3 +262,8 @@ export const CONTENT_SETTLE_MS = 10_000
 export const CONTENT_TURN_MS = 4_000
 /** Without progress; above a server's slow first byte. */
 export const CONTENT_STALL_MS = 15_000
+
+/** `failover_after` of new clusters. By then a connected machine has missed two heartbeats, or an agent one. */
+export const FAILOVER_AFTER_MS = 6_000
+/** After some six minutes Kubernetes moves the pods by itself. */
+export const FAILOVER_AFTER_MAX_MS = 5 * 60_000

@@ -6,7 +6,6 @@
 import { asText, sortedBy } from '../base/codec.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
 import { eraTag, millis, term } from '../base/ids.ts'
-import { MANIFESTS_AT_ONCE_SINCE } from '../base/record.ts'
 import { after, type Deadline, type Step, send } from '../base/step.ts'
 import {
   FACTS_REPEAT_MS,
@@ -15,8 +14,6 @@ import {
   RECONNECT_MS,
   SHARED_PROBLEM_GONE_MS,
 } from '../base/timing.ts'
-import { recordOf } from '../gossip/gossip.ts'
-import { isDataDamaged } from '../plan/damaged-data.ts'
 import type { OsReport } from '../plan/os.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { DatastoreView, LeaderView, MessageOf, NodeFacts, NodeView, OsSeen } from '../protocol.ts'
@@ -101,7 +98,7 @@ export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
 /** Its recovery system reports in its place (in-recovery.ts). */
 export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
   const told = sharedProblems.others.get(id)
-  return told?.problem.code === 'boot.recovery' && now - told.at < SHARED_PROBLEM_GONE_MS
+  return told?.inRecovery === true && now - told.at < SHARED_PROBLEM_GONE_MS
 }
 
 const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
@@ -230,7 +227,7 @@ const PROBLEM_TOLD = 160
 
 function seenOf(told: OsReport | null): OsSeen | null {
   if (told === null) return null
-  const { slot, version, digest, staged, fetched, open, trial, problem } = told
+  const { slot, version, digest, staged, fetched, open, trial, problem, levels } = told
   return {
     slot,
     version,
@@ -240,6 +237,7 @@ function seenOf(told: OsReport | null): OsSeen | null {
     open,
     trial,
     problem: problem?.slice(0, PROBLEM_TOLD) ?? null,
+    ...(levels !== undefined && { levels }),
   }
 }
 
@@ -253,6 +251,8 @@ function isSameOs(a: OsSeen | null, b: OsSeen | null): boolean {
     a.open === b.open &&
     a.trial === b.trial &&
     a.problem === b.problem &&
+    a.levels?.fallback === b.levels?.fallback &&
+    a.levels?.recovery === b.levels?.recovery &&
     a.fetched?.bytes === b.fetched?.bytes &&
     a.fetched?.size === b.fetched?.size
   )
@@ -265,7 +265,7 @@ function datastoreOf(state: NodeState, now: Millis): DatastoreView | null {
   )
   const words = sortedBy(heard, ([id]) => id)
     .map(([, facts]) => facts.datastore)
-    .filter((word): word is DatastoreView => word !== null && !isDataDamaged(word))
+    .filter((word): word is DatastoreView => word !== null && word.damaged !== true)
   const weight = (word: DatastoreView): number => (word.healthy ? 1_000 : 0) + word.members.length
   return words.reduce<DatastoreView | null>(
     (best, word) => (best === null || weight(word) > weight(best) ? word : best),
@@ -277,8 +277,6 @@ function sendLeaderHeartbeats(step: Step): void {
   const { state } = step
   const certified = certifiedOf(state)
   if (certified === null) return
-  // Older releases refuse a heartbeat with that key. @until 14
-  const knowsKey = (id: NodeId): boolean => (recordOf(state, id)?.rules ?? 0) >= MANIFESTS_AT_ONCE_SINCE
   const indexOfAll = certified.plan.settings.k3s?.manifests === undefined ? -1 : indexOfAllVoters(state)
   for (const id of votersOf(state)) {
     send(step, id, {
@@ -286,7 +284,7 @@ function sendLeaderHeartbeats(step: Step): void {
       era: eraTag(certified.plan.era),
       term: state.replication.leaderTerm,
       planIndex: certified.index,
-      ...(indexOfAll >= 0 && knowsKey(id) && { indexOfAll }),
+      ...(indexOfAll >= 0 && { indexOfAll }),
       view: viewSince(state, state.heartbeats.seen.get(id) ?? 0),
     })
   }

@@ -51,6 +51,8 @@ export interface Leadership {
   publishAt: Millis
   /** When a large cluster admits its next newcomers. */
   admitAt: Millis
+  /** It leads a new cluster, whose format level is still open (level.ts). */
+  isFirst: boolean
 }
 
 interface Standing {
@@ -158,6 +160,7 @@ export function becomeLeader(step: Step, certified: CertifiedPlan): void {
     heartbeatAt: now,
     publishAt: now,
     admitAt: now,
+    isFirst: certified.index === 0,
   }
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()

@@ -10,16 +10,24 @@ import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
-import { plainEtcdHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
-import { withFailover } from '../kubernetes/failover-setting.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownAct } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
 import { removalUnderWay } from '../membership/server-replacement.ts'
+import { fromOldKubernetes } from '../old-formats/settings.ts'
 import { backupToTake } from '../plan/backup.ts'
 import type { Member } from '../plan/genesis.ts'
 import type { DatastoreMember, DistributionOrder } from '../plan/orders.ts'
-import { departedOf, isLeaving, isServer, madeIn, memberOf, nameOf, type Plan } from '../plan/plan.ts'
+import {
+  departedOf,
+  isLeaving,
+  isServer,
+  madeIn,
+  memberOf,
+  nameOf,
+  type Plan,
+  settingsOf,
+} from '../plan/plan.ts'
 import { hasMoved, newestSettings, revisionFor, revisionsInUse, settingsUnderWay } from '../plan/revisions.ts'
 import { isDistributionHeldBack, snapshotToTake } from '../plan/rollback-restore.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
@@ -55,8 +63,8 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const from = backup === null ? {} : { backup }
   const gone = isLeader(state) && action === 'run' ? goneNames(state, plan) : []
   if (plan.settings.distribution === 'etcd') {
-    const heartbeatMs = plainEtcdHeartbeat(plan.settings)
-    const pace = heartbeatMs === null ? {} : { heartbeatMs }
+    const heartbeatMs = settingsOf(plan).etcdHeartbeatMs
+    const pace = heartbeatMs === undefined ? {} : { heartbeatMs }
     const secret = secrets?.current ?? new Uint8Array()
     return { kind: 'etcd', ...common, ...from, ...pace, gone, action, secret }
   }
@@ -73,7 +81,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const isServing =
     member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
   const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
-  const forHost = ({ settings }: Revision) => withFailover(withManifests(settings, manifests), null)
+  const forHost = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
   const next = settingsUnderWay(plan)?.state === 'halted' ? revision : target
   return {
     kind: plan.settings.distribution,

@@ -12,11 +12,12 @@ import { heartbeatFor, heartbeatIn } from '../kubernetes/etcd-heartbeat.ts'
 import { releasesWith } from '../kubernetes/releases.ts'
 import { change } from '../plan/changes.ts'
 import type { Plan } from '../plan/plan.ts'
+import { settingsOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 export function followLatency(step: Step, plan: Plan): string | null {
   const { state, now } = step
-  const current = heartbeatIn(plan.settings)
+  const current = heartbeatIn(settingsOf(plan))
   const heartbeatMs = current === null ? null : wanted(step, plan, current)
   if (current === null || heartbeatMs === null || heartbeatMs === current) {
     state.heartbeatChange = null

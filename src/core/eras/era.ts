@@ -128,7 +128,7 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: EraStart
     const { act } = before
     const leaving = act?.kind === 'remove' && act.node === member.id ? act : null
     const why = leaving === null ? 'dead' : leaving.why === 'demoted' ? 'removed' : leaving.why
-    const departed = removeMember(plan, member, why, leaving?.successor ?? null)
+    const departed = removeMember(plan, member, why, leaving?.successor ?? null, leaving?.reset)
     if (departed === null) return null
     plan = { ...plan, ...departed }
   }

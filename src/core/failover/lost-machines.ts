@@ -9,7 +9,6 @@
  * least half of the machines must have been heard since the suspicion began.
  */
 import { type Millis, millis, type NodeId } from '../base/ids.ts'
-import { FAILOVER_SINCE } from '../base/record.ts'
 import { after, type Deadline, log, type Step, send, sendAll } from '../base/step.ts'
 import {
   FAILOVER_END_MS,
@@ -25,12 +24,12 @@ import { silentAfterMs } from '../consensus/heartbeat-timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLargeCluster, isLeader, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
-import { failoverAfterMs } from '../kubernetes/failover-setting.ts'
 import { silentMs } from '../membership/silence.ts'
 import type { Member } from '../plan/genesis.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { MeshFacts } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
+import { settingsOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
@@ -64,16 +63,18 @@ export const startFailover = (): FailoverState => ({
 /** 0 unless this node watches. */
 function waitMs(state: NodeState): number {
   if (!isLeader(state) || state.blocked !== null || state.shutdown !== null) return 0
-  return failoverAfterMs(planOf(state)?.settings.k3s ?? null) ?? 0
+  return failoverAfterMs(planOf(state))
 }
+
+const failoverAfterMs = (plan: Plan | null): number =>
+  plan?.settings.k3s == null ? 0 : (settingsOf(plan).failoverAfterMs ?? 0)
 
 export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) => void): void {
   const { state, now } = step
   const own = state.failover
   const { leader } = state.replication
   const plan = planOf(state)
-  if (failoverAfterMs(plan?.settings.k3s ?? null) && leader !== null && leader !== state.id)
-    own.formerLeader = leader
+  if (failoverAfterMs(plan) > 0 && leader !== null && leader !== state.id) own.formerLeader = leader
   if (plan === null || waitMs(state) === 0) {
     own.suspects.clear()
     order(step, [])
@@ -86,7 +87,7 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
     const nodes = [...own.suspects.keys()]
     const request: MessageOf<'probe'> = { kind: 'probe', run: state.session, asked: now, nodes }
     own.askedAt = now
-    sendAll(step, knowingProbes(state, votersOf(state)), request)
+    sendAll(step, votersOf(state), request)
     probe(request)
   }
   // Agents would answer by their next heartbeat, but that takes seconds.
@@ -96,15 +97,10 @@ export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) =>
 
 const idsOf = ({ members }: Plan): NodeId[] => members.map(({ id }) => id)
 
-/** @until 14 */
-const knowingProbes = (state: NodeState, ids: readonly NodeId[]): NodeId[] =>
-  ids.filter((id) => (recordOf(state, id)?.rules ?? 0) >= FAILOVER_SINCE)
-
 /** Whoever gets it answers. */
 export function ping(step: Step, ids: readonly NodeId[]): void {
   const { state, now } = step
-  for (const id of knowingProbes(state, ids))
-    send(step, id, { kind: 'probe', run: state.session, asked: now, nodes: [] })
+  for (const id of ids) send(step, id, { kind: 'probe', run: state.session, asked: now, nodes: [] })
 }
 
 /** @returns whether there is a new one */

@@ -1,7 +1,9 @@
 /** Proposals of a genesis. All compute the same, so no candidate can ignore an accepted genesis (rule 1). */
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
+import { FIRST_LEVEL } from '../base/levels.ts'
 import { drawSecret, type Step } from '../base/step.ts'
+import { settingsAt } from '../old-formats/settings.ts'
 import {
   type Founder,
   foundingQuorum,
@@ -62,7 +64,7 @@ export function highestAccepted(promises: Iterable<FoundingPromise>): { term: Te
 
 export function newGenesis(step: Step, promises: readonly FoundingPromise[]): Genesis {
   const { state, crypto } = step
-  const content = genesisContent(step, promises, state.settings.cluster)
+  const content = genesisContent(step, promises, settingsAt(FIRST_LEVEL, state.settings.cluster))
   const secret = drawSecret(step, 'servers')
   const secrets = content.voters.map((node) => {
     const key = content.members.find((member) => member.id === node)?.sealKey ?? new Uint8Array(32)

@@ -3,7 +3,8 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
 import { compareText, type Millis, millis, type NodeId, term } from '../base/ids.ts'
-import { type NodeRecord, RELEASE, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
+import { LEVEL } from '../base/levels.ts'
+import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
 import {
   GOSSIP_FANOUT,
@@ -117,7 +118,7 @@ export function renewRecord(step: Step): void {
     addresses: [...state.addresses],
     endpoints: [...state.endpoints],
     version: state.version,
-    rules: RELEASE,
+    rules: LEVEL,
   })
   keep(step, signed)
   gossip.renewAt = after(step, renewalPeriod(step))

@@ -1,9 +1,3 @@
-/**
- * etcd's heartbeat interval: by etcd's guide about the longest round trip between two servers. If the
- * distribution's default is too short, the plan has it: for k3s and k0s as an environment variable, for plain
- * etcd in `operators`, as a key that nobody has. Older releases could not read another setting.
- */
-import { type NodeId, nodeId } from '../base/ids.ts'
 import type { ClusterSettings, DistributionKind } from '../base/settings.ts'
 import type { KubernetesSettings } from './settings.ts'
 
@@ -20,17 +14,14 @@ const OWN_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
  * Few, because a change restarts servers. The last is enough for round trips of 1.5 s, more than any
  * satellite link has.
  */
-const SLOWER_MS: readonly number[] = [250, 500, 1_000]
+export const SLOWER_HEARTBEATS_MS: readonly number[] = [250, 500, 1_000]
 
 /** Missed ones until etcd elects another leader. */
 export const ELECTION_HEARTBEATS = 10
 
-const VARIABLE = 'MUSTER_ETCD_HEARTBEAT'
-const WORD = 'etcd-heartbeat:'
-
 /** Shortest first. */
 export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
-  kind === 'none' ? [] : [OWN_MS[kind], ...SLOWER_MS.filter((ms) => ms > OWN_MS[kind])]
+  kind === 'none' ? [] : [OWN_MS[kind], ...SLOWER_HEARTBEATS_MS.filter((ms) => ms > OWN_MS[kind])]
 
 /**
  * Grows as soon as round trips exceed it, and shrinks only below half of the shorter one: a route that
@@ -42,24 +33,8 @@ export function heartbeatFor(kind: DistributionKind, longestMs: number, currentM
   return Math.max(fitting(longestMs), Math.min(currentMs, fitting(2 * longestMs)))
 }
 
-const known = (text: string | undefined): number | null => {
-  const ms = Number(text)
-  return SLOWER_MS.includes(ms) ? ms : null
-}
-
-/** Null for the default. */
-export const kubernetesHeartbeat = ({ server }: KubernetesSettings): number | null =>
-  known(server.env[VARIABLE])
-
-const isWord = (operator: string): boolean => operator.startsWith(WORD)
-
-export const plainEtcdHeartbeat = ({ operators }: Pick<ClusterSettings, 'operators'>): number | null =>
-  known(operators.find(isWord)?.slice(WORD.length))
-
 export const heartbeatIn = (settings: ClusterSettings): number | null =>
-  (settings.k3s === null ? plainEtcdHeartbeat(settings) : kubernetesHeartbeat(settings.k3s)) ??
-  heartbeatsOf(settings.distribution)[0] ??
-  null
+  (settings.k3s ?? settings).etcdHeartbeatMs ?? heartbeatsOf(settings.distribution)[0] ?? null
 
 /** Also if a person replaced all arguments. */
 export const isHeartbeatByPerson = ({ server: { args, env, replaceArgs } }: KubernetesSettings): boolean =>
@@ -68,28 +43,26 @@ export const isHeartbeatByPerson = ({ server: { args, env, replaceArgs } }: Kube
   'ETCD_ELECTION_TIMEOUT' in env ||
   args.some((word) => /(^|=|-)(heartbeat-interval|election-timeout)=/.test(word))
 
-interface Paced {
-  readonly k3s?: KubernetesSettings | null | undefined
-  readonly operators?: readonly NodeId[] | undefined
-}
+/** Undefined for the default, and if a person has set one. */
+export const heartbeatToStore = (
+  { distribution, k3s }: ClusterSettings,
+  ms: number | null,
+): number | undefined =>
+  ms === null || ms === heartbeatsOf(distribution)[0] || (k3s !== null && isHeartbeatByPerson(k3s))
+    ? undefined
+    : ms
 
-/** A person's own heartbeat wins. The default is left out. */
-export function withHeartbeat<T extends Paced>(settings: T, kind: DistributionKind, ms: number | null): T {
-  const text = ms === null || ms === heartbeatsOf(kind)[0] ? undefined : String(ms)
-  const { k3s, operators } = settings
-  if (k3s != null) {
-    const { [VARIABLE]: before, ...env } = k3s.server.env
-    const after = isHeartbeatByPerson(k3s) ? undefined : text
-    if (after === before) return settings
-    const variables = after === undefined ? env : { ...env, [VARIABLE]: after }
-    return { ...settings, k3s: { ...k3s, server: { ...k3s.server, env: variables } } }
-  }
-  if (kind !== 'etcd' || operators === undefined) return settings
-  const word = text === undefined ? [] : [nodeId(`${WORD}${text}`)]
-  if (operators.find(isWord) === word[0]) return settings
-  return { ...settings, operators: [...operators.filter((operator) => !isWord(operator)), ...word] }
+/** That of k3s or k0s is among their own settings, because servers change it one by one. */
+export function withHeartbeat(
+  { etcdHeartbeatMs: _, ...settings }: ClusterSettings,
+  ms: number | undefined,
+): ClusterSettings {
+  const stored = ms === undefined ? {} : { etcdHeartbeatMs: ms }
+  if (settings.k3s === null) return { ...settings, ...stored }
+  const { etcdHeartbeatMs: __, ...k3s } = settings.k3s
+  return { ...settings, k3s: { ...k3s, ...stored } }
 }
 
 /** As people wrote them. */
 export const withoutHeartbeat = (settings: ClusterSettings): ClusterSettings =>
-  withHeartbeat(settings, settings.distribution, null)
+  withHeartbeat(settings, undefined)

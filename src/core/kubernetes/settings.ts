@@ -4,9 +4,8 @@
  */
 import * as z from 'zod'
 import { encode, sameBytes } from '../base/codec.ts'
-import { NAME_PATTERN } from '../base/record.ts'
+import { countSchema, NAME_PATTERN } from '../base/record.ts'
 import type { KubernetesKind } from '../base/settings.ts'
-import { FAILOVER_AFTER_MS, failoverAfterMs, withFailover } from './failover-setting.ts'
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 const urlSchema = z.string().min(1).max(1_024)
@@ -94,6 +93,8 @@ export const kubernetesSettingsSchema = z
     external: z.boolean(),
     kubevip: kubevipSchema.nullable(),
     rules: z.array(ruleSchema).max(64),
+    /** If the default is too short. The leader sets it (etcd-heartbeat.ts). */
+    etcdHeartbeatMs: countSchema.optional(),
   })
   .refine((settings) => JSON.stringify(settings).length <= SETTINGS_CHARACTERS_MAX, {
     error: `must have at most ${SETTINGS_CHARACTERS_MAX} characters in total`,
@@ -112,12 +113,6 @@ export const plainKubernetes = (): KubernetesSettings => ({
   kubevip: null,
   rules: [],
 })
-
-/** What a new cluster gets where its files are silent. Those that exist keep their behaviour. */
-export function withFoundingDefaults(settings: KubernetesSettings): KubernetesSettings {
-  const founded = withFailover(settings, failoverAfterMs(settings) ?? FAILOVER_AFTER_MS)
-  return kubernetesSettingsSchema.safeParse(founded).success ? founded : settings
-}
 
 const compared = new WeakMap<
   KubernetesSettings,
@@ -151,15 +146,13 @@ function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): 
   // A machine without a release in its configuration agrees with any: `muster k3s upgrade` gives them all the
   // same.
   const isOpen = here.version === null && here.artefacts.length === 0
-  const [own, theirs] = [withFailover(here, null), withFailover(inPlan, null)]
-  return differingKeys(own, theirs)
+  return differingKeys(here, inPlan)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
     .flatMap((key) =>
       key === 'server' || key === 'agent'
-        ? differingKeys(own[key], theirs[key]).map((part) => `${key}.${part}`)
+        ? differingKeys(here[key], inPlan[key]).map((part) => `${key}.${part}`)
         : key,
     )
-    .concat(failoverAfterMs(here) === failoverAfterMs(inPlan) ? [] : 'failoverAfterMs')
 }
 
 /** An optional key, such as `manifests`, may be absent on either side. */
@@ -188,7 +181,7 @@ export function withManifests(
 export const withSharedOf = (
   settings: KubernetesSettings,
   source: KubernetesSettings | null,
-): KubernetesSettings => withFailover(withManifests(settings, manifestsOf(source)), failoverAfterMs(source))
+): KubernetesSettings => withManifests(settings, manifestsOf(source))
 
 /** Whether machines get the change one after another. */
 export const needsRollout = (a: KubernetesSettings | null, b: KubernetesSettings | null): boolean =>

@@ -51,12 +51,3 @@ function isOlder(version: string, other: string): boolean {
     (a.major - b.major || a.minor - b.minor || a.patch - b.patch || candidate || a.release - b.release) < 0
   )
 }
-
-/**
- * How a command's reason names the version. The history has no other place for it that older releases can
- * read.
- */
-export const versionReason = (version: string): string => `distribution.version to ${version}`
-
-export const versionInReason = (why: string | null): string | null =>
-  /^changed: [^;]*distribution\.version to (v[^\s,;]+)/.exec(why ?? '')?.[1] ?? null

@@ -1,23 +1,19 @@
-/**
- * A factory reset is a removal whose reason begins with a mark that the machine was given before. The plan needs nothing
- * new for that, so servers of the previous release can decide it.
- */
-import * as z from 'zod'
+/** A factory reset is a removal with a mark that the machine was given before. */
 import type { NodeId } from '../base/ids.ts'
+import { fromOldPlan } from '../old-formats/plan.ts'
 import { departedOf, type Plan } from '../plan/plan.ts'
 
-export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
-
-export const resetReason = (mark: string): string => `factory reset ${mark}`
-
-export const isResetReason = (reason: string | null, mark: string | null): boolean =>
-  reason !== null && mark !== null && reason.startsWith(resetReason(mark))
+/** Level 15 keeps a mark only as long as the history has the removal. */
+export const MARK_FORGOTTEN = 'forgotten'
 
 /**
- * Why a person removed the node. Null until the removal is complete, when neither the voters nor the datastore count
- * it; and null if it was given up as dead, replaced or revoked.
+ * The mark with which a person removed the node. Null until the removal is complete, when neither the voters nor the
+ * datastore count it; and null if it was removed without one, given up as dead, replaced or revoked.
  */
-export function removalReason(plan: Plan, id: NodeId): string | null {
-  if (departedOf(plan, id)?.why !== 'removed') return null
-  return plan.history.findLast(({ node, by }) => node === id && by !== null)?.by?.why ?? null
+export function resetMarkOf(plan: Plan, id: NodeId): string | null {
+  const left = departedOf(fromOldPlan(plan), id)
+  if (left?.why !== 'removed') return null
+  return (
+    left.reset ?? (plan.history.some(({ node, by }) => node === id && by !== null) ? null : MARK_FORGOTTEN)
+  )
 }

@@ -22,7 +22,6 @@ import { certifiedOf, isEraFull, isLeader, planOf } from '../consensus/voters.ts
 import { recordOf } from '../gossip/gossip.ts'
 import type { Cause } from '../plan/causes.ts'
 import { isCounted, SERVERS_MAX, wantsNameOf } from '../plan/changes/membership.ts'
-import { isDataDamaged } from '../plan/damaged-data.ts'
 import type { Member } from '../plan/genesis.ts'
 import { osTurnOf } from '../plan/os.ts'
 import {
@@ -122,7 +121,7 @@ function handsOver(step: Step, plan: Plan): boolean {
 function watchDamaged({ state, now }: Step, plan: Plan): void {
   const { damagedSince } = state.membership
   const damaged = new Set(
-    servers(plan).flatMap(({ id }) => (isDataDamaged(factsOf(state, id)?.datastore) ? [id] : [])),
+    servers(plan).flatMap(({ id }) => (factsOf(state, id)?.datastore?.damaged ? [id] : [])),
   )
   for (const id of damagedSince.keys()) if (!damaged.has(id)) damagedSince.delete(id)
   for (const id of damaged) if (!damagedSince.has(id)) damagedSince.set(id, now)

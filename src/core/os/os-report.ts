@@ -24,6 +24,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     healthy: isSteady(state, now) && !facts.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,
+    ...(facts.levels !== undefined && { levels: facts.levels }),
   }
 }
 

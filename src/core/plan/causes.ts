@@ -3,10 +3,16 @@ import * as z from 'zod'
 import { type Statement, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, NodeId } from '../base/ids.ts'
-import { countSchema, nodeIdSchema, signatureSchema, signedRecordSchema } from '../base/record.ts'
+import {
+  countSchema,
+  levelSchema,
+  nodeIdSchema,
+  signatureSchema,
+  signedRecordSchema,
+} from '../base/record.ts'
 import { orderedCommandSchema } from './commands.ts'
 import { ERRAND_FAULT_MAX } from './errand-rollout.ts'
-import { sealedSecretSchema } from './genesis.ts'
+import { clusterSettingsSchema, sealedSecretSchema } from './genesis.ts'
 import { isImageOf, landingSchema, type RebootResult } from './os.ts'
 import { ownActKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'
@@ -43,6 +49,8 @@ export type ErrandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
+  /** A new cluster takes the level of its founders, and the settings that its genesis had no place for. */
+  z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),
   /** Another attempt to rebuild the datastore. */
@@ -75,7 +83,7 @@ const causeKinds = [
     before: z.string().max(64).nullable(),
     /** For a rotation. */
     rotated: z.array(sealedSecretSchema).max(16),
-    /** For settings. Absent while a member is of a release that rolls manifests out in turns. @until 14 */
+    /** For settings. Only an entry that 0.1.0 took part in lacks it, and one may still be on a disk. */
     manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),

@@ -2,6 +2,7 @@
 
 import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
+import { has, levelNeeded, levelOf } from '../base/levels.ts'
 import { type ActResult, type Cause, isValidResult } from './causes.ts'
 import { admit } from './changes/admission.ts'
 import { applyCommand } from './changes/commands.ts'
@@ -9,6 +10,7 @@ import { abortJoin, declineAct, endAct, initialise, join, rebuild, restore } fro
 import { noteUnguarded } from './changes/errand.ts'
 import { endErrand, turnErrand } from './changes/errand-rollout.ts'
 import { changeHeartbeat } from './changes/etcd-heartbeat.ts'
+import { beginAtLevel } from './changes/level.ts'
 import {
   endRemoval,
   keepServer,
@@ -32,6 +34,7 @@ export function applyCause(crypto: Crypto, plan: Plan, cause: Cause): Plan | nul
 
 export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | CommandRefusal | null {
   const { what } = cause
+  if (levelNeeded(`cause.${what.kind}`, what) > levelOf(plan)) return null
   const next: NextPlan = (changes, node, name = what.kind) => {
     const line = { index: cause.index, term: cause.term, cause: name, node, at: cause.at, by: givenBy(what) }
     const { errand, ...changed } = { ...plan, ...changes }
@@ -39,12 +42,14 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
       ...changed,
       // No key for what is absent: it would change the plan's hash.
       ...(errand !== undefined && { errand }),
-      history: [...plan.history, line].slice(-HISTORY_MAX),
+      history: [...changed.history, { ...line, ...newVersion(plan, changed) }].slice(-HISTORY_MAX),
     }
   }
   switch (what.kind) {
     case 'lead':
       return plan.voters.includes(cause.by) ? next({}, cause.by) : null
+    case 'level':
+      return beginAtLevel(plan, what)
     case 'admit':
       return admit(crypto, plan, what.record, next)
     case 'initialise':
@@ -109,6 +114,12 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     default:
       return assertNever(what)
   }
+}
+
+function newVersion(plan: Plan, { settings }: Plan): { readonly version?: string } {
+  const version = settings.k3s?.version ?? null
+  const isNew = version !== null && version !== plan.settings.k3s?.version
+  return isNew && has(plan, 'plan.history.version') ? { version } : {}
 }
 
 function endWith(plan: Plan, result: ActResult, next: NextPlan): Plan | null {

@@ -3,14 +3,18 @@
  * the token alone commands nothing). Each runs once, and expires after {@link COMMAND_WINDOW} plan indexes.
  */
 import * as z from 'zod'
-import { type Statement, statement } from '../base/codec.ts'
+import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, NodeId } from '../base/ids.ts'
-import { countSchema, digestSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
+import { levelNeeded } from '../base/levels.ts'
+import { countSchema, digestSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
+import type { ClusterSettings } from '../base/settings.ts'
+import { withoutUndefined } from '../base/without-undefined.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
 import { errandSchema } from './errand-rollout.ts'
-import { clusterSettingsSchema, sharedAddressSchema } from './genesis.ts'
+import { clusterSettingsSchema } from './genesis.ts'
 import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
+import { resetMarkSchema } from './plan.ts'
 
 /** In plan indexes: enough for a person's pause, few enough to remember all. */
 export const COMMAND_WINDOW = 64
@@ -18,18 +22,46 @@ export const COMMAND_WINDOW = 64
 /** A name, or an unambiguous start of an ID. */
 const wordSchema = z.string().min(1).max(128)
 
-/** The leader checks the command and answers, but proposes nothing. Releases before 15 know it only for upgrades. */
+/** The leader checks the command and answers, but proposes nothing. */
 const dryRunSchema = z.literal(true).optional()
-/** @until 14 */
-export const DRY_RUN_UNCHECKED =
-  'a machine runs an older muster, so it is not known whether the cluster would accept this change'
+
+type SettingsChange = {
+  readonly [Name in keyof ClusterSettings]?:
+    | ClusterSettings[Name]
+    | (undefined extends ClusterSettings[Name] ? null : never)
+}
+
+/** Null removes a setting that may be absent. */
+const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
+  Object.fromEntries(
+    Object.entries(clusterSettingsSchema.shape).map(([name, field]) => [
+      name,
+      field instanceof z.ZodOptional ? field.nullish() : field.optional(),
+    ]),
+  ),
+)
+
+/** Has only what differs, and the readers with the operators, because a list of operators alone replaces both. */
+export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
+  const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
+  const changed = names.filter((name) => !sameBytes(encode(from[name] ?? null), encode(to[name] ?? null)))
+  if (changed.includes('operators') && names.includes('readers')) changed.push('readers')
+  return Object.fromEntries(changed.map((name) => [name, to[name] ?? null]))
+}
+
+export const changedSettings = (settings: ClusterSettings, change: SettingsChange): ClusterSettings =>
+  Object.fromEntries(
+    Object.entries({ ...settings, ...withoutUndefined(change) }).filter(
+      ([name, value]) => value !== null || name === 'k3s',
+    ),
+  ) as ClusterSettings
 
 export const commandSchema = z.discriminatedUnion('verb', [
   /** `server`: the node may become one; also for members. */
   z.strictObject({ verb: z.literal('approve'), node: wordSchema, as: z.enum(['agent', 'server']) }),
   /** For ever, with its key. */
   z.strictObject({ verb: z.literal('revoke'), node: wordSchema }),
-  z.strictObject({ verb: z.literal('remove'), node: wordSchema }),
+  z.strictObject({ verb: z.literal('remove'), node: wordSchema, reset: resetMarkSchema.optional() }),
   /** `new`, the same machine with a new identity, gets the name of `old`. */
   z.strictObject({ verb: z.literal('replace'), old: wordSchema, new: wordSchema }),
   z.strictObject({ verb: z.literal('promote'), node: wordSchema }),
@@ -42,11 +74,10 @@ export const commandSchema = z.discriminatedUnion('verb', [
   errandSchema.extend({ verb: z.literal('run-all') }),
   z.strictObject({
     verb: z.literal('config'),
-    /** Null removes the address. */
-    settings: clusterSettingsSchema.partial().extend({ address: sharedAddressSchema.nullable().optional() }),
+    settings: settingsChangeSchema,
     /** Rule 6. */
     acceptDowntime: z.boolean(),
-    /** A person means to go back to an older k3s or k0s. Releases before 15 do not know the key. */
+    /** A person means to go back to an older k3s or k0s. */
     allowDowngrade: z.literal(true).optional(),
     dryRun: dryRunSchema,
   }),
@@ -59,12 +90,14 @@ export const commandSchema = z.discriminatedUnion('verb', [
   }),
   /** The network's token and those of k3s: what revoked nodes know is then worthless. */
   z.strictObject({ verb: z.literal('rotate'), acceptDowntime: z.boolean() }),
+  /** Raises the format level. */
+  z.strictObject({ verb: z.literal('raise'), level: levelSchema, dryRun: dryRunSchema }),
   /** From a backup decrypted on this server's disk. Later writes are lost. */
   z.strictObject({
     verb: z.literal('restore'),
     node: wordSchema,
     backup: digestSchema,
-    /** They replace the cluster's. Absent if those stay: releases before 15 do not know the key. */
+    /** They replace the cluster's. Absent if those stay. */
     manifests: manifestListSchema.optional(),
   }),
   z.strictObject({
@@ -86,6 +119,12 @@ export const commandSchema = z.discriminatedUnion('verb', [
   }),
 ])
 export type Command = z.infer<typeof commandSchema>
+
+export const levelOfCommand = (command: Command): number =>
+  Math.max(
+    levelNeeded(`command.${command.verb}`, command),
+    levelNeeded('settings', command.verb === 'config' ? command.settings : {}),
+  )
 
 export const signedCommandSchema = z.strictObject({
   operator: nodeIdSchema,

@@ -3,6 +3,7 @@ import * as z from 'zod'
 import { hashOf, type Statement, sortedBy, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
 import { compareText, type Digest, digest, type NodeId } from '../base/ids.ts'
+import { FIRST_LEVEL, levelNeeded } from '../base/levels.ts'
 import {
   bytesSchema,
   type Claim,
@@ -22,20 +23,30 @@ import { uniqueName } from './node-names.ts'
 import { majorityOf } from './quorum.ts'
 import { chooseServers } from './server-choice.ts'
 
-export const sharedAddressSchema = z.union([z.ipv4(), z.ipv6()])
-
+/** A new field is optional, and has a row in base/levels.ts and in base/setting-keys.ts. */
 export const clusterSettingsSchema = z.strictObject({
   servers: z.union([z.literal('auto'), z.literal(1), z.literal(3), z.literal(5), z.literal(7)]),
   admission: z.enum(['open', 'approve']),
+  /** Agents that may become servers without a person. */
   promote: z.enum(['founders', 'any']),
+  /** 0: never without a person. */
   replaceAfterMs: countSchema,
+  /** Ed25519 public keys, as peer IDs. */
   operators: z.array(nodeIdSchema).max(16).readonly(),
+  /** Keys that may only look. Absent if there are none. */
+  readers: z.array(nodeIdSchema).max(16).readonly().optional(),
   maxNodes: z.number().int().min(1).max(4_096),
   vpnMode: z.enum(['wireguard', 'none']),
   vpnCidr: z.cidrv4(),
   distribution: z.enum(['k3s', 'k0s', 'etcd', 'none']),
+  /** Null for neither k3s nor k0s. Stored plans keep the name from before k0s. */
   k3s: kubernetesSettingsSchema.nullable(),
-  address: sharedAddressSchema.optional(),
+  /** One server at a time holds it. */
+  address: z.union([z.ipv4(), z.ipv6()]).optional(),
+  /** How long a machine may be silent until Kubernetes is told (failover/lost-machines.ts). 0 or absent: never. */
+  failoverAfterMs: countSchema.optional(),
+  /** Of plain etcd, if its default is too short. The leader sets it (kubernetes/etcd-heartbeat.ts). */
+  etcdHeartbeatMs: countSchema.optional(),
 })
 
 export const memberSchema = z.strictObject({
@@ -58,7 +69,7 @@ export const genesisSchema = z.strictObject({
   network: z.string().max(63),
   networkId: digestSchema,
   expect: expectSchema,
-  settings: clusterSettingsSchema,
+  settings: clusterSettingsSchema.refine((settings) => levelNeeded('settings', settings) === FIRST_LEVEL),
   /** Sorted by ID. */
   members: z.array(memberSchema).min(1).max(FOUNDERS_MAX),
   /** The servers, sorted by ID. */

@@ -1,7 +1,7 @@
 /** OS images in the plan: the rollout, reports on A/B slots, and orders to hosts (rules 6 and 7). */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
-import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
+import { countSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { Plan } from './plan.ts'
 
 /** A SHA-256, or the system's own name of a deployment. */
@@ -182,6 +182,15 @@ export const osBreakText = (plan: Plan): string =>
     .map(({ attempt }) => `\`muster act break ${attempt}\``)
     .join(' and ')
 
+/** The format levels that muster is known to read in the slots that do not run. */
+export const slotLevelsSchema = z.object({
+  /** Where a fallback or a rollback leads. */
+  fallback: levelSchema,
+  /** Null without a recovery system. */
+  recovery: levelSchema.nullable(),
+})
+export type SlotLevels = z.infer<typeof slotLevelsSchema>
+
 export interface OsFacts {
   /** `kairos`, `rauc`, `exec`… */
   readonly engine: string
@@ -193,6 +202,8 @@ export interface OsFacts {
   /** Rollout whose image is verified and in the other slot, or runs. */
   readonly staged: number | null
   readonly isReversible: boolean
+  /** Absent if the slots cannot be read. */
+  readonly levels?: SlotLevels
   /** In steps. */
   readonly fetched: { readonly bytes: number; readonly size: number } | null
   /** The maintenance window, on this machine's clock. */
@@ -230,21 +241,22 @@ export const landingSchema = z.strictObject({
 export type RebootResult = z.infer<typeof landingSchema>
 
 /** {@link OsFacts} as the leader gets them. */
-export const osFactsSchema = z.strictObject({
+export const osFactsSchema = z.object({
   slot: z.string().max(64).nullable(),
   digest: imageIdSchema.nullable(),
   version: z.string().max(VERSION_MAX).nullable(),
   staged: countSchema.nullable(),
   reversible: z.boolean(),
-  fetched: z.strictObject({ bytes: countSchema, size: countSchema }).nullable(),
+  fetched: z.object({ bytes: countSchema, size: countSchema }).nullable(),
   open: z.boolean(),
   trial: countSchema.nullable(),
   /** Healthy for a while. */
   healthy: z.boolean(),
-  fallback: z.strictObject({ attempt: countSchema, reason: z.string().max(400) }).nullable(),
+  fallback: z.object({ attempt: countSchema, reason: z.string().max(400) }).nullable(),
   problem: z.string().max(400).nullable(),
   /** From the act's holder, until the plan shows it. */
   landing: landingSchema.nullable(),
+  levels: slotLevelsSchema.optional(),
 })
 export type OsReport = z.infer<typeof osFactsSchema>
 

@@ -10,7 +10,7 @@ import { countSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import { type Member, memberSchema } from './genesis.ts'
 import { HISTORY_MAX, historySchema, type Plan, planHashOf, planSchema } from './plan.ts'
 
-export const planPatchSchema = z.strictObject({
+export const planPatchSchema = z.object({
   baseIndex: countSchema,
   base: digestSchema,
   /** All that does not grow with the cluster. */

@@ -6,7 +6,17 @@ import * as z from 'zod'
 import { hashOf, type Statement, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
 import { type Digest, type NodeId, term } from '../base/ids.ts'
-import { countSchema, digestSchema, nodeIdSchema, signatureSchema, termSchema } from '../base/record.ts'
+import { LEVEL } from '../base/levels.ts'
+import {
+  countSchema,
+  digestSchema,
+  levelSchema,
+  nodeIdSchema,
+  signatureSchema,
+  termSchema,
+} from '../base/record.ts'
+import type { ClusterSettings } from '../base/settings.ts'
+import { fromOldPlan } from '../old-formats/plan.ts'
 import { errandRolloutSchema } from './errand-rollout.ts'
 import {
   clusterSettingsSchema,
@@ -20,8 +30,6 @@ import { osSchema } from './os.ts'
 import type { QuorumMember } from './quorum.ts'
 import { settingsRolloutSchema } from './settings-rollout.ts'
 
-/** Version of the rules for computing changes. */
-export const RULES = 1
 export const HISTORY_MAX = 64
 
 /** Each for COMMAND_WINDOW indexes. Beyond that people must wait. */
@@ -40,6 +48,9 @@ export const stageSchema = z.enum([
 
 /** Dangerous steps, one at a time, with a majority's permit. */
 export const ownActKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
+
+/** Random. A machine erases its data only for a removal with the mark that it was given before (rule 8). */
+export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
 const actSchema = z.discriminatedUnion('kind', [
   z.strictObject({
@@ -62,6 +73,7 @@ const actSchema = z.discriminatedUnion('kind', [
     attempt: countSchema,
     why: z.enum(['removed', 'dead', 'replaced', 'revoked', 'demoted']),
     successor: nodeIdSchema.nullable(),
+    reset: resetMarkSchema.optional(),
   }),
 ])
 export type Act = z.infer<typeof actSchema>
@@ -96,6 +108,8 @@ const departedSchema = z.strictObject({
   successor: nodeIdSchema.nullable(),
   /** The successor's earlier name. Nobody gets it again. */
   freed: z.string().max(63).nullable(),
+  /** It was removed for a factory reset. */
+  reset: resetMarkSchema.optional(),
 })
 export type DepartedMember = z.infer<typeof departedSchema>
 
@@ -133,10 +147,17 @@ export const historySchema = z.strictObject({
   by: z
     .strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() })
     .nullable(),
+  /** Of k3s or k0s, if new settings bring another. */
+  version: z.string().max(64).optional(),
 })
 
 export const planSchema = z.strictObject({
+  /** Always 1. No release looks at it. */
   rules: z.number().int().min(1).max(1_000),
+  /** The format level (base/levels.ts). Absent for the first. */
+  level: levelSchema.max(LEVEL).optional(),
+  /** The level before a person raised it: machines may still have that muster in a slot. */
+  raisedFrom: levelSchema.optional(),
   era: digestSchema,
   settings: clusterSettingsSchema,
   /** Sorted by ID. */
@@ -159,6 +180,9 @@ export const planSchema = z.strictObject({
   history: z.array(historySchema).max(HISTORY_MAX),
 })
 export type Plan = z.infer<typeof planSchema>
+
+/** With each setting in its own field, at any level. */
+export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
 /** The epoch that made the datastore, or is to make it. */
 export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
@@ -233,7 +257,7 @@ export function planStatement(
 
 export function firstPlan(crypto: Crypto, genesis: Genesis, era: Digest): CertifiedPlan {
   const plan: Plan = {
-    rules: RULES,
+    rules: 1,
     era,
     settings: genesis.settings,
     members: genesis.members,

@@ -3,19 +3,22 @@
 import type { HostProblem } from '../base/problem.ts'
 import { PLAIN_SETTINGS, SETTINGS, settingsWhere, writtenValue } from '../base/setting-keys.ts'
 import type { Settings } from '../base/settings.ts'
-import { withoutHeartbeat } from '../kubernetes/etcd-heartbeat.ts'
+import { writtenKeys } from '../base/settings.ts'
 import { k3sDifferences } from '../kubernetes/settings.ts'
 import type { Plan } from '../plan/plan.ts'
+import { settingsOf } from '../plan/plan.ts'
 
 export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): HostProblem[] {
-  const inPlan = withoutHeartbeat(plan.settings)
+  const inPlan = settingsOf(plan)
   const keyOf = (setting: string): string | null => {
     const name = settingsWhere(() => true).find((known) => known === setting)
     return name === undefined || unsaid.includes(name) ? null : SETTINGS[name].keys[0]
   }
   const list = PLAIN_SETTINGS
     // Without keys in the configuration, `muster operator` manages them, also for `muster config apply`.
-    .filter((name) => !unsaid.includes(name) && (name !== 'operators' || cluster.operators.length > 0))
+    .filter((name) => !unsaid.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0))
+    // They are written among the operators.
+    .filter((name) => name !== 'readers')
     .flatMap((name) => {
       const [here, there] = [cluster, inPlan].map((all) => String(writtenValue(all, name) ?? '') || 'none')
       return here === there ? [] : [`${SETTINGS[name].keys[0]} is ${here} here, ${there} in the cluster`]

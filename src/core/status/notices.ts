@@ -41,15 +41,6 @@ export const noticeSchema = z.object({
 })
 export type Notice = z.infer<typeof noticeSchema>
 
-/**
- * Release 14 refuses events that it does not know, so it gets those of apps under the names of problems.
- * @until 14
- */
-export const forRelease14 = (notice: Notice): Notice =>
-  notice.event.startsWith('app.')
-    ? { ...notice, event: notice.event === 'app.up' ? 'problem.gone' : 'problem.appeared' }
-    : notice
-
 const standingSchema = z.object({
   /**
    * `quorum`, `server ID`, `agent ID`, `cluster CODE` for everyone's problem, `problem CODE` for this

@@ -21,14 +21,13 @@ import {
   missingForQuorum,
   waitingForDistribution,
 } from '../datastore/distribution-problems.ts'
-import { oldAgentProblems } from '../datastore/manifest-access.ts'
 import { eraProblems } from '../eras/era-problems.ts'
 import { awaitedReboot, awaitsReboot } from '../errands/awaited-reboot.ts'
 import { eligibleFounders } from '../founding/founding.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../founding/joining.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { freshUnordered, recordOf } from '../gossip/gossip.ts'
-import { releaseProblems } from '../gossip/release-compatibility.ts'
+import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'
@@ -55,7 +54,7 @@ const QUORUMLESS = 'waiting.quorum'
 const SOURCES: Readonly<Record<string, ProblemSource>> = {
   own: ownProblems,
   release: releaseProblems,
-  'old-agents': ofMember(oldAgentProblems),
+  level: levelProblems,
   founding: foundingProblems,
   silence: silenceProblems,
   paths: ofMember(pathProblems),
@@ -272,6 +271,12 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
 const ALONE =
   ', or this machine if the servers are fine: machines at several sites need `muster.discovery`, set on all of them'
 
+/** An older muster stops at a state that it cannot read, so it cannot tell the others. */
+const olderMusterHint = ({ level, raisedFrom }: Plan): string =>
+  raisedFrom === undefined
+    ? ''
+    : `. A machine is also silent, with its data intact, if it fell back or booted recovery and muster there is too old for format level ${level}: boot its newer system, or update muster there`
+
 function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   // Recovery listens to nobody.
@@ -290,7 +295,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
     // There are enough servers, and an election takes seconds.
     const isElecting = isIn && plan.voters.length - silent.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
-    const mendSilent = `; power on or reconnect the silent servers${isAlone ? ALONE : ''}; if most are lost for good, run \`muster recover\``
+    const mendSilent = `; power on or reconnect the silent servers${isAlone ? ALONE : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',
@@ -309,7 +314,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
         code: `node.silent.${member.name}`,
         severity: 'warning',
         message: `${member.name} (${member.role}, ${member.address}) is silent`,
-        hint: 'check its power and network: it comes back by itself. If it was moved to another site, all machines need `muster.discovery`',
+        hint: `check its power and network: it comes back by itself. If it was moved to another site, all machines need \`muster.discovery\`${olderMusterHint(plan)}`,
       })
     }
   }

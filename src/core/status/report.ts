@@ -1,12 +1,13 @@
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
+import { LEVEL, levelOf } from '../base/levels.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
 import { certifiedOf, planOf } from '../consensus/voters.ts'
 import { freshRecords, presentRecords, recordOf } from '../gossip/gossip.ts'
-import { versionInReason } from '../kubernetes/version-change.ts'
 import { actLine, actSince, turnAgeMs } from '../membership/membership-problems.ts'
+import { fromOldPlan } from '../old-formats/plan.ts'
 import { RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isSpaceAlarm } from '../plan/space-alarm.ts'
@@ -22,8 +23,12 @@ import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './
 
 /** Others by the leader's view. */
 function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
-  const seen = id === state.id ? state.os.facts?.booted : state.heartbeats.view.nodes.get(id)?.os
-  return seen == null ? NO_OS : { slot: seen.slot, version: seen.version, digest: seen.digest }
+  const { facts } = state.os
+  const own = facts && { ...facts.booted, levels: facts.levels }
+  const seen = id === state.id ? own : state.heartbeats.view.nodes.get(id)?.os
+  if (seen == null) return NO_OS
+  const { slot, version, digest, levels } = seen
+  return { slot, version, digest, ...(levels !== undefined && { levels }) }
 }
 
 const NO_OS = { slot: null, version: null, digest: null } as const
@@ -66,6 +71,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       term: state.replication.leaderTerm,
       leader: state.replication.leader,
       planIndex: certified?.index ?? null,
+      ...(plan !== null && { level: levelOf(plan) }),
       ...part('address', () => sharedAddress(state, plan, now), {}),
     },
     nodes:
@@ -217,9 +223,9 @@ function stranger(state: NodeState, id: NodeId, now: Millis): StatusNode {
   }
 }
 
-function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version'> {
-  const version = id === state.id ? state.version : recordOf(state, id)?.version
-  return version === undefined ? {} : { version }
+function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | 'level'> {
+  const record = id === state.id ? { version: state.version, rules: LEVEL } : recordOf(state, id)
+  return record === undefined ? {} : { version: record.version, level: record.rules }
 }
 
 function lastSeen(state: NodeState, id: NodeId, now: Millis): number | null {
@@ -344,6 +350,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   'act-broken': 'lost its turn: a person ended it',
   configured: 'has new settings',
   manifest: 'changed a manifest',
+  raised: 'has a higher format level',
   paused: 'paused the rollout',
   resumed: 'resumed the rollout',
 }
@@ -373,9 +380,10 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     by: null,
   }
   let version: string | null = null
-  const entryOf = ({ index, term, at, cause, node, by: given }: Plan['history'][number]): HistoryEntry => {
+  const entryOf = (line: Plan['history'][number]): HistoryEntry => {
+    const { index, term, at, cause, node, by: given } = line
     const by = given === null ? null : redactedAuthor(given)
-    if (cause === 'configured' || cause === 'rotated') version = versionInReason(by?.why ?? null)
+    if (cause === 'configured' || cause === 'rotated') version = line.version ?? null
     const plain = TEXTS[cause] ?? cause
     const text =
       version === null
@@ -391,7 +399,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
       by: by === null ? null : { ...by, where: nameOf(plan, by.where) },
     }
   }
-  const rest = plan.history.map((line) => {
+  const rest = fromOldPlan(plan).history.map((line) => {
     const { index, term, cause, node } = line
     const bare = { index, term, cause, node, at: null, text: cause, by: null }
     return guarded(onBug, 'history', () => entryOf(line), bare)

@@ -1,13 +1,15 @@
-/** Shows what blocks one machine in everyone's status. Only in-recovery.ts decides anything by it. */
+/** Shows what blocks one machine in everyone's status. */
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
+import { levelOf } from '../base/levels.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { after, type Step, sendAll } from '../base/step.ts'
 import { SHARED_PROBLEM_GONE_MS, SHARED_PROBLEM_REPEAT_MS } from '../base/timing.ts'
-import { planOf } from '../consensus/voters.ts'
+import { isLeader, planOf } from '../consensus/voters.ts'
 import { awaitedReboot } from '../errands/awaited-reboot.ts'
 import { recordOf } from '../gossip/gossip.ts'
+import { isBelowLevel } from '../gossip/release-compatibility.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -16,7 +18,10 @@ import { excusedByShutdown } from './after-shutdown.ts'
 export type SharedProblem = NonNullable<MessageOf<'trouble'>['problem']>
 
 export interface SharedProblemsState {
-  readonly others: Map<NodeId, { readonly problem: SharedProblem; readonly at: Millis }>
+  readonly others: Map<
+    NodeId,
+    { readonly problem: SharedProblem; readonly inRecovery: boolean; readonly at: Millis }
+  >
   /** Empty: none. */
   told: string
   tellAt: Millis
@@ -54,33 +59,47 @@ export function tickSharedProblems(step: Step): void {
   const { sharedProblems } = state
   const problem = problemToShare(state, now)
   const text = problem === null ? '' : JSON.stringify(problem)
+  if (isLeader(state)) tellBelowLevel(step)
   const isDue = text !== '' && now >= sharedProblems.tellAt
   if (text === sharedProblems.told && !isDue) return
   sharedProblems.told = text
   sharedProblems.tellAt = after(step, SHARED_PROBLEM_REPEAT_MS)
-  sendAll(step, state.links.keys(), { kind: 'trouble', problem })
+  const inRecovery = state.standIn?.code === 'boot.recovery'
+  sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
+}
+
+/** Such a machine cannot read the plan, so its own status has no other way to know why nobody answers. */
+function tellBelowLevel(step: Step): void {
+  const { state } = step
+  const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
+  const problem = {
+    code: 'release.below-level',
+    message: `the cluster has format level ${levelOf(planOf(state))}, and the muster that shows this is too old for it`,
+    hint: 'nothing is wrong; update muster on the machine that shows this, or boot its newer system',
+  }
+  sendAll(step, older, { kind: 'trouble', problem })
 }
 
 export function handleSharedProblem(
   { state, now }: Step,
   from: NodeId,
-  { problem }: MessageOf<'trouble'>,
+  { problem, inRecovery }: MessageOf<'trouble'>,
 ): void {
   const { others } = state.sharedProblems
   others.delete(from)
   const plan = planOf(state)
   if (problem === null || (plan !== null && memberOf(plan, from) === undefined)) return
-  setBounded(others, from, { problem, at: now }, OTHERS_MAX)
+  setBounded(others, from, { problem, inRecovery: inRecovery === true, at: now }, OTHERS_MAX)
 }
 
 export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  return [...state.sharedProblems.others].flatMap(([id, { problem, at }]): HostProblem | [] => {
+  return [...state.sharedProblems.others].flatMap(([id, { problem, inRecovery, at }]): HostProblem | [] => {
     const member = plan === null ? undefined : memberOf(plan, id)
     if (now - at >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
     const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
     const said = { message: `${name} says: ${problem.message}`, hint: `on ${name}: ${problem.hint}` }
-    return problem.code === 'boot.recovery'
+    return inRecovery
       ? { ...said, code: `node.recovery.${name}`, severity: 'error' }
       : { ...said, code: `node.stopped.${name}`, severity: 'warning' }
   })

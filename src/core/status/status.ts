@@ -1,6 +1,7 @@
 /** The status document, `muster/v1`. Users and scripts depend on it: only add fields. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
+import { slotLevelsSchema } from '../plan/os.ts'
 import { stageSchema } from '../plan/plan.ts'
 
 export type NodeStage = z.infer<typeof stageSchema>
@@ -49,10 +50,13 @@ const nodeSchema = z.object({
   relay: relaySchema.optional(),
   /** Of muster there, as 0.2.0+1a2b3c4d. Absent until this daemon has heard of the machine. */
   version: z.string().optional(),
+  /** The highest format level that muster there knows. Absent like `version`. */
+  level: z.number().optional(),
   os: z.object({
     slot: z.string().nullable(),
     version: z.string().nullable(),
     digest: z.string().nullable(),
+    levels: slotLevelsSchema.optional(),
   }),
 })
 export type StatusNode = Inferred<typeof nodeSchema>
@@ -120,6 +124,8 @@ export const statusSchema = z.object({
     term: z.number(),
     leader: z.string().nullable(),
     planIndex: z.number().nullable(),
+    /** The plan's format level. Absent before the founding. */
+    level: z.number().optional(),
     address: z.object({ address: z.string(), holder: z.string().nullable() }).optional(),
   }),
   /** By name, then ID; self included. */

@@ -5,7 +5,9 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import type * as z from 'zod'
 import type { Digest } from '../../core/base/ids.ts'
+import { LEVEL } from '../../core/base/levels.ts'
 import type { Era } from '../../core/eras/era.ts'
+import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { textLines } from '../base/files/text-lines.ts'
 import type { CommandIssuer } from '../state/core-driver.ts'
@@ -72,6 +74,11 @@ export function clientOver(way: DaemonTransport) {
         if (error instanceof DaemonApiError) return null
         throw error
       }),
+    async settings() {
+      const { settings, before, ...rest } = await methods.settings({ level: LEVEL })
+      // A daemon of 0.2.0 answers in its own form. @until 15
+      return { ...rest, settings: fromOldSettings(settings), before: before && fromOldKubernetes(before) }
+    },
     recover: (era: Digest, operator: Era['operator']) => methods.recover({ era, operator: inJson(operator) }),
     order({ verb, ...rest }: Command, { who, why, operator, once }: CommandIssuer) {
       const route = orderRoute(verb)

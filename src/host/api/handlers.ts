@@ -10,6 +10,7 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
 import { parseToken } from '../../core/base/token.ts'
 import { fileNameSchema } from '../../core/kubernetes/settings.ts'
+import { settingsAt } from '../../core/old-formats/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
 import { askVolumes } from '../observe/health/ask-servers.ts'
 import { meantBy } from '../observe/inquiry/inquiry-router.ts'
@@ -102,9 +103,12 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
       apiVersion,
       hasLeftovers: fileNameSchema.safeParse(app).success && (await view.hasLeftovers(app)),
     }),
-    settings() {
-      const settings = view.settings()
-      return settings === null ? errorResponse(404, NO_PLAN) : { apiVersion, ...settings }
+    settings({ level }) {
+      const known = view.settings()
+      if (known === null) return errorResponse(404, NO_PLAN)
+      const { index, settings, before: k3s } = known
+      const before = k3s && settingsAt(level, { ...settings, k3s }).k3s
+      return { apiVersion, index, settings: settingsAt(level, settings), before }
     },
     networkToken: () => ({ apiVersion, ...view.networkToken() }),
     image: (wanted, signal) =>

@@ -6,6 +6,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { kubernetesSettingsSchema, needsRollout, withSharedOf } from '../../core/kubernetes/settings.ts'
+import { fromOldKubernetes } from '../../core/old-formats/settings.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
@@ -14,9 +15,10 @@ import type { PlanSettings } from './view.ts'
 
 const LOOK_MS = 1_000
 
+const storedSchema = kubernetesSettingsSchema.transform(fromOldKubernetes)
 const rememberedSchema = z.strictObject({
-  now: kubernetesSettingsSchema,
-  before: kubernetesSettingsSchema.nullable(),
+  now: storedSchema,
+  before: storedSchema.nullable(),
 })
 type Remembered = z.infer<typeof rememberedSchema>
 

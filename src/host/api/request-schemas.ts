@@ -54,8 +54,8 @@ export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nulla
 const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
 export const noticesQuerySchema = followQuerySchema.extend({
   /**
-   * The client knows `app.down` and `app.up`.
-   * @until 14
+   * Without it, 0.2.0 gives `app.down` and `app.up` the names of problems.
+   * @until 15
    */
   apps: z.literal('1').optional(),
 })

@@ -6,11 +6,12 @@
  */
 import * as z from 'zod'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
+import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/eras/survey.ts'
-import { resetMarkSchema } from '../../core/membership/factory-reset.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
+import { resetMarkSchema } from '../../core/plan/plan.ts'
 import { timeoutSchema } from '../../core/shutdown/order.ts'
 import { shutdownProgressSchema } from '../../core/shutdown/stages.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
@@ -156,7 +157,11 @@ export const ROUTES = {
   }),
 
   /** Gives the plan's settings, or a 404 before there is a plan. */
-  settings: get('/v1/settings', 'prepare', { answer: settingsSchema }),
+  /** In the form of the format level that the client names. */
+  settings: get('/v1/settings', 'prepare', {
+    request: z.object({ level: z.coerce.number<number>().int().default(FIRST_LEVEL) }),
+    answer: settingsSchema,
+  }),
   /** Prepares an image for a rollout. */
   image: post('/v1/images', 'prepare', {
     request: z.strictObject({
@@ -297,6 +302,7 @@ const VERB_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   config: 'command',
   manifest: 'command',
   rotate: 'command',
+  raise: 'command',
   restore: 'command',
   upgrade: 'command',
   rollout: 'command',

@@ -7,7 +7,6 @@ import { errorText } from '../../core/base/error-text.ts'
 import type { Artefact } from '../../core/file-sources.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
-import { InquiryError } from '../observe/inquiry/protocol.ts'
 import type { TakenFile } from './view.ts'
 
 /** Less than a client waits: 8 MiB at 1 Mbit/s. A repeated command goes on where the last one stopped. */
@@ -36,8 +35,6 @@ export async function spreadManifest(
       for await (const _ of await ask(server.id, { about: 'store', name, sha256 }, signal)) return true
       faults.push(`${server.name} did not get it in time`)
     } catch (error) {
-      // That release fetches it before its turn in the rollout. @until 14
-      if (error instanceof InquiryError && error.code === 'MUSTER_E_OLDER') return true
       faults.push(errorText(error))
     }
     return false

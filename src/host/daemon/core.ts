@@ -1,7 +1,7 @@
 /** Starts the core, and connects its effects to the parts that carry them out. */
 import { randomBytes } from 'node:crypto'
+import { withDefaults } from '../../core/base/setting-keys.ts'
 import type { NodeStart } from '../../core/events.ts'
-import { withFoundingDefaults } from '../../core/kubernetes/settings.ts'
 import { meshNames } from '../../core/mesh-order.ts'
 import { holdOf } from '../../core/shutdown/order.ts'
 import { guarded } from '../../core/status/guard.ts'
@@ -43,10 +43,9 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
   // Members check later, without delaying a restart.
   const isMember = (durable?.certified ?? null) !== null
   const first = isMember ? { problems: [], routes: '' } : await runChecks(prospect)
-  const k3s = settings.cluster.k3s && withFoundingDefaults(settings.cluster.k3s)
   const start: NodeStart = {
     id: identity.id,
-    settings: { ...settings, cluster: { ...settings.cluster, k3s }, unsaid: config.unsaid },
+    settings: { ...settings, cluster: withDefaults(settings.cluster), unsaid: config.unsaid },
     claim,
     version: base.version,
     fingerprint: machineFingerprint(),

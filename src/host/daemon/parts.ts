@@ -1,6 +1,5 @@
 /** The parts that take the core's orders. */
 import { join } from 'node:path'
-import { nodeId } from '../../core/base/ids.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
@@ -147,7 +146,6 @@ export function startDatastore(base: DaemonContext, { content, bundles }: FilePa
         origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
         askHoldings: holdingsAsker({
           status: () => core.driver.status(),
-          releaseOf: (id) => core.driver.releaseOf(nodeId(id)),
           ask: (...question) => members.ask?.(...question) ?? Promise.reject(new Error('it is starting')),
         }),
         bundled: bundles.k3s,
@@ -188,7 +186,7 @@ export function startResetPart(base: DaemonContext, driver: CoreDriver): Factory
     shell,
     bootId: bootId() ?? '',
     status: driver.status,
-    removalReason: driver.removalReason,
+    resetMark: driver.resetMark,
     configured: base.configuredToken,
     cluster: () => {
       if (core.planned() !== null) id ??= driver.status().cluster.id

@@ -1,6 +1,5 @@
 /** What a node does besides the core's orders. */
 import { manifestObjects, settingsAsFiles } from '../../config.ts'
-import { failoverAfterMs } from '../../core/kubernetes/failover-setting.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { offeredImage, withDowntime } from '../api/daemon-requests.ts'
@@ -59,7 +58,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   const spreading = startSpreading({ ...own, settings: () => core.settings(), log: log.write })
   opened.defer(() => spreading.stop())
   const forgetting = forgetUnansweredConnections(
-    () => distribution.facts().running && (failoverAfterMs(core.planned()?.settings.k3s ?? null) ?? 0) > 0,
+    () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,
   )
   opened.defer(() => forgetting.stop())
   if (config.os.kubernetes) {

@@ -1,4 +1,7 @@
-/** The last shutdown. It is a file of its own, because the previous release would refuse it in the state. */
+/**
+ * The last shutdown. It has a file of its own, because it is no part of the core's state: a machine must power off
+ * in time also while its core waits for a full disk.
+ */
 import { readFileSync } from 'node:fs'
 import { uptime } from 'node:os'
 import { join } from 'node:path'

@@ -16,7 +16,6 @@ import {
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
-import { mayHaveManifests } from '../../core/datastore/manifest-access.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
@@ -24,10 +23,11 @@ import { recordOf } from '../../core/gossip/gossip.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
-import { removalReason } from '../../core/membership/factory-reset.ts'
+import { resetMarkOf } from '../../core/membership/factory-reset.ts'
 import type { HardwareIds } from '../../core/membership/hardware-ids.ts'
 import type { KeptSilence } from '../../core/membership/silence.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
+import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
 import {
   type Command,
@@ -45,7 +45,7 @@ import type {
   MeshOrder,
 } from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
-import { type EraRoot, memberOf, type Plan } from '../../core/plan/plan.ts'
+import { type EraRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
@@ -113,6 +113,7 @@ export interface CoreDriver {
   members(): ReturnType<typeof otherMembers>
   /** Must be cheap: called for every chunk of a download. */
   isMember(id: NodeId): boolean
+  /** Only servers: manifests may hold Secrets, and the token alone makes an agent. */
   mayHaveManifests(id: NodeId): boolean
   /** Null without its record. */
   releaseOf(id: NodeId): number | null
@@ -125,8 +126,8 @@ export interface CoreDriver {
   recover(era: Digest, operator: Era['operator']): Promise<CommandAnswer>
   /** Resolves once out of the plan, or after a timeout. */
   leaveCluster(): Promise<void>
-  /** Null unless a person has removed this node. */
-  removalReason(): string | null
+  /** Null unless a person has removed this node for a factory reset. */
+  resetMark(): string | null
   era(): EraRoot | null
   stop(): Promise<void>
 }
@@ -436,7 +437,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     settings: () => {
       const certified = certifiedOf(state)
       if (certified === null) return null
-      const { index, plan } = certified
+      const { index } = certified
+      const plan = fromOldPlan(certified.plan)
       const k3s = settingsUnderWay(plan)?.before.settings
       const before = k3s === undefined ? null : withoutHeartbeat({ ...plan.settings, k3s }).k3s
       return { index, settings: withoutHeartbeat(plan.settings), before }
@@ -449,7 +451,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     },
     mayHaveManifests: (id) => {
       const plan = planOf(state)
-      return plan !== null && mayHaveManifests(state, plan, id)
+      return plan !== null && isServer(plan, id)
     },
     releaseOf: (id) => recordOf(state, id)?.rules ?? null,
     command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
@@ -472,9 +474,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       while (running && departureOf(state) === undefined && clock() < until)
         await new Promise((resolve) => setTimeout(resolve, LEAVE_LOOK_MS))
     },
-    removalReason: () => {
+    resetMark: () => {
       const plan = planOf(state)
-      return plan && removalReason(plan, state.id)
+      return plan && resetMarkOf(plan, state.id)
     },
     era: () => state.root,
     stop: async () => {
@@ -510,7 +512,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     survey: async () => ({ ...UNSURVEYED, refused }),
     recover: async () => answer,
     leaveCluster: async () => undefined,
-    removalReason: () => null,
+    resetMark: () => null,
     era: () => null,
     stop: async () => undefined,
   }

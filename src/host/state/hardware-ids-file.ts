@@ -1,6 +1,6 @@
 /**
- * Identifies the machine that created the state (core/membership/hardware-ids.ts). A separate file, because
- * older releases refuse a state with unknown fields.
+ * Identifies the machine that created the state (core/membership/hardware-ids.ts). From format level 16
+ * on they are in the state itself.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

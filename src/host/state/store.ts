@@ -30,6 +30,8 @@ const MAGIC = 'MUSTERST'
 export interface StateFormat<T> {
   /** Newer files are refused and left alone. */
   readonly version: number
+  /** The oldest version that can hold this value, if that is not always the newest. */
+  versionOf?(value: T): number
   parse(value: unknown): T
 }
 
@@ -80,7 +82,7 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
     async save(value) {
       if (closed) throw closedError(directory)
       if (loaded.kind === 'damaged') throw damagedError(loaded)
-      const bytes = envelop(MAGIC, format.version, encode(value))
+      const bytes = envelop(MAGIC, format.versionOf?.(value) ?? format.version, encode(value))
       await writes.run(() => writeState(path, bytes))
     },
     async close() {

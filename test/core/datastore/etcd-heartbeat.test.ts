@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
 import { HEARTBEAT_SLOWER_AFTER_MS } from '../../../src/core/base/timing.ts'
-import { heartbeatIn, kubernetesHeartbeat } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
+import { heartbeatIn } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
 import { kubernetesSettingsSchema, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { type Actor, type Cast, cast, formed, genesisIn, leaderOf, planIn, statusIn } from '../cast.ts'
 import { agentsOf, configure, orderOf, running, serversOf, work, workUntil } from '../k3s-stage.ts'
@@ -24,7 +24,7 @@ describe('servers that are far apart', () => {
     apart(stage, stage.actor(2), 180)
     workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
     expect(heartbeat(stage)).toBe(250)
-    expect(stage.actors.map((actor) => kubernetesHeartbeat(orderOf(actor).settings))).toEqual([250, 250, 250])
+    expect(stage.actors.map((actor) => orderOf(actor).settings.etcdHeartbeatMs)).toEqual([250, 250, 250])
     expect(planIn(stage.actor(0)).plan.history.filter(({ cause }) => cause === 'upgrade')).toEqual([])
   })
 

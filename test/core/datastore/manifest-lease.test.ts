@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/base/timing.ts'
-import { mayHaveManifests } from '../../../src/core/datastore/manifest-access.ts'
-import { type Actor, type Cast, followersOf, leaderOf, planIn, sent, statusIn } from '../cast.ts'
-import { agentsOf, configure, orderOf, running, serversOf, work } from '../k3s-stage.ts'
+import { isServer } from '../../../src/core/plan/plan.ts'
+import { type Actor, type Cast, followersOf, leaderOf, planIn, sent } from '../cast.ts'
+import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-stage.ts'
 
 const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
 
@@ -44,14 +44,6 @@ function follower(stage: Cast): Actor {
   const [first] = followersOf(stage)
   if (first === undefined) throw new Error('nobody follows')
   return first
-}
-
-function age(stage: Cast, { id }: Actor): void {
-  for (const { state } of stage.actors) {
-    const known = state.gossip.records.get(id)
-    if (known !== undefined) known.signed.record.rules = 14
-  }
-  stage.drop = (_from, _to, { kind }) => kind === 'records'
 }
 
 describe('a new version', () => {
@@ -163,24 +155,13 @@ test('no server has a manifest, or deletes one, while the datastore is restored'
   for (const server of stage.actors) expect(ordersOf(server).at(-1)).toMatchObject({ due: [], until: null })
 })
 
-test('a server of release 14 gets heartbeats that it can read', async () => {
-  const stage = await withShop(3)
-  const [leader, old] = [leaderOf(stage), follower(stage)]
-  age(stage, old)
-  leader.said.length = 0
-  stage.pass(5_000)
-  const heartbeats = leader.said.filter(({ message }) => message.kind === 'lead')
-  expect(new Set(heartbeats.map(({ to }) => to)).size).toBe(2)
-  for (const { to, message } of heartbeats) expect('indexOfAll' in message).toBe(to !== old.id)
-})
-
 describe('an agent', () => {
   async function withAgent() {
     const stage = await withShop(4)
     const [agent] = agentsOf(stage)
     if (agent === undefined) throw new Error('all are servers')
     const leader = leaderOf(stage)
-    const isServed = (): boolean => mayHaveManifests(leader.state, planIn(leader).plan, agent.id)
+    const isServed = (): boolean => isServer(planIn(leader).plan, agent.id)
     return { stage, agent, leader, isServed }
   }
 
@@ -193,25 +174,5 @@ describe('an agent', () => {
     stage.tell(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
     stage.until(isServed)
     expect(ordersOf(agent).at(-1)).toMatchObject({ isWanted: true, planned: [shop('1')] })
-  })
-
-  test('of release 14 gets them for a rollout', async () => {
-    const { stage, agent, isServed } = await withAgent()
-    age(stage, agent)
-    expect(isServed()).toBe(false)
-    configure(stage, { manifests: [shop('2')] })
-    expect(isServed()).toBe(true)
-  })
-
-  test('of release 14 that cannot start is named, and gets them once a person admits machines', async () => {
-    const { stage, agent, leader, isServed } = await withAgent()
-    age(stage, agent)
-    work(stage, (actor) => (actor === agent ? { running: false, ready: false } : {}))
-    const isNamed = (): boolean =>
-      statusIn(stage, leader).problems.some(({ code }) => code === 'release.needs-manifests')
-    stage.until(isNamed)
-    const command = { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false } as const
-    stage.tell(leader, { kind: 'command', request: 'a', command, who: 'root', why: null, operator: null })
-    expect([isServed(), isNamed()]).toEqual([true, false])
   })
 })

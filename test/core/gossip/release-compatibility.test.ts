@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { RELEASE } from '../../../src/core/base/record.ts'
+import { LEVEL } from '../../../src/core/base/levels.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../cast.ts'
 
 /** To all others, one of them is of that release. */
@@ -19,8 +19,8 @@ async function withOne(release: number) {
 }
 
 describe('a server of', () => {
-  test.each([-1, 0, 1])('this release %i is one of three, whose votes count', async (step) => {
-    const { stage, one, others } = await withOne(RELEASE + step)
+  test.each([0, 1])('this release %i is one of three, whose votes count', async (step) => {
+    const { stage, one, others } = await withOne(LEVEL + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
     stage.switchOff(a)
@@ -30,9 +30,10 @@ describe('a server of', () => {
 
   test.each([
     [-2, 'release.too-old', 'there'],
+    [-1, 'release.below-level', 'there'],
     [2, 'release.too-new', 'here'],
   ])('this release %i counts for nothing, and people are told', async (step, code, where) => {
-    const { stage, one, others } = await withOne(RELEASE + step)
+    const { stage, one, others } = await withOne(LEVEL + step)
     const [a, b] = others
     if (a === undefined || b === undefined) throw new Error('there are three')
     expect(leaderOf(stage).id).not.toBe(one.id)

@@ -6,6 +6,7 @@ import {
   heartbeatFor,
   heartbeatIn,
   heartbeatsOf,
+  heartbeatToStore,
   withHeartbeat,
   withoutHeartbeat,
 } from '../../../src/core/kubernetes/etcd-heartbeat.ts'
@@ -49,13 +50,11 @@ describe('the heartbeat', () => {
 describe('a pace in the settings', () => {
   test.each(['k3s', 'k0s', 'etcd'] as const)('of %s is read again, and people do not see it', (kind) => {
     const plain = settingsOf(kind)
-    const paced = withHeartbeat(plain, kind, 1_000)
+    const paced = withHeartbeat(plain, 1_000)
     expect(heartbeatIn(paced)).toBe(1_000)
     expect(clusterSettingsSchema.safeParse(paced).success).toBe(true)
     expect(withoutHeartbeat(paced)).toEqual(plain)
-    expect(withHeartbeat(paced, kind, heartbeatsOf(kind)[0] ?? null)).toEqual(plain)
-    // Nothing changes, so it is the same object.
-    expect(withoutHeartbeat(plain)).toBe(plain)
+    expect(heartbeatToStore(plain, heartbeatsOf(kind)[0] ?? null)).toBeUndefined()
   })
 
   test.each([
@@ -66,6 +65,6 @@ describe('a pace in the settings', () => {
   ])('gives way to a person’s %j', (said) => {
     const k3s = plainKubernetes()
     const settings = { ...settingsOf('k3s'), k3s: { ...k3s, server: { ...k3s.server, ...said } } }
-    expect(withHeartbeat(settings, 'k3s', 1_000)).toBe(settings)
+    expect(heartbeatToStore(settings, 1_000)).toBeUndefined()
   })
 })

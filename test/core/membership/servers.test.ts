@@ -11,7 +11,6 @@ import {
   serversChange,
   successorOf,
 } from '../../../src/core/membership/server-replacement.ts'
-import { damagedView } from '../../../src/core/plan/damaged-data.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
 import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../cast.ts'
@@ -92,7 +91,8 @@ describe('a server', () => {
 
   test('is dead, too, once it has said for long that its data is damaged', async () => {
     const { stage, state, server, plan, look, view } = await scene()
-    look(damagedView('host-2'))
+    const damaged = { version: null, healthy: false, members: [], damaged: true as const }
+    look(damaged)
     expect([...state.membership.damagedSince.keys()]).toEqual([server.id])
     const settings = { ...plan.settings, replaceAfterMs: 30_000 }
     state.heartbeats.view.datastore = view({ members: [] })

@@ -183,16 +183,6 @@ describe('the manifests of a backup', () => {
     expect(manifestsIn(leaderOf(stage))).toEqual([])
   })
 
-  test('wait for machines of release 14, which can still restore without them', async () => {
-    const stage = await withOne()
-    const leader = leaderOf(stage)
-    for (const [id, { signed }] of leader.state.gossip.records) if (id !== leader.id) signed.record.rules = 14
-    stage.drop = (_from, _to, { kind }) => kind === 'records'
-    expect(takeOver(stage)).toMatch(/^the manifests must change with this backup, and muster is too old/)
-    expect(restore(stage, leader, hangs)).toBe('ok')
-    expect(datastoreIn(stage)).not.toHaveProperty('hasBackupManifests')
-  })
-
   test('stay when a restore is given up, if they were the cluster’s anyway', async () => {
     const stage = await withOne()
     expect(takeOver(stage, hangs, ONE)).toBe('ok')

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { MANIFESTS_MAX, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { type Actor, amend, type Cast, followersOf, leaderOf, planIn } from '../cast.ts'
+import { amend, type Cast, followersOf, leaderOf, planIn } from '../cast.ts'
 import { agentsOf, configure, running } from '../k3s-stage.ts'
 
 const manifest = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
@@ -17,15 +17,6 @@ function give(stage: Cast, command: Command, at = leaderOf(stage), more = {}) {
   stage.tell(at, { kind: 'command', request, command, who: 'root', why: null, operator: null, ...more })
   stage.pass(2_000)
   return at.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
-}
-
-/** To all, this machine is of release 14. */
-function age(stage: Cast, { id }: Actor): void {
-  for (const { state } of stage.actors) {
-    const known = state.gossip.records.get(id)
-    if (known !== undefined) known.signed.record.rules = 14
-  }
-  stage.drop = (_from, _to, { kind }) => kind === 'records'
 }
 
 describe('settings that differ in their manifests alone', () => {
@@ -45,14 +36,6 @@ describe('settings that differ in their manifests alone', () => {
     configure(stage, { manifests: [NEW_SHOP] })
     expect(manifestsIn(stage)).toEqual([NEW_SHOP])
     expect(planOf(stage)).toMatchObject({ rollout, act })
-  })
-
-  test('are rolled out in turns while a member is of release 14, which computes the plan that way', async () => {
-    const stage = await running({ count: 3 }, WITH_SHOP)
-    for (const follower of followersOf(stage)) age(stage, follower)
-    configure(stage, { manifests: [NEW_SHOP] })
-    expect(manifestsIn(stage)).toEqual([NEW_SHOP])
-    expect(planOf(stage).rollout?.state).toBe('running')
   })
 
   test('are refused if somebody has changed a manifest since they were read', async () => {
@@ -116,11 +99,5 @@ describe('the command for one manifest', () => {
     const { datastore } = planOf(stage)
     amend(server, { datastore: { ...datastore, remains: { clusterId: null, nodes: [server.id] } } })
     expect(give(stage, set(NEW_SHOP))).toMatchObject({ ok: false, later: true })
-  })
-
-  test('names the machines of release 14, which cannot read it', async () => {
-    const stage = await running({ count: 3 }, WITH_SHOP)
-    for (const follower of followersOf(stage)) age(stage, follower)
-    expect(give(stage, set(NEW_SHOP))).toMatchObject({ ok: false, hint: 'update muster there first' })
   })
 })

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.ts'
-import { downgradeIn, versionReason } from '../../../src/core/kubernetes/version-change.ts'
+import { downgradeIn } from '../../../src/core/kubernetes/version-change.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Cast, leaderOf, planIn } from '../cast.ts'
 import { running, serversOf, work, workUntil } from '../k3s-stage.ts'
@@ -70,16 +70,6 @@ describe('the leader', () => {
         message: expect.stringContaining('older minor version'),
       })
   })
-
-  test('puts no new key into a command while a member cannot read it, and keeps the way back open', async () => {
-    const stage = await cluster(UPGRADED)
-    const old = stage.actors.find((actor) => actor !== leaderOf(stage))
-    const known = old && leaderOf(stage).state.gossip.records.get(old.id)
-    if (known !== undefined) known.signed.record.rules = 14
-    stage.drop = (_from, _to, { kind }) => kind === 'records'
-    expect(ask(stage, { version: OLD }, true)).toMatchObject({ message: expect.stringContaining('too old') })
-    expect(ask(stage, { version: OLD })).toMatchObject({ ok: true })
-  })
 })
 
 test.each([
@@ -99,7 +89,7 @@ test('leaving out either version or download keeps the binary, and is no downgra
 
 test('the answer and the history of an upgrade speak of the version', async () => {
   const stage = await cluster({ version: OLD })
-  expect(ask(stage, { version: NEW }, false, `changed: ${versionReason(NEW)}`)).toMatchObject({
+  expect(ask(stage, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,
   })
   workUntil(stage, () => planIn(leaderOf(stage)).plan.rollout?.state === 'done')

@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest'
-import { withFailover } from '../../../src/core/kubernetes/failover-setting.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { ShutdownHold } from '../../../src/core/shutdown/order.ts'
 import { type Cast, formed, leaderOf, planIn, sent } from '../cast.ts'
@@ -25,7 +24,7 @@ describe('around a shutdown', () => {
   })
 
   test('no machine is suspected of being lost', async () => {
-    const stage = await running({ count: 4 }, withFailover(plainKubernetes(), 6_000))
+    const stage = await running({ count: 4, cluster: { failoverAfterMs: 6_000 } }, plainKubernetes())
     const probes = (): number => sent(leaderOf(stage), 'probe').length
     const before = probes()
     hold(stage, 'going')

@@ -6,7 +6,7 @@ import {
   watchApps,
 } from '../../../src/core/status/apps/outages.ts'
 import type { AppHealth } from '../../../src/core/status/health.ts'
-import { endOf, forRelease14, type Notice } from '../../../src/core/status/notices.ts'
+import { endOf, type Notice } from '../../../src/core/status/notices.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
@@ -39,10 +39,7 @@ it('an outage is told once after a minute, with its reason, and its end once', (
   expect(leader.notices[1]?.id).toBe(endOf(leader.notices[0]?.id ?? ''))
   expect(leader.state.outages).toEqual([])
   expect(leader.sees(70, TILL_DOWN)).toHaveLength(1)
-  expect(leader.notices.map((notice) => forRelease14(notice).event).slice(0, 2)).toEqual([
-    'problem.appeared',
-    'problem.gone',
-  ])
+  expect(leader.notices.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])
 })
 
 it('a rolling update, a failover and a slow start are no events, but a start that never ends is', () => {

@@ -39,6 +39,7 @@ function takeBack(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPl
   const { id, claim } = signed.record
   const left = departedOf(plan, id)
   if (left === undefined || !mayComeBack(plan, id) || !verifyRecord(crypto, signed)) return null
+  if (isTooOld(plan, signed)) return null
   const { name, address } = left
   const { sealKey, wireguardKey } = claim
   const mayServe = !plan.history.some(({ cause, node }) => cause === 'readmitted' && node === id)
@@ -50,12 +51,15 @@ function takeBack(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPl
   return next(changes, id, 'readmitted')
 }
 
+export const isTooOld = ({ level = 0 }: Plan, { record }: SignedRecord): boolean => record.rules < level
+
 export function admissionFault(crypto: Crypto, plan: Plan, signed: SignedRecord): string | null {
   const { record } = signed
   const left = departedOf(plan, record.id)
   if (left !== undefined) return left.why === 'revoked' ? 'it was revoked' : 'it has left the cluster'
   if (memberOf(plan, record.id) !== undefined) return 'it is already a member'
   if (!verifyRecord(crypto, signed)) return 'its record is not signed by it'
+  if (isTooOld(plan, signed)) return `its muster is too old for the cluster’s format level ${plan.level}`
   if (plan.members.length >= plan.settings.maxNodes)
     return `the cluster already has its maximum of ${plan.settings.maxNodes} nodes`
   const isFull =

@@ -2,18 +2,19 @@
 
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
+import { FIRST_LEVEL, has, levelOf } from '../../base/levels.ts'
 import type { SignedRecord } from '../../base/record.ts'
 import { PLAIN_SETTINGS, SETTINGS } from '../../base/setting-keys.ts'
-import { isKubernetes } from '../../base/settings.ts'
-import { withoutUndefined } from '../../base/without-undefined.ts'
+import { isKubernetes, KEYS_MAX, writtenKeys } from '../../base/settings.ts'
 import { heartbeatIn } from '../../kubernetes/etcd-heartbeat.ts'
-import { failoverAfterMs, withFailover } from '../../kubernetes/failover-setting.ts'
 import {
   type KubernetesSettings,
   kubernetesSettingsSchema,
   manifestsOf,
   sameKubernetes,
 } from '../../kubernetes/settings.ts'
+import { markInReason } from '../../old-formats/plan.ts'
+import { fromOldChange, withOldFailoverOf } from '../../old-formats/settings.ts'
 import {
   backupFault,
   backupToTake,
@@ -24,7 +25,7 @@ import {
 } from '../backup.ts'
 import type { Cause, CommandCause } from '../causes.ts'
 import { authorityFault } from '../command-authority.ts'
-import { COMMAND_WINDOW, type Command } from '../commands.ts'
+import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
 import { type ErrandRollout, shownCommand } from '../errand-rollout.ts'
 import type { SealedSecret } from '../genesis.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
@@ -37,14 +38,16 @@ import {
   nameOf,
   type Plan,
   revokedWithSecrets,
+  settingsOf,
 } from '../plan.ts'
 import { kubernetesChangeFault, restartFault, settingsUnderWay } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
-import { admissionFault, admitMember } from './admission.ts'
+import { admissionFault, admitMember, isTooOld } from './admission.ts'
 import { abortedWith } from './datastore.ts'
 import { errandFault, giveErrandAct, leaderFault, withoutErrand } from './errand.ts'
 import { beginErrands, runAllFault } from './errand-rollout.ts'
 import { settingsWithHeartbeat } from './etcd-heartbeat.ts'
+import { levelRefusal, raiseLevel } from './level.ts'
 import { changeManifest, changeManifests } from './manifests.ts'
 import { beginRemoval, isCounted, promote, removeMember, replaceMember, SERVERS_MAX } from './membership.ts'
 import { beginOs, upgradeFault } from './os.ts'
@@ -71,7 +74,7 @@ export function applyCommand(
   const { ordered } = what
   const unlawful = authorityFault(crypto, plan, ordered)
   if (unlawful !== null) return refusal(unlawful.message, unlawful.hint)
-  const untimely = timeFault(plan, what, at)
+  const untimely = timeFault(plan, what, at) ?? levelRefusal(plan, levelOfCommand(ordered.command))
   if (untimely !== null) return untimely
   const done = carryOut(crypto, plan, what, ordered.command, proposed)
   if (isRefusal(done)) return done
@@ -119,7 +122,10 @@ function carryOut(
     }
     case 'remove': {
       const id = meant(command.node, 0)
-      return id === null ? unknown(command.node) : remove(plan, id, null)
+      const reset = has(plan, 'plan.departed.reset')
+        ? (command.reset ?? markInReason(ordered.why))
+        : undefined
+      return id === null ? unknown(command.node) : remove(plan, id, null, reset)
     }
     case 'demote': {
       const id = meant(command.node, 0)
@@ -152,8 +158,15 @@ function carryOut(
       if (fault !== null) return refusal(fault.fault, fault.hint, fault.later)
       return { changes: { errand: beginErrands(plan, command, index) }, node: null, name: 'run-all' }
     }
-    case 'config':
-      return manifestsAtOnce ? configureAtOnce(plan, command, ordered.index) : configure(plan, command)
+    case 'config': {
+      const read =
+        levelOf(plan) > FIRST_LEVEL ? { ...command, settings: fromOldChange(command.settings) } : command
+      return manifestsAtOnce ? configureAtOnce(plan, read, ordered.index) : configure(plan, read)
+    }
+    case 'raise': {
+      const changes = raiseLevel(plan, command.level)
+      return isRefusal(changes) ? changes : { changes, node: null, name: 'raised' }
+    }
     case 'manifest': {
       const settings = changeManifest(plan, command)
       return isRefusal(settings) ? settings : { changes: { settings }, node: null, name: 'manifest' }
@@ -226,14 +239,16 @@ function approve(
   }
   if (record === undefined) return unknown(id)
   const fault = admissionFault(crypto, plan, record)
-  if (fault !== null) return notAdmitted(record, fault)
+  if (fault !== null) return notAdmitted(plan, record, fault)
   return { changes: admitMember(plan, record, as === 'server'), node: id, name }
 }
 
-const notAdmitted = ({ record }: SignedRecord, fault: string): CommandRefusal =>
+const notAdmitted = (plan: Plan, signed: SignedRecord, fault: string): CommandRefusal =>
   refusal(
-    `${record.claim.name} cannot be admitted: ${fault}`,
-    'if it was in the cluster before, run `muster reset` on it: it comes back as a new node',
+    `${signed.record.claim.name} cannot be admitted: ${fault}`,
+    isTooOld(plan, signed)
+      ? 'update muster there first'
+      : 'if it was in the cluster before, run `muster reset` on it: it comes back as a new node',
   )
 
 /** From now on newcomers need approval: the machine may come back with another key (rule 10). */
@@ -279,22 +294,23 @@ function serverRemoval(
   id: NodeId,
   why: 'removed' | 'replaced' | 'revoked' | 'demoted',
   successor: NodeId | null,
+  reset?: string,
 ): Pick<Plan, 'acts' | 'act'> | CommandRefusal {
   if (plan.act !== null) return actHeld(plan)
-  const begun = beginRemoval(plan, id, why, successor)
+  const begun = beginRemoval(plan, id, why, successor, reset)
   return begun ?? refusal('this is the only server', 'approve and promote another node first')
 }
 
-function remove(plan: Plan, id: NodeId, successor: NodeId | null): Obeyed | CommandRefusal {
+function remove(plan: Plan, id: NodeId, successor: NodeId | null, reset?: string): Obeyed | CommandRefusal {
   const member = memberOf(plan, id)
   if (member === undefined)
     return refusal('the node is not a member of the cluster', 'nothing needs to be done')
   const why = successor === null ? 'removed' : 'replaced'
   if (member.role === 'server') {
-    const changes = serverRemoval(plan, id, why, successor)
+    const changes = serverRemoval(plan, id, why, successor, reset)
     return isRefusal(changes) ? changes : { changes, node: id, name: 'remove' }
   }
-  const changes = removeMember(plan, member, why, successor)
+  const changes = removeMember(plan, member, why, successor, reset)
   if (changes === null) return tooManyRevoked
   return { changes: { ...changes, ...withoutErrand(plan, id) }, node: id, name: why }
 }
@@ -323,7 +339,7 @@ function replace(
   if (member === undefined) {
     if (record === undefined) return unknown(by)
     const fault = admissionFault(crypto, plan, record)
-    if (fault !== null) return notAdmitted(record, fault)
+    if (fault !== null) return notAdmitted(plan, record, fault)
     prepared = { ...plan, ...admitMember(plan, record, before.mayServe) }
   } else if (before.mayServe) {
     prepared = { ...plan, members: replaceMember(plan, { ...member, mayServe: true }) }
@@ -376,12 +392,12 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
-/** The manifests and `failover_after` change first, so that only the other settings can call for a rollout. */
+/** The manifests change first, so that only the other settings can call for a rollout. */
 function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Obeyed | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
   if (isRefusal(settings)) return settings
-  const shared = k3s == null ? settings.k3s : settings.k3s && withFailover(settings.k3s, failoverAfterMs(k3s))
+  const shared = k3s == null ? settings.k3s : settings.k3s && withOldFailoverOf(settings.k3s, k3s)
   return configure({ ...plan, settings: { ...settings, k3s: shared } }, command)
 }
 
@@ -395,16 +411,16 @@ function configure(
       `${fixed.join(' and ')} cannot change after founding`,
       'create a new cluster with the other setting, and move to it',
     )
-  const { address = plan.settings.address, ...others } = withoutUndefined(changed)
-  const { address: _, ...before } = plan.settings
-  const written = { ...before, ...others, ...(address == null ? {} : { address }) }
+  const written = changedSettings(plan.settings, changed)
   // People's settings lack etcd's heartbeat, which stays as it is.
-  const settings = settingsWithHeartbeat(written, heartbeatIn(plan.settings)) ?? written
+  const settings = settingsWithHeartbeat(plan, written, heartbeatIn(settingsOf(plan))) ?? written
   if ((settings.k3s !== null) !== isKubernetes(settings.distribution))
     return refusal(
       'a cluster with Kubernetes needs Kubernetes’ settings, and no other cluster can have them',
       'leave them as they are',
     )
+  if (writtenKeys(settings).length > KEYS_MAX)
+    return refusal(`a cluster can have at most ${KEYS_MAX} keys of operators and readers`, 'remove one first')
   if (settings.maxNodes < plan.members.length)
     return refusal(
       `the cluster already has ${plan.members.length} nodes`,

@@ -51,11 +51,15 @@ export function beginRemoval(
   node: NodeId,
   why: RemoveAct['why'],
   successor: NodeId | null,
+  reset?: string,
 ): Pick<Plan, 'acts' | 'act'> | null {
   const isLast = plan.voters.every((id) => id === node)
   if (plan.act !== null || isLast || !isCounted(plan, node)) return null
   const attempt = plan.acts + 1
-  return { acts: attempt, act: { kind: 'remove', node, attempt, why, successor } }
+  return {
+    acts: attempt,
+    act: { kind: 'remove', node, attempt, why, successor, ...(reset !== undefined && { reset }) },
+  }
 }
 
 export function removeServer(plan: Plan, node: NodeId, why: 'dead' | 'revoked', next: NextPlan): Plan | null {
@@ -98,7 +102,7 @@ export function endRemoval(plan: Plan, node: NodeId, attempt: number, next: Next
     const members = replaceMember(plan, { ...member, role: 'agent', mayServe: false })
     return next({ ...changes, secrets, members, os: withoutHolder(plan.os, member) }, node)
   }
-  const departed = removeMember(plan, member, act.why, act.successor)
+  const departed = removeMember(plan, member, act.why, act.successor, act.reset)
   return departed === null ? null : next({ ...changes, ...departed }, node)
 }
 
@@ -114,6 +118,7 @@ export function removeMember(
   { id, name, address, role }: Pick<Member, 'id' | 'name' | 'address' | 'role'>,
   why: DepartedMember['why'],
   successor: NodeId | null,
+  reset?: string,
 ): Pick<Plan, 'members' | 'departed' | 'secrets' | 'rollout' | 'os' | 'errand'> | null {
   const left: DepartedMember = {
     id,
@@ -124,9 +129,13 @@ export function removeMember(
     generation: plan.agentGeneration,
     successor,
     freed: null,
+    ...(reset !== undefined && { reset }),
   }
   const all = [...plan.departed, left]
-  const forgotten = all.length > DEPARTED_MAX ? all.find((one) => one.why !== 'revoked') : null
+  const spare = all.filter((one) => one.why !== 'revoked')
+  // A machine that is to erase its data may not have heard of it yet.
+  const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
+  const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
   const members = plan.members.filter((member) => member.id !== id)
   const others = withoutNode(plan, id)

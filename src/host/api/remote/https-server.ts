@@ -8,7 +8,6 @@ import { networkInterfaces } from 'node:os'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { authorizedKeysIn } from '../../../core/base/settings.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, rateLimitKey } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
@@ -63,7 +62,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const roleOf = (id: NodeId): KeyHolder | null => {
     const planned = view.settings()
     if (planned === null) return null
-    const { operators, readers } = authorizedKeysIn(planned.settings)
+    const { operators, readers = [] } = planned.settings
     if (operators.includes(id)) return 'operator'
     return readers.includes(id) ? 'reader' : null
   }

@@ -5,10 +5,11 @@
  * one has a token (rule 4), which a k0s that has joined ignores.
  */
 import { stringify } from 'yaml'
-import { ELECTION_HEARTBEATS, kubernetesHeartbeat } from '../../../core/kubernetes/etcd-heartbeat.ts'
+import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import { parseFlags, RESERVED, splitKubeletArguments } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { environmentOf } from '../../../core/old-formats/settings.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
@@ -59,7 +60,7 @@ export function k0sClusterConfig(
 
 /** k0s wants strings. */
 function etcdPace(settings: KubernetesSettings): Readonly<Record<string, string>> {
-  const heartbeatMs = kubernetesHeartbeat(settings)
+  const heartbeatMs = settings.etcdHeartbeatMs ?? null
   if (heartbeatMs === null) return {}
   return {
     'heartbeat-interval': String(heartbeatMs),
@@ -124,7 +125,7 @@ export const k0sEnvironment = (order: KubernetesOrder, path: string): Readonly<R
   PATH: path,
   // k0s exits on ARM without this: the etcd project does not test there.
   ...(process.arch === 'arm' ? { ETCD_UNSUPPORTED_ARCH: 'arm' } : {}),
-  ...order.settings[order.role].env,
+  ...environmentOf(order.settings, order.role),
 })
 
 /** Names of other servers wait for the next start. */

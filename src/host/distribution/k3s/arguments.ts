@@ -5,9 +5,10 @@
  * them. `cluster-init` is in neither: only a single start gets it (rule 4).
  */
 import { stringify } from 'yaml'
-import { ELECTION_HEARTBEATS, kubernetesHeartbeat } from '../../../core/kubernetes/etcd-heartbeat.ts'
+import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { environmentOf } from '../../../core/old-formats/settings.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { isForKubelet, labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
@@ -102,7 +103,7 @@ const leadsAround = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwor
   isTunnel && isFlagSet(server.args, 'flannel-external-ip')
 
 function etcdPart(settings: KubernetesSettings, version: string | null): K3sConfig {
-  const heartbeatMs = kubernetesHeartbeat(settings)
+  const heartbeatMs = settings.etcdHeartbeatMs ?? null
   if (heartbeatMs === null || releasesWith('etcd-arguments', version) !== null) return {}
   const electionMs = heartbeatMs * ELECTION_HEARTBEATS
   return { 'etcd-arg': [`heartbeat-interval=${heartbeatMs}`, `election-timeout=${electionMs}`] }
@@ -122,7 +123,7 @@ export function k3sArguments(order: KubernetesOrder, paths: K3sPaths, extra: rea
  */
 export const k3sEnvironment = (order: KubernetesOrder, path: string): Readonly<Record<string, string>> => ({
   PATH: path,
-  ...order.settings[order.role].env,
+  ...environmentOf(order.settings, order.role),
 })
 
 /** These change with the servers and the LAN. New values wait for the next start. */

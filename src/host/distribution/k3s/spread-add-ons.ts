@@ -10,7 +10,6 @@ import { stringify } from 'yaml'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
-import { failoverAfterMs } from '../../../core/kubernetes/failover-setting.ts'
 import { majorityOf } from '../../../core/plan/quorum.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -33,11 +32,10 @@ const AGAIN_MS = 5 * 60_000
 export function startSpreading(options: SpreadOptions): { stop(): Promise<void> } {
   let done = { index: -1, at: 0 }
   const reconcile = async (): Promise<number> => {
-    const { distribution, k3s } = options.settings()
+    const { distribution, failoverAfterMs } = options.settings()
     const index = options.distribution()?.index ?? -1
     const isDue = index !== done.index || performance.now() >= done.at + AGAIN_MS
-    if (distribution !== 'k3s' || !failoverAfterMs(k3s) || !isDue || !leadsControlPlane(options))
-      return LOOK_MS
+    if (distribution !== 'k3s' || !failoverAfterMs || !isDue || !leadsControlPlane(options)) return LOOK_MS
     await withOwnApi(options, async (api) => {
       const nodes = await api.nodes()
       const changed = [...(await spreadDns(api, nodes)), ...(await spreadIngress(api, nodes))]

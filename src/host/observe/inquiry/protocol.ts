@@ -8,7 +8,7 @@ import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { artefactSchema } from '../../../core/file-sources.ts'
 import { fileNameSchema } from '../../../core/kubernetes/settings.ts'
-import { resetMarkSchema } from '../../../core/membership/factory-reset.ts'
+import { resetMarkSchema } from '../../../core/plan/plan.ts'
 import { shutdownOrderSchema } from '../../../core/shutdown/order.ts'
 import { programRequestSchema } from '../../distribution/kubernetes/program/from-servers.ts'
 import { holdingRequestSchema } from '../../distribution/kubernetes/program/holdings.ts'
@@ -44,8 +44,8 @@ export const questionSchema = z.discriminatedUnion('about', [
     about: z.literal('events'),
     follow: z.boolean(),
     /**
-     * The asker knows `app.down` and `app.up`.
-     * @until 14
+     * Without it, 0.2.0 gives `app.down` and `app.up` the names of problems.
+     * @until 15
      */
     apps: z.boolean().optional(),
   }),
@@ -53,7 +53,7 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('told'), ids: z.array(z.string().max(256)).max(32).readonly() }),
   /** How much of the machine is in use, and how old its newest backup is (host/health). */
   z.object({ about: z.literal('health') }),
-  /** With `brief`, only apps that are down need a reason. Release 14 ignores that. */
+  /** With `brief`, only apps that are down need a reason. */
   z.object({ about: z.literal('apps'), brief: z.boolean().optional() }),
   /** One item: what one machine would take away, and what does not answer from outside. */
   z.object({ about: z.literal('app-remarks') }),

@@ -8,7 +8,7 @@ import type { CommandAnswer } from '../../../core/plan/commands.ts'
 import { isServer } from '../../../core/plan/plan.ts'
 import type { Outage } from '../../../core/status/apps/outages.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
-import { forRelease14, type Notice } from '../../../core/status/notices.ts'
+import type { Notice } from '../../../core/status/notices.ts'
 import type { Log } from '../../base/log/log.ts'
 import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes/program/from-servers.ts'
 import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
@@ -130,9 +130,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'logs':
         return yield* journal.read(question, signal)
       case 'events':
-        for await (const notice of eventsOf(notices, question.follow, signal))
-          yield question.apps === true ? notice : forRelease14(notice)
-        return
+        return yield* eventsOf(notices, question.follow, signal)
       case 'told':
         return yield* notices.delivered(question.ids)
       case 'health':

@@ -4,7 +4,7 @@
  *     prepared ──the plan says it has left, for this reset──▶ ordered ──reboot──▶ erased, and a new machine
  *
  * Nobody can ask a machine that has left, so the command prepares it first, with a random mark. The removal then has
- * that mark as its reason. So no other removal erases anything (rule 8), and a voter is erased only when it is none.
+ * that mark. So no other removal erases anything (rule 8), and a voter is erased only when it is none.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,8 @@ import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { pinToken, type Token } from '../../../core/base/token.ts'
-import { isResetReason, resetMarkSchema } from '../../../core/membership/factory-reset.ts'
+import { MARK_FORGOTTEN } from '../../../core/membership/factory-reset.ts'
+import { resetMarkSchema } from '../../../core/plan/plan.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import { removeDurably, writeDurably } from '../../base/files/durable-file.ts'
@@ -41,8 +42,8 @@ export interface FactoryResetOptions {
   readonly shell: Shell
   readonly bootId: string
   status(): Pick<StatusDocument, 'self' | 'act' | 'turns'>
-  /** Null unless a person has removed this machine. */
-  removalReason(): string | null
+  /** Null unless a person has removed this machine for a reset. */
+  resetMark(): string | null
   /** As the cloud-config has it. */
   readonly configured: Token
   /** Null before the founding, or if this machine does not know the newest token. */
@@ -94,8 +95,13 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
     await removeDurably(join(root, REJOIN_FILE))
   }
 
+  const isDue = (): boolean =>
+    note !== null && [note.mark, MARK_FORGOTTEN].includes(options.resetMark() ?? '')
+
   const carryOut = async ({ mark, orderedIn }: Note): Promise<void> => {
-    if (isRebooting || !isResetReason(options.removalReason(), mark)) return
+    if (isRebooting || !isDue()) return
+    if (orderedIn === null && options.resetMark() !== mark)
+      throw new Error('it was away so long that the cluster no longer knows whether it was removed for that')
     const erasing = resetWayOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
       // Ordering it again would reboot for ever.
@@ -149,8 +155,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         return kind
       }),
     look,
-    problems: () =>
-      fault !== null && isResetReason(options.removalReason(), note?.mark ?? null) ? [failed(fault)] : [],
+    problems: () => (fault !== null && isDue() ? [failed(fault)] : []),
     async stop() {
       await loop?.stop()
       await queue.idle()

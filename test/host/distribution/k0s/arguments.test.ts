@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
-import { withHeartbeat } from '../../../../src/core/kubernetes/etcd-heartbeat.ts'
 import { reservedFlag } from '../../../../src/core/kubernetes/reserved-flags.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
@@ -117,7 +116,7 @@ describe('k0s.yaml', () => {
 
 describe('servers that are far apart', () => {
   it('get another pace of etcd, by a restart in their turn', () => {
-    const k3s = withHeartbeat({ k3s: plainKubernetes() }, 'k0s', 250).k3s ?? plainKubernetes()
+    const k3s = { ...plainKubernetes(), etcdHeartbeatMs: 250 }
     const order = orderOf({ settings: k3s })
     expect(k0sClusterConfig(order, { machine: MACHINE, version: null })).toMatchObject({
       spec: {

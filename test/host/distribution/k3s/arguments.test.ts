@@ -3,7 +3,6 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
-import { withHeartbeat } from '../../../../src/core/kubernetes/etcd-heartbeat.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import {
@@ -66,7 +65,7 @@ const told = (
 
 describe('config.yaml', () => {
   it('gives etcd another pace where servers are far apart, and an old k3s no word that it would refuse', () => {
-    const settings = withHeartbeat({ k3s: plainKubernetes() }, 'k3s', 1_000).k3s ?? plainKubernetes()
+    const settings = { ...plainKubernetes(), etcdHeartbeatMs: 1_000 }
     const pace = ['heartbeat-interval=1000', 'election-timeout=10000']
     expect(told({ settings })['etcd-arg']).toEqual(pace)
     expect(told({ settings }, { version: 'v1.21.3+k3s1' })).not.toHaveProperty('etcd-arg')

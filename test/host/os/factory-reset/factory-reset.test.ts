@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { encodeToken, makeToken, pinToken, type Token } from '../../../../src/core/base/token.ts'
-import { resetReason } from '../../../../src/core/membership/factory-reset.ts'
+import { MARK_FORGOTTEN } from '../../../../src/core/membership/factory-reset.ts'
 import { type FactoryReset, startFactoryReset } from '../../../../src/host/os/factory-reset/factory-reset.ts'
 import { rejoinToken } from '../../../../src/host/os/factory-reset/rejoin.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
@@ -18,7 +18,7 @@ const OWN = ['run/cos/active_mode', 'etc/initramfs-tools/scripts/reset', 'dev/di
 const KAIROS = ['run/cos/active_mode', 'etc/kairos-release']
 
 let root: string
-let reason: string | null
+let removedWith: string | null
 let done: string[]
 let part: FactoryReset | null
 
@@ -28,7 +28,7 @@ const inOem = (): string[] => readdirSync(join(root, 'oem')).sort()
 beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), 'muster-factory-reset-'))
   for (const path of [stateDirectory(), join(root, 'oem')]) mkdirSync(path, { recursive: true })
-  reason = null
+  removedWith = null
   done = []
   part = null
 })
@@ -55,10 +55,10 @@ async function start(files: readonly string[], bootId = 'first boot'): Promise<F
     },
     bootId,
     status: () => ({ ...readyStatus(), act: null, turns: [] }),
-    removalReason: () => reason,
+    resetMark: () => removedWith,
     configured: CONFIGURED,
     // A server that has left knows the cluster's secrets no more.
-    cluster: () => (reason === null ? { id: CLUSTER, token: ROTATED } : null),
+    cluster: () => (removedWith === null ? { id: CLUSTER, token: ROTATED } : null),
     reboot: async () => void done.push('reboot'),
     log: () => undefined,
   })
@@ -68,7 +68,7 @@ async function start(files: readonly string[], bootId = 'first boot'): Promise<F
 async function ordered(files: readonly string[]): Promise<void> {
   const reset = await start(files)
   await reset.prepare(MARK)
-  reason = `${resetReason(MARK)}: it is full`
+  removedWith = MARK
   await reset.look()
   await reset.look()
 }
@@ -79,20 +79,25 @@ async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null
 }
 
 describe('a machine that was prepared for a factory reset', () => {
-  it.each([null, 'its fan is loud', resetReason('12345678')])(
-    'erases nothing if its removal is %j',
-    async (why) => {
-      const reset = await start(OWN)
-      await reset.prepare(MARK)
-      reason = why
-      await reset.look()
-      expect([done, inOem()]).toEqual([[], ['muster-cluster']])
-    },
-  )
+  it.each([null, MARK_FORGOTTEN, '12345678'])('erases nothing if its removal is %j', async (why) => {
+    const reset = await start(OWN)
+    await reset.prepare(MARK)
+    removedWith = why
+    await reset.look()
+    expect([done, inOem()]).toEqual([[], ['muster-cluster']])
+  })
+
+  it('says so if the plan no longer tells why it was removed', async () => {
+    const reset = await start(OWN)
+    await reset.prepare(MARK)
+    removedWith = MARK_FORGOTTEN
+    await reset.look()
+    expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
+  })
 
   it('leaves the order and reboots once it has left for this reset, also after a restart', async () => {
     await (await start(OWN)).prepare(MARK)
-    reason = resetReason(MARK)
+    removedWith = MARK
     await (await start([], 'second boot')).look()
     expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
   })

@@ -9,7 +9,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../src/core/base/secret.ts'
-import { authorizedKeysSetting } from '../../../../src/core/base/settings.ts'
+import { writtenKeys } from '../../../../src/core/base/settings.ts'
 import { createCrypto } from '../../../../src/host/state/identity/crypto.ts'
 import type { Identity } from '../../../../src/host/state/identity/identity.ts'
 
@@ -51,7 +51,7 @@ describe('signatures', () => {
 
   it('of a reader verify for nobody: the settings name a reader by a word that is no key', () => {
     const said = utf8ToBytes('a command')
-    const [word = alice.id] = authorizedKeysSetting({ operators: [], readers: [alice.id] })
+    const [word = alice.id] = writtenKeys({ operators: [], readers: [alice.id] })
     expect(asBob.verify(alice.id, said, asAlice.sign(said))).toBe(true)
     expect(asBob.verify(word, said, asAlice.sign(said))).toBe(false)
   })

@@ -1,7 +1,7 @@
 /** Asks other machines which k3s they have, before this one downloads any. */
 import * as z from 'zod'
 import type { StatusDocument } from '../../../../core/status/status.ts'
-import { type ProgramRequest, programOfferSchema, programRequestSchema } from './from-servers.ts'
+import { programOfferSchema, programRequestSchema } from './from-servers.ts'
 
 export const holdingRequestSchema = z.object({
   arch: programRequestSchema.shape.arch,
@@ -39,23 +39,17 @@ export type AskHoldings = (
   signal: AbortSignal,
 ) => Promise<Holder[]>
 
-type Question =
-  | (HoldingRequest & { readonly about: 'holding' })
-  | (ProgramRequest & { readonly about: 'program' })
+type Question = HoldingRequest & { readonly about: 'holding' }
 
 interface Asking {
   status(): StatusDocument
-  /** Null until this machine has the other one's record. */
-  releaseOf(id: string): number | null
   ask(node: string, question: Question, signal: AbortSignal): Promise<AsyncIterable<unknown>>
 }
 
-/** @until 14 */
-const HOLDINGS_SINCE = 15
 const ANSWER_MS = 15_000
 
 export const holdingsAsker =
-  ({ status, releaseOf, ask }: Asking): AskHoldings =>
+  ({ status, ask }: Asking): AskHoldings =>
   (request, whom, stopped) => {
     const { self, nodes, cluster } = status()
     const signal = AbortSignal.any([stopped, AbortSignal.timeout(ANSWER_MS)])
@@ -64,9 +58,6 @@ export const holdingsAsker =
       return null
     }
     const holdingOf = async (id: string): Promise<Holding | null> => {
-      const release = releaseOf(id)
-      if (release === null) return null
-      if (release < HOLDINGS_SINCE) return fromOffers(request, (question) => answer(id, question))
       return holdingSchema.parse(await answer(id, { about: 'holding', ...request }))
     }
     const asked = nodes
@@ -82,18 +73,3 @@ export const holdingsAsker =
       })),
     )
   }
-
-/**
- * The previous release tells its version only in an offer, and only for its own architecture. Without one
- * it may have no k3s, or not have looked yet. @until 14
- */
-async function fromOffers(
-  { arch: own, version }: HoldingRequest,
-  answer: (question: Question) => Promise<unknown>,
-): Promise<Holding | null> {
-  for (const arch of new Set([own, ...(version === null ? programRequestSchema.shape.arch.options : [])])) {
-    const offer = programOfferSchema.safeParse(await answer({ about: 'program', kind: 'k3s', arch, version }))
-    if (offer.success) return { ...NO_HOLDING, has: offer.data.version }
-  }
-  return null
-}

@@ -20,7 +20,7 @@ const status = {
   ...ready,
   self: { ...ready.self, id: 'me' },
   nodes: [
-    ...['me', 'old', 'babbler', 'leader'].map((name) => node(name, 'server')),
+    ...['me', 'other', 'babbler', 'leader'].map((name) => node(name, 'server')),
     node('off', 'server', false),
     node('agent', 'agent'),
     node('agent-off', 'agent', false),
@@ -30,29 +30,24 @@ const status = {
 } as StatusDocument
 
 async function ask(whom: 'servers' | 'members') {
-  const toOld: string[] = []
   const holders = await holdingsAsker({
     status: () => status,
-    releaseOf: (id) => (id === 'old' ? 14 : 15),
-    ask: async (id, question) =>
+    ask: async (id) =>
       (async function* () {
-        if (id === 'old') toOld.push(question.about)
-        if (id !== 'old') yield id === 'babbler' ? { has: 7 } : HAS
-        else if (question.arch === 'arm64') yield { version: VERSION, sha256: 'ab'.repeat(32) }
+        yield id === 'babbler' ? { has: 7 } : HAS
       })(),
   })({ arch: 'amd64', version: null, isStuck: false }, whom, new AbortController().signal)
-  return { told: holders.map(({ name, holding }) => [name, holding]), toOld }
+  return { told: holders.map(({ name, holding }) => [name, holding]) }
 }
 
-it('asks the leader first, and the previous release only what that understands, for any architecture', async () => {
+it('asks the leader first, and takes nonsense for no answer', async () => {
   expect(await ask('servers')).toEqual({
     told: [
       ['leader', HAS],
-      ['old', HAS],
+      ['other', HAS],
       ['babbler', null],
       ['off', null],
     ],
-    toOld: ['program', 'program'],
   })
 })
 

@@ -1,0 +1,25 @@
+import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import { toOldSettings } from '../../core/old-formats/settings.ts'
+import { type Command, settingsChange } from '../../core/plan/commands.ts'
+import type { Context } from '../framework/context.ts'
+import type { ChangeOptions } from './change-settings.ts'
+
+/** An operator may sign the command, so it gets the form of the cluster's level here, and not in the daemon. */
+export async function settingsCommand(
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+  options: ChangeOptions,
+  context: Context,
+): Promise<Extract<Command, { verb: 'config' }>> {
+  const isOld = levelOf((await context.connect(options).status()).cluster) === FIRST_LEVEL
+  const settings = isOld
+    ? settingsChange(toOldSettings(current), toOldSettings(wanted))
+    : settingsChange(current, wanted)
+  return {
+    verb: 'config',
+    settings,
+    acceptDowntime: options.acceptDowntime === true,
+    ...(options.allowDowngrade === true && { allowDowngrade: true }),
+  }
+}

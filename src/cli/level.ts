@@ -1,0 +1,79 @@
+/** `muster level`: shows and raises the cluster's format level. */
+import type { Command as Verb } from 'commander'
+import { joinNames } from '../core/base/join-names.ts'
+import { LEVEL, levelOf } from '../core/base/levels.ts'
+import {
+  COMMAND_HELP,
+  type CommandOptions,
+  checkRaise,
+  confirmSendPrint,
+  withCommandOptions,
+  withYesOption,
+} from './framework/cluster-command.ts'
+import { type Context, withJson, withSocket } from './framework/context.ts'
+import { VerbError } from './framework/errors.ts'
+import { olderSlotLines, olderSlots } from './framework/level-question.ts'
+import { plain } from './terminal/plain.ts'
+
+const STATUS_HELP = `
+Exit codes: 0 done, 1 there is no cluster yet, 2 wrong usage, 3 no daemon answers. With --json
+{"level", "highest", "older": [NAME], "olderSlots": {"fallback": [NAME], "recovery": [NAME]}}.`
+
+const RAISE_HELP = `
+Every member must be up, and run this release. Nothing restarts. There is no way back, so you are asked, and told which
+machines have an older muster in their other slot.
+${COMMAND_HELP}`
+
+export function addLevel(program: Verb, context: Context): void {
+  const level = program
+    .command('level')
+    .summary('show or raise the format level, after an update of muster')
+    .description(
+      'A cluster keeps its format level when muster is updated, so that machines can go back. New features may need a higher one.',
+    )
+  withSocket(withJson(level.command('status')))
+    .summary('show the format level, and what is too old for the next')
+    .description('Shows the cluster’s format level, and the machines and slots with an older muster.')
+    .addHelpText('after', STATUS_HELP)
+    .action((options: CommandOptions) => show(options, context))
+  withYesOption(withCommandOptions(level.command('raise')))
+    .summary('raise the format level, for good')
+    .description('Raises the cluster’s format level to that of this muster.')
+    .addHelpText('after', RAISE_HELP)
+    .action((options: CommandOptions) => raise(options, context))
+}
+
+async function show(options: CommandOptions, context: Context): Promise<void> {
+  const status = await context.connect(options).status()
+  if (status.cluster.era === null)
+    throw new VerbError(
+      'MUSTER_E_NOT_FOUNDED',
+      'this node is not in a cluster yet',
+      '`muster status` says what it is waiting for',
+    )
+  const level = levelOf(status.cluster)
+  const older = status.nodes.filter((node) => levelOf(node) < LEVEL).map(({ name }) => name)
+  if (options.json)
+    return context.printJson({ level, highest: LEVEL, older, olderSlots: olderSlots(status, LEVEL) })
+  const next =
+    level < LEVEL ? `\`muster level raise\` takes it to ${LEVEL}` : 'this muster knows no higher one'
+  const lines = [
+    `The cluster has format level ${level}; ${next}.`,
+    ...(older.length > 0
+      ? [`muster on ${plain(joinNames(older))} is not known to read level ${LEVEL}: update it.`]
+      : []),
+    ...olderSlotLines(status, LEVEL),
+  ]
+  context.print(lines.join('\n'))
+}
+
+async function raise(options: CommandOptions, context: Context): Promise<void> {
+  const level = levelOf((await context.connect(options).status()).cluster)
+  if (level >= LEVEL) {
+    const message = `the cluster has format level ${level} already`
+    return options.json ? context.printJson({ ok: true, message }) : context.print(message)
+  }
+  const lines = await checkRaise(LEVEL, options, context)
+  if (options.yes === true) for (const line of lines) context.remark(line)
+  await confirmSendPrint({ verb: 'raise', level: LEVEL }, lines.join('\n'), options, context)
+}

@@ -1,0 +1,61 @@
+/** When the leader may raise the format level: only if every member's muster is known to read it (rule 16). */
+import { joinNames } from '../base/join-names.ts'
+import { levelOf } from '../base/levels.ts'
+import type { Step } from '../base/step.ts'
+import { factsOf, isReporting } from '../consensus/heartbeats.ts'
+import { recordOf } from '../gossip/gossip.ts'
+import { type CommandAnswer, no } from '../plan/commands.ts'
+import type { Member } from '../plan/genesis.ts'
+import { isImageOf } from '../plan/os.ts'
+import type { Plan } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
+
+/** Members whose muster is known to be too old. */
+export function olderMembersFault(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
+  const older = plan.members.filter(({ id }) => (recordOf(state, id)?.rules ?? level) < level)
+  if (older.length === 0) return null
+  return no(`muster on ${namesOf(older)} is too old for format level ${level}`, 'update muster there first')
+}
+
+/** A silent machine may have fallen back since its last record. */
+export function raiseFault({ state, now }: Step, plan: Plan, level: number): CommandAnswer | null {
+  const unknown = plan.members.filter(
+    ({ id }) =>
+      recordOf(state, id) === undefined ||
+      (id !== state.id && (!isReporting(state, id, now) || factsOf(state, id) === undefined)),
+  )
+  if (unknown.length === 0) return olderMembersFault(state, plan, level)
+  return no(
+    `it is not known which muster runs on ${namesOf(unknown)}`,
+    'bring each machine back, or remove it with `muster node remove NAME`; see `muster status`',
+    true,
+  )
+}
+
+const NAMED_MAX = 5
+
+/** Short enough for a command's answer. */
+const namesOf = (members: readonly Member[]): string =>
+  joinNames([
+    ...members
+      .map(({ name }) => name)
+      .sort()
+      .slice(0, NAMED_MAX),
+    ...(members.length > NAMED_MAX ? [`${members.length - NAMED_MAX} more`] : []),
+  ])
+
+/** A rollback must not take machines to a muster that cannot read their state any more. */
+export function olderSlotsFault(state: NodeState, plan: Plan): CommandAnswer | null {
+  const { os, raisedFrom } = plan
+  if (os === null || raisedFrom === undefined) return null
+  const older = plan.members.filter(({ id }) => {
+    const told = factsOf(state, id)?.os
+    if (told === undefined) return os.moved.includes(id)
+    return told !== null && isImageOf(os.target, told.digest) && (told.levels?.fallback ?? 0) < levelOf(plan)
+  })
+  if (older.length === 0) return null
+  return no(
+    `the previous image of ${namesOf(older)} is not known to have a muster for format level ${levelOf(plan)}, without which a machine drops out`,
+    'build the previous system with the present muster, and give it to `muster upgrade`; if one of these machines is silent, bring it back first',
+  )
+}

@@ -1,0 +1,24 @@
+/**
+ * 0.2.0 refuses a message with a key that it does not know. It tells that it is in recovery by a problem's code, and
+ * that its datastore is damaged by a single member without a vote, which no running datastore has. @until 15
+ */
+import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
+import type { Message } from '../protocol.ts'
+
+export function fromOldMessage(message: Message): Message {
+  if (message.kind === 'trouble' && message.problem?.code === 'boot.recovery')
+    return { ...message, inRecovery: true }
+  if (message.kind !== 'beat' || message.facts?.datastore?.healthy !== false) return message
+  const { members, ...datastore } = message.facts.datastore
+  if (members.length !== 1 || members[0]?.voter !== false) return message
+  return { ...message, facts: { ...message.facts, datastore: { ...datastore, members: [], damaged: true } } }
+}
+
+/** @param name of the sender */
+export function toOldMessage(message: Message, name: string): Message {
+  const known = upToLevel(FIRST_LEVEL, `message.${message.kind}`, message)
+  const isDamaged = message.kind === 'beat' && message.facts?.datastore?.damaged === true
+  if (!isDamaged || known.kind !== 'beat' || known.facts === null) return known
+  const datastore = { version: null, healthy: false, members: [{ name, voter: false, healthy: false }] }
+  return { ...known, facts: { ...known.facts, datastore } }
+}

@@ -1,0 +1,48 @@
+/** Raises the plan's format level (base/levels.ts). It never goes down again. */
+import { LEVEL, levelNeeded, levelOf } from '../../base/levels.ts'
+import { fromOldPlan } from '../../old-formats/plan.ts'
+import type { Cause } from '../causes.ts'
+import { isOsUnderWay, osBreakText, osLeft } from '../os.ts'
+import type { Plan } from '../plan.ts'
+import { type CommandRefusal, refusal } from './refusal.ts'
+
+/** At a person's command. */
+export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
+  const { os } = plan
+  if (level <= levelOf(plan))
+    return refusal(`the cluster has format level ${levelOf(plan)} already`, 'nothing needs to be done')
+  if (level > LEVEL)
+    return refusal(`the leader’s muster knows no format level above ${LEVEL}`, 'update muster there first')
+  if (isOsUnderWay(plan))
+    return refusal(
+      'a machine is trying another image, and may yet fall back to an older muster',
+      `wait until it is back; if it never comes back, run ${osBreakText(plan)}`,
+      true,
+    )
+  if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0)
+    return refusal(
+      'machines are rolling back to their previous image, which may have an older muster',
+      'let that finish, or end it with `muster rollout abort`',
+    )
+  return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
+}
+
+/** This completes the founding, so the history gets no line. It must undo no command of a person. */
+export function beginAtLevel(
+  plan: Plan,
+  { level, settings }: Extract<Cause['what'], { kind: 'level' }>,
+): Plan | null {
+  const isKnown = level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level
+  if (!isKnown || plan.level !== undefined || plan.commands.length > 0) return null
+  const read = fromOldPlan(plan)
+  // What the founders agreed on wins over the leader's own file.
+  return { ...read, level, settings: { ...settings, ...read.settings } }
+}
+
+export const levelRefusal = (plan: Plan, needed: number): CommandRefusal | null =>
+  needed <= levelOf(plan)
+    ? null
+    : refusal(
+        `this needs format level ${needed}, and the cluster has level ${levelOf(plan)}`,
+        'run `muster level raise` first',
+      )
