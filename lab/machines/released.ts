@@ -11,6 +11,8 @@ const ROOT = join(import.meta.dirname, '../..')
 
 /** The latest release: a cluster must run on it and on this one together, machine by machine. */
 export const RELEASE_BEFORE = '741021ba'
+/** 0.1.0, whose installed disks must go on taking upgrades. */
+export const DEBIAN_12_RELEASE = '3613af61'
 /** Its clusters must be updated all at once. Later releases open its state. */
 export const FIRST_RELEASE = '0536c11'
 

@@ -1,16 +1,23 @@
 import type { Command } from 'commander'
+import { LEVEL } from '../core/base/levels.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
 
 export function addVersion(program: Command, context: Context): void {
   withJson(program.command('version'))
     .summary('show the version')
     .description(
-      'Shows the version of the command, and the commit that it was built from. With --json {"name", "version", "commit", "node"}.',
+      'Shows the version of the command, and the commit that it was built from. With --json {"name", "version", "commit", "node", "level"}: the highest format level that it knows.',
     )
     .action(({ json }: JsonOption) => {
       if (!json) return context.print(versionText(context))
       const { version } = context
-      context.printJson({ name: 'muster', version, commit: commitOf(context), node: process.versions.node })
+      context.printJson({
+        name: 'muster',
+        version,
+        commit: commitOf(context),
+        node: process.versions.node,
+        level: LEVEL,
+      })
     })
 }
 

@@ -1,5 +1,5 @@
 /**
- * A machine that the last release installed, with that release's Debian 12, GRUB and small slots, takes the system of
+ * A machine that 0.1.0 installed, with that release's Debian 12, GRUB and small slots, takes the system of
  * `muster image build`, and goes back. Nobody logs in: the person is elsewhere, with this checkout's command.
  */
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ import { membersIn, Rack } from '../../lab/boot/rack.ts'
 import { makeReleasedDisk } from '../../lab/boot/released-disk.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { freePort } from '../../lab/machines/free-port.ts'
-import { RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { DEBIAN_12_RELEASE, release } from '../../lab/machines/released.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
@@ -37,7 +37,7 @@ beforeAll(async () => {
   person = new RemoteOperator((await buildMuster()).muster, directory)
   const cloudConfig = `#cloud-config\nmuster: ${await person.settings(1, { health: [HAS_ITS_DATA] })}\n`
 
-  const released = await release(RELEASE_BEFORE)
+  const released = await release(DEBIAN_12_RELEASE)
   ending.defer(() => rmSync(released.directory, { recursive: true }))
   writeFileSync(at('shop.yaml'), cloudConfig, { mode: 0o600 })
   await makeReleasedDisk(released, at('shop.yaml'), at('installed.img'))

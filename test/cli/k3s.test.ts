@@ -190,11 +190,11 @@ describe('muster rollout rollback', () => {
     const { code } = await muster('rollout', 'rollback', '--yes', '--accept-downtime')
     expect([code, lab().daemon.orders[0]?.command]).toEqual([
       0,
-      { verb: 'config', settings: { k3s: before }, acceptDowntime: true },
+      { verb: 'config', settings: { k3s: before }, acceptDowntime: true, allowDowngrade: true },
     ])
   })
 
-  it('says that it means to go back where the leader asks for that, and does not offer to undo itself', async () => {
+  it('says that it means to go back, and does not offer to undo itself', async () => {
     const k3s = { ...before, version: 'v1.36.4+k3s1' }
     lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s }, before }
     const order = lab().daemon.order.bind(lab().daemon)

@@ -44,6 +44,13 @@ describe('muster node reset', () => {
     ])
   })
 
+  it('puts the mark into the command from format level 16 on', async () => {
+    const { daemon } = lab()
+    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
+    await reset(['rack-2', '--yes'])
+    expect(daemon.orders).toMatchObject([{ command: { reset: marks()[0] }, by: { why: 'factory reset' } }])
+  })
+
   it('removes no machine that refuses, and says what works', async () => {
     lab().daemon.prepareResetOf = async () => ({
       ok: false,

@@ -246,15 +246,10 @@ describe('muster --cluster NAME upgrade FILE', () => {
     expect(offsets).toEqual([])
   })
 
-  it('tells how to reach a member that takes no files, and `image extract` makes that file', async () => {
-    const message = 'this concerns only one machine, and cannot be done from elsewhere'
-    member.daemon.upload = () => errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
-    const { stderr } = await upgrade(at('shop-12.img'), '--yes')
-    expect(stderr).toMatch(/runs an older muster.*muster image extract/s)
+  it('`image extract` makes a file for a web server', async () => {
     const file = join(work, 'system.img')
     const { stdout } = await computer.type(['image', 'extract', at('shop-12.img'), file])
-    for (const text of [stderr, stdout])
-      expect(text).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)
+    expect(stdout).toContain(`http://SERVER/system.img@sha256:${sumOf(system)}`)
     expect(sumOf(readFileSync(file))).toBe(sumOf(system))
     expect((await computer.type(['image', 'extract', at('shop-12.img'), file])).stderr).toContain(
       'already exists',

@@ -7,7 +7,15 @@ import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
-import { type Cluster, createCluster, PATIENCE_MS, untilReady, untilSeen } from '../lab/cluster.ts'
+import {
+  type Cluster,
+  createCluster,
+  PATIENCE_MS,
+  statusOf,
+  theProgram,
+  untilReady,
+  untilSeen,
+} from '../lab/cluster.ts'
 
 const IMAGE = `${SHARED_PATH}/v2.img`
 let made: Released
@@ -58,15 +66,10 @@ afterAll(async () => {
   rmSync(made.directory, { recursive: true })
 })
 
-it('is told by the old member what to do instead', async () => {
-  expect((await at(1, 'upgrade', IMAGE, '--yes')).stderr).toMatch(/node-1 runs an older muster.*web server/s)
-  expect((await at(1, 'act', 'output')).stderr).toContain('/var/lib/muster/errand')
+it('changes settings through either release, and is told which machine holds the format level back', async () => {
   for (const index of [1, 2]) {
-    expect((await at(index, 'node', 'reset', 'node-1', '--yes')).stderr).toMatch(
-      /older muster.*node remove node-1/s,
-    )
-    const { stderr } = await done(at(index, 'config', 'set', 'max_nodes', '9', '--dry-run'))
-    expect(stderr).toContain('it is not known whether the cluster would accept this change')
+    await done(at(index, 'config', 'set', 'max_nodes', `1${index}`, '--yes'))
+    expect((await at(index, 'level', 'raise', '--yes')).stderr).toContain('muster on node-1 is too old')
   }
 })
 
@@ -77,4 +80,20 @@ it('sends a file once, whichever member answers, and the old one gets it from th
   expect((await done(at(3, 'upgrade', IMAGE, '--yes'))).stderr).toContain('the cluster has this file already')
   for (const host of members)
     await untilSeen(members, `${host.name} runs it`, () => machines.running(host) === 'v2')
+})
+
+it('is told whose other slot would drop out, and cannot roll back to it after raising', async () => {
+  const old = cluster.host(1)
+  await untilSeen(members, 'the upgrade is over', async () => (await statusOf(old)).rollout?.state === 'done')
+  await old.stop()
+  old.install(await theProgram())
+  await old.startDaemon()
+  await untilReady(members)
+  await untilSeen(members, 'all have told of their slots', async () =>
+    (await statusOf(cluster.host(2))).nodes.every(({ os }) => os.levels !== undefined),
+  )
+  expect((await done(at(2, 'level', 'raise', '--yes'))).stderr).toContain('The other slot of node-1 may have')
+  expect((await at(2, 'rollout', 'rollback', '--os', '--yes')).stderr).toContain(
+    'the previous image of node-1 is not',
+  )
 })

@@ -1,5 +1,5 @@
 /** The previous release and this one, in one cluster. */
-import { rmSync } from 'node:fs'
+import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
@@ -16,7 +16,9 @@ import {
   expectServes,
   genesisOf,
   logged,
+  PATIENCE_MS,
   startAll,
+  statusOf,
   theProgram,
   untilReady,
   untilSeen,
@@ -77,6 +79,7 @@ it.for([1, 2])(
     const view = await untilReady(hosts)
     genesisOf(view)
     expect([...view.values()].map(({ self }) => self.role)).toEqual(['server', 'server', 'server'])
+    expect((await statusOf(hosts[2] as LabHost)).cluster.level).toBe(15)
     await expectServes(hosts, view, 'founded by both')
     await expectUnderstood(hosts)
   },
@@ -162,3 +165,84 @@ it.for([
     await expectUnderstood(hosts)
   },
 )
+
+async function typed(host: LabHost, ...words: string[]): Promise<string> {
+  const { exitCode, stdout, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
+  expect(exitCode, stderr).toBe(0)
+  return stdout
+}
+
+const untilTold = (host: LabHost, text: RegExp) =>
+  host.untilStatus(
+    `it tells ${text}`,
+    ({ problems }) => problems.some(({ message, hint }) => text.test(`${message}: ${hint}`)),
+    PATIENCE_MS,
+  )
+
+it('is taken over one by one and raised; then the previous release harms nothing, as a member or a newcomer', {
+  timeout: 10 * PATIENCE_MS,
+}, async ({ onTestFinished }) => {
+  const cluster = await createK3sCluster({
+    name: 'raised',
+    hosts: 4,
+    expect: 3,
+    settings: withShop('founded'),
+  })
+  onTestFinished(() => cluster.lab.destroy())
+  const hosts = cluster.lab.hosts.slice(0, 3)
+  const [one, last, late] = [cluster.host(1), cluster.host(3), cluster.host(4)]
+  const [before, current] = [bringRelease(cluster.lab, made), await theProgram()]
+  const update = async (host: LabHost): Promise<void> => {
+    await host.stop()
+    host.install(current)
+    await host.startDaemon()
+    await untilReady(hosts)
+  }
+  for (const host of [...hosts, late]) host.install(before)
+  await startAll(hosts)
+  const genesis = genesisOf(await untilReady(hosts))
+  const reader = (await typed(one, 'operator', 'new', '/run/reader.pem')).trim()
+  await typed(one, 'operator', 'add', reader, '--read-only', '--yes')
+  const startsOfK3s = () => hosts.map((host) => logged(host, 'datastore.started').length)
+  const starts = startsOfK3s()
+  expect(starts).not.toContain(0)
+
+  await update(one)
+  await typed(one, 'config', 'set', 'failover_after', '45s', '--yes')
+  const settings = await typed(last, 'config', 'print', '--plan')
+  expect(settings).toContain('failover_after: 45s')
+  expect(settings).toContain(`reader:${reader}`)
+  expect((await one.muster(['level', 'raise', '--yes'])).stderr).toContain('node-2 and node-3 is too old')
+  for (const host of hosts.slice(1)) await update(host)
+  await expectUnderstood(hosts)
+  expect(await typed(one, 'level', 'status')).toContain('has format level 15')
+  expect(await typed(one, 'level', 'raise', '--yes')).toContain('has format level 16')
+  await last.untilStatus('it is raised', (status) => status.cluster.level === 16, PATIENCE_MS)
+  expect(await typed(last, 'config', 'print', '--plan')).toBe(settings)
+
+  // The older command, as on a laptop, still reads and changes the settings.
+  last.install(before)
+  expect(await typed(last, 'config', 'print', '--plan')).toBe(settings)
+  await typed(last, 'config', 'set', 'failover_after', '50s', '--yes')
+  expect(await typed(one, 'config', 'print', '--plan')).toBe(settings.replace('45s', '50s'))
+  expect(startsOfK3s()).toEqual(starts)
+
+  await last.stop()
+  const { stateDirectory } = last.place
+  const stored = () => [readdirSync(stateDirectory), readFileSync(join(stateDirectory, 'state'))]
+  const left = stored()
+  const fallen = await last.up({ timeoutMs: PATIENCE_MS })
+  expect(fallen.exitCode).not.toBe(0)
+  expect(fallen.stderr).toContain('start the newer muster')
+  expect(stored()).toEqual(left)
+  await untilTold(one, /node-3 .* is silent.*too old for format level 16: boot its newer system/)
+  await update(last)
+
+  await late.startDaemon()
+  await untilTold(one, /muster on node-4 is too old for this cluster’s format level 16/)
+  await untilTold(late, /the cluster has format level 16/)
+  expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
+  hosts.push(late)
+  await update(late)
+  await untilMotto(cluster, 'founded')
+})

@@ -1,5 +1,6 @@
 /** The parts that take the core's orders. */
 import { join } from 'node:path'
+import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
@@ -213,7 +214,7 @@ export interface SystemParts {
 }
 
 export function startSystemParts(
-  { config, report, core, redactor, opened, problems }: DaemonContext,
+  { config, report, core, durable, damaged, redactor, opened, problems }: DaemonContext,
   { content, bundles }: FileParts,
   { drainer }: Distribution,
 ): SystemParts {
@@ -228,6 +229,8 @@ export function startSystemParts(
     drainer,
     content,
     bundled: bundles.system,
+    isNew: durable === null && damaged === null,
+    level: () => levelOf(core.driver.status().cluster),
     log: report.log,
     onFacts: (facts) => core.report({ kind: 'os', facts: facts && redactor.osFacts(facts) }),
   })

@@ -16,6 +16,7 @@ import type { RegistrySettings } from './images/registry/reference.ts'
 import { type Shell, systemShell } from './shell.ts'
 import { SlotController } from './slot-controller.ts'
 import type { SlotError } from './slot-engine.ts'
+import { trackSlotLevels } from './slot-levels.ts'
 import type { HealthSettings, SlotKind, SlotsSettings } from './slot-settings.ts'
 import { fetchForSystem, fetchImage } from './sources/fetch-image.ts'
 import {
@@ -52,6 +53,10 @@ export interface OsUpdaterOptions {
   readonly bundled?: OfferOptions['bundled']
   /** Null if muster knows no slots here. */
   onFacts(facts: OsFacts | null): void
+  /** No muster has run on this machine before. */
+  readonly isNew?: boolean
+  /** The format level that the muster of a new image must know. */
+  level?(): number
   readonly againMs?: number
   readonly log: WriteLog
 }
@@ -191,6 +196,7 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
   return new SlotController({
     engine,
     name: kind,
+    levelsOf: trackSlotLevels(directory, options.isNew === true),
     directory,
     drainer,
     prepare: async (target, signal, onProgress) => {
@@ -199,7 +205,13 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
       return await (kind === 'kairos' ? fetchImage(target, fetching) : fetchForSystem(target, kind, fetching))
     },
     reboot: () => rebootMachine(engine, shell, root),
-    stagedImageFault: () => stagedImageFault(engine, { shell, point: join(options.notes, 'new-root'), log }),
+    stagedImageFault: () =>
+      stagedImageFault(engine, {
+        shell,
+        point: join(options.notes, 'new-root'),
+        level: options.level?.(),
+        log,
+      }),
     health: startHealthChecks({ ...os.health, env }),
     isOpen: (window) => isWindowOpen(window, new Date()),
     onFacts,

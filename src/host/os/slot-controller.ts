@@ -3,10 +3,10 @@ import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
-import { isImageOf, type OsFacts, type OsOrder, type OsRelease } from '../../core/plan/os.ts'
+import { isImageOf, type OsFacts, type OsOrder, type OsRelease, type SlotLevels } from '../../core/plan/os.ts'
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { faultIn, unreadable } from './engines/find-engine.ts'
-import type { StageTarget } from './slot-engine.ts'
+import type { SlotStatus, StageTarget } from './slot-engine.ts'
 import { DiskReserve, RESERVE_BYTES } from './turn/disk-reserve.ts'
 import type { HealthChecks } from './turn/health-checks.ts'
 import { TurnSteps, type TurnStepsOptions } from './turn/steps.ts'
@@ -31,6 +31,7 @@ export interface SlotControllerOptions extends TurnStepsOptions {
   ): Promise<StageTarget>
   readonly health: HealthChecks
   isOpen(window: string | null): boolean
+  levelsOf?(status: SlotStatus): Promise<SlotLevels>
   onFacts(facts: OsFacts): void
   readonly pollMs?: number
   readonly upMs?: () => number
@@ -125,7 +126,7 @@ export class SlotController {
   }
 
   async #tell(record: TurnRecord, order: OsOrder | null): Promise<void> {
-    const { engine, health, isOpen, name, upMs = () => uptime() * 1_000 } = this.#options
+    const { engine, health, isOpen, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
     const status = await engine.status()
     await record.look(status)
@@ -140,6 +141,7 @@ export class SlotController {
       booted,
       staged: isHere ? order.number : stagedIn(status, record.image, declares.stageArms),
       isReversible: status.reversible !== null,
+      ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
       isOpen: order !== null && isOpen(order.window),
       drained: drainedFor(turn, status, declares),

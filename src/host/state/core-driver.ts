@@ -19,7 +19,6 @@ import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
-import { recordOf } from '../../core/gossip/gossip.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
@@ -115,8 +114,6 @@ export interface CoreDriver {
   isMember(id: NodeId): boolean
   /** Only servers: manifests may hold Secrets, and the token alone makes an agent. */
   mayHaveManifests(id: NodeId): boolean
-  /** Null without its record. */
-  releaseOf(id: NodeId): number | null
   /** In bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginErrand(errand: ErrandBegin): Promise<CommandAnswer>
@@ -453,7 +450,6 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const plan = planOf(state)
       return plan !== null && isServer(plan, id)
     },
-    releaseOf: (id) => recordOf(state, id)?.rules ?? null,
     command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
     beginErrand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
     recover: (era, operator) => ask((request) => ({ kind: 'recover', request, era, operator })),
@@ -506,7 +502,6 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     members: () => [],
     isMember: () => false,
     mayHaveManifests: () => false,
-    releaseOf: () => null,
     beginErrand: async () => STOPPED,
     command: async () => answer,
     survey: async () => ({ ...UNSURVEYED, refused }),

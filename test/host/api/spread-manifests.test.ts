@@ -1,11 +1,10 @@
 import { expect, test } from 'vitest'
 import { spreadManifest } from '../../../src/host/api/spread-manifests.ts'
 import { isSilent } from '../../../src/host/observe/inquiry/ask-member.ts'
-import { InquiryError } from '../../../src/host/observe/inquiry/protocol.ts'
 import { readyStatus } from './fixtures.ts'
 
 const SHOP = { name: 'shop', sha256: 'a'.repeat(64) }
-type Other = 'stores' | 'hangs' | 'is silent' | 'is older'
+type Other = 'stores' | 'hangs' | 'is silent'
 
 function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server') {
   const { self } = readyStatus()
@@ -19,14 +18,14 @@ function spreadTo(others: readonly Other[], role: 'server' | 'agent' = 'server')
     const other = others[Number(id)]
     if (other === 'hangs') await new Promise(() => undefined)
     if (other === 'is silent') throw isSilent(`node-${id}`)
-    if (other === 'is older') throw new InquiryError('MUSTER_E_OLDER', 'it is older', 'update it')
+
     yield SHOP.sha256
   }
   const status = { self, nodes: [{ ...self, role }, ...servers] }
   return spreadManifest(SHOP, { status, ask: async (id) => answer(id) })
 }
 
-test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'is older']]])(
+test.each<[readonly Other[]]>([[[]], [['hangs', 'stores']], [['is silent', 'stores']]])(
   'a majority is enough, with the other servers %j',
   async (others) => {
     expect(await spreadTo(others)).toEqual({ ok: true, sha256: SHOP.sha256 })

@@ -2,14 +2,14 @@
  * A backup has a plain header. The rest is encrypted with a key from the network's token, so backup and token
  * are enough for a restore.
  *
- *     muster backup 1\n
+ *     muster backup 2\n
  *     {"name": …}\n              {@link backupHeaderSchema}, authenticated too
- *     …                           secrets and snapshot, gzip, then AES-256-GCM
+ *     …                           secrets, settings and snapshot, gzip, then AES-256-GCM
  *     16 bytes                    GCM tag
  *     32 bytes                    SHA-256 of all before; needs no key
  *
- * The cluster's settings and manifests (saved-settings.ts) are JSON in the comment of the gzip stream. There they
- * are encrypted like the rest, and releases that know nothing of them still open the backup. Those wrote none.
+ * Secrets and settings (saved-settings.ts) are JSON, each behind its length in 4 bytes. Version 1, which a cluster of
+ * format level 15 writes, lacks the section of the settings (core/old-formats/backup.ts).
  */
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
 import { createReadStream, createWriteStream } from 'node:fs'
@@ -20,20 +20,17 @@ import { createGunzip, createGzip } from 'node:zlib'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { type Digest, digest } from '../../../core/base/ids.ts'
+import { FIRST_LEVEL, has } from '../../../core/base/levels.ts'
 import { digestSchema } from '../../../core/base/record.ts'
 import { backupKey, type Token } from '../../../core/base/token.ts'
+import { commentReader, commentWriter } from '../../../core/old-formats/backup.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../base/files/durable-file.ts'
-import {
-  type BackupSecrets,
-  backupSecretsSchema,
-  type DatastoreSnapshot,
-  type OpenedBackup,
-} from '../opened-backup.ts'
+import { backupSecretsSchema, type DatastoreSnapshot, type OpenedBackup } from '../opened-backup.ts'
 import { damaged, otherToken, unopened, unreadable } from './backup-errors.ts'
-import { notingComment, withComment } from './gzip-comment.ts'
 import { type SavedSettings, savedSettingsSchema } from './saved-settings.ts'
 
-const MAGIC = 'muster backup 1\n'
+const MAGIC = 'muster backup 2\n'
+const OLD_MAGIC = 'muster backup 1\n'
 export const HEADER_MAX = 4_096
 const TAG_BYTES = 16
 const SUM_BYTES = 32
@@ -99,7 +96,8 @@ export function parseHeader(
 ): { about: BackupHeader; id: Digest; length: number } {
   const text = Buffer.from(bytes.subarray(0, HEADER_MAX)).toString('latin1')
   const length = text.indexOf('\n', MAGIC.length) + 1
-  if (!text.startsWith(MAGIC) || length === 0) throw damaged(what, 'it does not start like one')
+  if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0)
+    throw damaged(what, 'it does not start like one')
   const head = bytes.subarray(0, length)
   try {
     const about = backupHeaderSchema.parse(
@@ -116,10 +114,12 @@ export async function sealBackup(
   fields: Omit<BackupHeader, 'salt' | 'lock'>,
   token: Token,
   path: string,
+  level = FIRST_LEVEL,
 ): Promise<void> {
+  const isOld = !has({ level }, 'backup.settings')
   const salt = randomBytes(SALT_BYTES)
   const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: lockOf(token, salt) }
-  const head = Buffer.from(`${MAGIC}${JSON.stringify(header)}\n`)
+  const head = Buffer.from(`${isOld ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
   if (head.length > HEADER_MAX) throw new RangeError('the first lines of a backup are too long')
   const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
   cipher.setAAD(head)
@@ -136,9 +136,10 @@ export async function sealBackup(
     yield hash.digest()
   }
   try {
-    const plain = plaintext(snapshot, secrets)
-    const commented = (gzip: AsyncIterable<Buffer>): AsyncIterable<Buffer> =>
-      settings === null ? gzip : withComment(gzip, JSON.stringify(settings))
+    const plain = plaintext(snapshot, isOld ? [secrets] : [secrets, settings])
+    const commented = eachChunk(
+      isOld && settings !== null ? commentWriter(Buffer.from(JSON.stringify(settings))) : null,
+    )
     const file = createWriteStream(part, { mode: 0o600 })
     await pipeline(plain, createGzip({ level: 1 }), commented, cipher, framed, file)
     await moveDurably(part, path)
@@ -148,12 +149,19 @@ export async function sealBackup(
   }
 }
 
-/** Length of the secrets (4 bytes), secrets, snapshot. */
-async function* plaintext(snapshot: string, secrets: BackupSecrets): AsyncGenerator<Buffer> {
-  const text = Buffer.from(JSON.stringify(secrets))
-  const length = Buffer.alloc(4)
-  length.writeUInt32BE(text.length)
-  yield Buffer.concat([length, text])
+/** A stage of a pipeline. With null it changes nothing. */
+const eachChunk = (change: ((chunk: Uint8Array) => Uint8Array[]) | null) =>
+  async function* (chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of chunks) yield* change?.(chunk) ?? [chunk]
+  }
+
+async function* plaintext(snapshot: string, sections: readonly unknown[]): AsyncGenerator<Buffer> {
+  for (const section of sections) {
+    const text = Buffer.from(JSON.stringify(section))
+    const length = Buffer.alloc(4)
+    length.writeUInt32BE(text.length)
+    yield* [length, text]
+  }
   yield* createReadStream(snapshot)
 }
 
@@ -223,26 +231,22 @@ export async function openBackup(
     decipher.setAAD(await bytesAt(file, 0, length))
     decipher.setAuthTag(await bytesAt(file, end, TAG_BYTES))
     await makeDirectoryDurably(directory)
-    const secrets: Buffer[] = []
-    const snapshot = async function* (plain: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-      yield* afterSecrets(plain, about.bytes, secrets)
-    }
+    const isOld = String(await bytesAt(file, 0, OLD_MAGIC.length)) === OLD_MAGIC
+    const secrets: Uint8Array[] = []
+    const saved: Uint8Array[] = []
     const sealed = createReadStream(path, { start: length, end: end - 1 })
     const part = join(directory, 'snapshot.part')
-    let comment = 'null'
-    const noted = (gzip: AsyncIterable<Buffer>): AsyncIterable<Buffer> =>
-      notingComment(gzip, SETTINGS_MAX, (found) => {
-        comment = found
-      })
     await pipeline(
       sealed,
       decipher,
-      noted,
+      eachChunk(isOld ? commentReader(saved, SETTINGS_MAX) : null),
       createGunzip(),
-      snapshot,
+      eachChunk(sectionReader(secrets, SECRETS_MAX)),
+      eachChunk(isOld ? null : sectionReader(saved, SETTINGS_MAX)),
+      (rest: AsyncIterable<Uint8Array>) => exactly(about.bytes, rest),
       createWriteStream(part, { mode: 0o600 }),
     )
-    const settings = savedSettingsSchema.nullable().parse(JSON.parse(comment))
+    const settings = savedSettingsSchema.nullable().parse(JSON.parse(String(Buffer.concat(saved)) || 'null'))
     const needed = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secrets).toString('utf8')))
     await writeDurably(join(directory, 'secrets.json'), JSON.stringify(needed))
     // Last: its presence means that all is there.
@@ -256,27 +260,29 @@ export async function openBackup(
   }
 }
 
-async function* afterSecrets(
-  plain: AsyncIterable<Buffer>,
-  bytes: number,
-  secrets: Buffer[],
-): AsyncGenerator<Buffer> {
-  let head: Buffer | null = Buffer.alloc(0)
+/** Takes one section off the stream's beginning, and adds it to `pieces`. */
+function sectionReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
+  let prefix = Buffer.alloc(0)
+  let taken = 0
+  return (chunk) => {
+    const start = 4 - prefix.length
+    if (start > 0) prefix = Buffer.concat([prefix, chunk.subarray(0, start)])
+    if (prefix.length < 4) return []
+    const length = prefix.readUInt32BE()
+    if (length > bytesMax) throw new Error('its secrets or settings are too long')
+    const piece = chunk.subarray(start, start + length - taken)
+    if (piece.length > 0) pieces.push(piece)
+    taken += piece.length
+    return [chunk.subarray(start + piece.length)]
+  }
+}
+
+async function* exactly(bytes: number, snapshot: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let left = bytes
-  for await (const chunk of plain) {
-    let rest = chunk
-    if (head !== null) {
-      head = Buffer.concat([head, chunk])
-      const length = head.length < 4 ? 0 : head.readUInt32BE()
-      if (length > SECRETS_MAX) throw new Error('its secrets are too long')
-      if (head.length < 4 + length) continue
-      secrets.push(head.subarray(4, 4 + length))
-      rest = head.subarray(4 + length)
-      head = null
-    }
-    left -= rest.length
+  for await (const chunk of snapshot) {
+    left -= chunk.length
     if (left < 0) throw new Error('its snapshot is longer than its header says')
-    if (rest.length > 0) yield rest
+    if (chunk.length > 0) yield chunk
   }
   if (left !== 0) throw new Error('its snapshot ends too early')
 }

@@ -52,6 +52,8 @@ export interface BackupCluster {
   readonly self: { readonly id: NodeId; readonly name: string }
   /** The plan's newest; null for plain etcd. */
   readonly kubernetes: KubernetesSettings | null
+  /** The plan's format level. */
+  readonly level?: number | undefined
   readonly isReady: boolean
   readonly isRestoring: boolean
   readonly isOwnDatastore: boolean

@@ -86,7 +86,6 @@ export async function prepareRestore(
       'run `muster snapshot restore` again, and confirm within an hour',
     )
   const { manifests = fitting, ...plain } = command
-  // Without the key, releases before 15 can read the command.
   if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
   if (command.manifests !== undefined || isSameSet(fitting, present)) return command
   return no(
@@ -109,6 +108,7 @@ function clusterSeen({
   return {
     id: digest(cluster.id),
     network: cluster.network,
+    level: cluster.level,
     kind,
     self: { id: nodeId(self.id), name: self.name },
     isReady: self.stage === 'ready',

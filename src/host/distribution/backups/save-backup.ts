@@ -82,6 +82,7 @@ export class BackupSaver {
         { ...about, version, status, bytes },
         token,
         shelf.path(name),
+        cluster.level,
       )
       const checked = await shelf.verify(name)
       log('info', 'backup.saved', { name, bytes: checked.bytes })

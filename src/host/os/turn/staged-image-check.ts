@@ -10,6 +10,8 @@
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import { FIRST_LEVEL, levelOf } from '../../../core/base/levels.ts'
+import { jsonOrNull } from '../../base/files/json.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { namesInUki } from '../images/uki.ts'
 import { runOrThrow, type Shell } from '../shell.ts'
@@ -48,7 +50,9 @@ esac 2>/dev/null
 program=\${program%% *}
 [ -z "$program" ] || command -v "$program" >/dev/null || echo "astray $program"
 if said=$(muster version 2>&1 >/dev/null)
-then echo "config $(muster config check --json 2>/dev/null | tr '\\n' ' ')"
+then
+  echo "version $(muster version --json 2>/dev/null | tr '\\n' ' ')"
+  echo "config $(muster config check --json 2>/dev/null | tr '\\n' ' ')"
 else echo "ends $(printf %s "$said" | tr '\\n' ' ')"
 fi
 `
@@ -85,7 +89,7 @@ for at in dev proc sys run; do mount -o bind "/$at" "$at"; done
 exec chroot . /bin/sh -c "$2" look "$3"
 `
 
-type Fault = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside'
+type Fault = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside' | 'older'
 
 const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
   toolless: (tool) =>
@@ -96,6 +100,8 @@ const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
     `its service for muster starts ${program}, which does not exist there: install the current muster when you build the image`,
   refuses: (key) =>
     `its muster is older, and exits because it does not know ${key}: install a newer one, or first remove that key from the configuration`,
+  older: (level) =>
+    `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
   beside: (said) => said,
   ends: (said) => `its muster does not start: install it again when you build the image (${said})`,
 }
@@ -109,13 +115,15 @@ export interface StagedImageCheckOptions {
   readonly shell: Shell
   /** In memory. */
   readonly point: string
+  /** The cluster's format level. */
+  readonly level?: number | undefined
   readonly log: WriteLog
 }
 
 /** Null if muster would judge the trial, or the image cannot be inspected. */
 export async function stagedImageFault(
   engine: Pick<SlotEngine, 'stagedRoot'>,
-  { shell, point, log }: StagedImageCheckOptions,
+  { shell, point, level = FIRST_LEVEL, log }: StagedImageCheckOptions,
 ): Promise<SlotError | null> {
   try {
     const root = (await engine.stagedRoot?.()) ?? null
@@ -124,9 +132,12 @@ export async function stagedImageFault(
     await mkdir(point, { recursive: true })
     const tool = root.tool ?? ''
     const layOut = ['-m', 'sh', '-c', LAY_OUT, root.path, point, LOOK, tool]
-    const there = faultsIn(await runOrThrow(shell, 'unshare', layOut, { timeoutMs: LOOK_MS }))
+    const there = faultsIn(await runOrThrow(shell, 'unshare', layOut, { timeoutMs: LOOK_MS }), level)
     if (there.size === 0) return null
-    const here = faultsIn(await runOrThrow(shell, 'sh', ['-c', LOOK, 'look', tool], { timeoutMs: LOOK_MS }))
+    const here = faultsIn(
+      await runOrThrow(shell, 'sh', ['-c', LOOK, 'look', tool], { timeoutMs: LOOK_MS }),
+      level,
+    )
     const found = [...there].find(([fault]) => !here.has(fault))
     return found === undefined ? null : unjudged(...found, tool)
   } catch (error) {
@@ -153,14 +164,19 @@ const unjudged = (fault: Fault, said: string, tool: string): SlotError =>
     'this machine keeps running its current system',
   )
 
-const faultsIn = (text: string): ReadonlyMap<Fault, string> =>
+const faultsIn = (text: string, level: number): ReadonlyMap<Fault, string> =>
   new Map(
     text.split('\n').flatMap((line): readonly (readonly [Fault, string])[] => {
       const [word = '', ...said] = line.trim().split(/\s+/)
+      if (word === 'version') return levelIn(said.join(' ')) < level ? [['older', String(level)]] : []
       if (word === 'config') return faultsOf(said.join(' '))
       return isFault(word) ? [[word, said.join(' ').slice(0, SAID_MAX)]] : []
     }),
   )
+
+/** Output of `muster version --json`. */
+const levelIn = (text: string): number =>
+  levelOf(z.object({ level: z.number() }).safeParse(jsonOrNull(text)).data)
 
 const isFault = (word: string): word is Fault => Object.hasOwn(WORDS, word)
 

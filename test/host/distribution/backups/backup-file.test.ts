@@ -22,30 +22,41 @@ describe('a backup that a release wrote', () => {
     expect(await opened('3613af61.backup')).toBeNull()
   })
 
-  it('opens with its manifests, and the flags of its founding', async () => {
-    const settings = await opened('with-settings.backup')
-    expect(settings).toMatchObject({
-      manifests: [{ name: 'shop', url: null }],
-      fixed: { 'cluster-cidr': '10.52.0.0/16', 'service-cidr': '10.43.0.0/16', 'secrets-encryption': 'true' },
-    })
-    expect(String(gunzipSync(Buffer.from(settings?.manifests[0]?.packed ?? '', 'base64')))).toContain(
-      'name: shop',
-    )
-  })
+  it.each(['with-settings.backup', 'level-16.backup'])(
+    'opens with its manifests, and the flags of its founding: %s',
+    async (file) => {
+      const settings = await opened(file)
+      expect(settings).toMatchObject({
+        manifests: [{ name: 'shop', url: null }],
+        fixed: {
+          'cluster-cidr': '10.52.0.0/16',
+          'service-cidr': '10.43.0.0/16',
+          'secrets-encryption': 'true',
+        },
+      })
+      expect(String(gunzipSync(Buffer.from(settings?.manifests[0]?.packed ?? '', 'base64')))).toContain(
+        'name: shop',
+      )
+    },
+  )
 })
 
 describe('a backup', () => {
-  it('keeps large manifests whole, and shows neither them nor the settings to whoever lacks the token', async () => {
-    const directory = temporary()
-    const packed = randomBytes(400_000).toString('base64')
-    const manifests = [{ name: 'till', url: null, sha256: 'cd'.repeat(32), packed }]
-    const settings = { manifests, fixed: {}, args: ['--tls-san=käse.example'] }
-    const { path } = await backupIn(directory, 'first', 1_000, 300_000, settings)
-    const opened = await openBackup(path, [token()], join(directory, 'open'), 'first')
-    expect(opened.settings).toEqual(settings)
-    expect(readFileSync(opened.path).equals(readFileSync(join(directory, 'snapshot')))).toBe(true)
-    for (const text of ['tls-san', packed.slice(0, 20)]) expect(readFileSync(path).includes(text)).toBe(false)
-  })
+  it.each([15, 16])(
+    'of level %i keeps large manifests whole, and shows neither them nor the settings to whoever lacks the token',
+    async (level) => {
+      const directory = temporary()
+      const packed = randomBytes(400_000).toString('base64')
+      const manifests = [{ name: 'till', url: null, sha256: 'cd'.repeat(32), packed }]
+      const settings = { manifests, fixed: {}, args: ['--tls-san=käse.example'] }
+      const { path } = await backupIn(directory, 'first', 1_000, 300_000, settings, level)
+      const opened = await openBackup(path, [token()], join(directory, 'open'), 'first')
+      expect(opened.settings).toEqual(settings)
+      expect(readFileSync(opened.path).equals(readFileSync(join(directory, 'snapshot')))).toBe(true)
+      for (const text of ['tls-san', packed.slice(0, 20)])
+        expect(readFileSync(path).includes(text)).toBe(false)
+    },
+  )
 
   it('gives back what was sealed in it, with the token alone', async () => {
     const directory = temporary()

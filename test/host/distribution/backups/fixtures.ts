@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { onTestFinished } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
+import { LEVEL } from '../../../../src/core/base/levels.ts'
 import { makeToken, type Token } from '../../../../src/core/base/token.ts'
 import {
   type CheckedBackup,
@@ -38,6 +39,7 @@ export async function backupIn(
   at = 1_000,
   bytes = 300_000,
   settings: SavedSettings | null = null,
+  level = LEVEL,
 ): Promise<CheckedBackup & { path: string }> {
   const path = join(directory, `${name}.sealed`)
   const said = {
@@ -52,6 +54,12 @@ export async function backupIn(
     status: null,
     isScheduled: false,
   } as const
-  await sealBackup({ path: snapshotIn(directory, bytes), secrets: SECRETS, settings }, said, token(), path)
+  await sealBackup(
+    { path: snapshotIn(directory, bytes), secrets: SECRETS, settings },
+    said,
+    token(),
+    path,
+    level,
+  )
   return { ...(await checkBackup(path)), path }
 }

@@ -1,0 +1,47 @@
+/**
+ * Tells which format level muster reads in the slots that do not run. Most systems cannot be looked into, so each
+ * muster notes the image that it runs on. An image without a note counts as one of the first level.
+ */
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { FIRST_LEVEL, LEVEL } from '../../core/base/levels.ts'
+import { levelSchema } from '../../core/base/record.ts'
+import type { SlotLevels } from '../../core/plan/os.ts'
+import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.ts'
+import { jsonOrNull } from '../base/files/json.ts'
+import type { SlotStatus } from './slot-engine.ts'
+
+/** Digests with their levels, oldest first. The image that an installer put into all slots has no digest. */
+const notesSchema = z.array(z.tuple([z.string().nullable(), levelSchema])).catch([])
+const NOTES_MAX = 32
+
+/** @param isNew no older muster has run on this machine */
+export function trackSlotLevels(directory: string, isNew: boolean) {
+  const path = join(directory, 'levels.json')
+  let notes: Map<string | null, number> | null = null
+  return async ({
+    booted,
+    slots,
+    reversible,
+  }: Pick<SlotStatus, 'booted' | 'slots' | 'reversible'>): Promise<SlotLevels> => {
+    notes ??= new Map(notesSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))))
+    if (notes.get(booted.digest) !== LEVEL && (booted.digest !== null || isNew)) {
+      notes.set(booted.digest, LEVEL)
+      // A full disk must not hide the slots. Without the note people are only warned once too often.
+      const text = JSON.stringify([...notes].slice(-NOTES_MAX))
+      await makeDirectoryDurably(directory)
+        .then(() => writeDurably(path, text))
+        .catch(() => undefined)
+    }
+    const others = slots
+      .filter(({ slot, state }) => slot !== booted.slot && state !== 'empty' && state !== 'bad')
+      .map(({ slot, digest }) => ({ slot, level: notes?.get(digest) ?? FIRST_LEVEL }))
+    const systems = others.filter(({ slot }) => slot !== 'recovery').map(({ level }) => level)
+    const isUnlisted = systems.length === 0 && (reversible !== null || slots.length === 0)
+    return {
+      fallback: isUnlisted ? FIRST_LEVEL : Math.min(LEVEL, ...systems),
+      recovery: others.find(({ slot }) => slot === 'recovery')?.level ?? null,
+    }
+  }
+}

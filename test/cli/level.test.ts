@@ -1,0 +1,82 @@
+import { beforeEach, expect, it } from 'vitest'
+import { CLUSTER } from '../../sim/ordinary.ts'
+import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { no } from '../../src/core/plan/commands.ts'
+import { useDaemon } from './daemon.ts'
+import { run } from './run.ts'
+
+const lab = useDaemon()
+const muster = (words: string, stdin = '') =>
+  run([...words.split(' '), '--socket', lab().socket], { stdin, isInteractive: stdin !== '' })
+const carriedOut = () => lab().daemon.orders.flatMap(({ command }) => ('dryRun' in command ? [] : command))
+
+/** rack-2 has 0.2.0 in its other slot, and rack-1 in its recovery system. */
+function atLevel(level: number, failoverAfterMs?: number): void {
+  const { daemon } = lab()
+  const nodes = daemon.current.nodes.map((node) => {
+    const levels = {
+      fallback: node.name === 'rack-2' ? 15 : 16,
+      recovery: node.name === 'rack-1' ? 15 : null,
+    }
+    return { ...node, level: 16, os: { ...node.os, levels } }
+  })
+  daemon.current = { ...daemon.current, nodes, cluster: { ...daemon.current.cluster, level } }
+  const failover = failoverAfterMs === undefined ? {} : { failoverAfterMs }
+  daemon.planSettings = {
+    index: 4,
+    settings: { ...CLUSTER, distribution: 'k3s', k3s: plainKubernetes(), ...failover },
+  }
+}
+
+beforeEach(async () => {
+  await lab().start()
+  atLevel(15)
+})
+
+it('names the slots that would drop out, and raises only after a yes', async () => {
+  const { code, stderr } = await muster('level raise', 'n\n')
+  expect(stderr).toMatch(/from 15 to 16, for good.*other slot of rack-2 may.*recovery system of rack-1 may/s)
+  expect([code, carriedOut()]).toEqual([1, []])
+  expect((await muster('level raise')).code).toBe(2)
+  await muster('level raise', 'y\n')
+  expect(carriedOut()).toEqual([{ verb: 'raise', level: 16 }])
+})
+
+it('does not ask if the leader would refuse, or there is nothing to raise', async () => {
+  lab().daemon.answer = no('muster on rack-3 is too old', 'update it')
+  expect(await muster('level raise', 'y\n')).toMatchObject({
+    code: 1,
+    stderr: expect.not.stringContaining('for good'),
+  })
+  atLevel(16)
+  expect(await muster('level raise')).toMatchObject({
+    code: 0,
+    stdout: expect.stringContaining('16 already'),
+  })
+  expect(carriedOut()).toEqual([])
+})
+
+it('tells scripts the same', async () => {
+  expect(JSON.parse((await muster('level status --json')).stdout)).toEqual({
+    level: 15,
+    highest: 16,
+    older: [],
+    olderSlots: { fallback: ['rack-2'], recovery: ['rack-1'] },
+  })
+})
+
+it.each([
+  [15, 0, { k3s: { server: { env: { MUSTER_FAILOVER_AFTER_MS: '6000' } } } }],
+  [16, 20_000, { failoverAfterMs: 6_000 }],
+  [16, undefined, { failoverAfterMs: 6_000 }],
+])('at level %i, `config unset failover_after` turns %s into the default', async (level, ms, settings) => {
+  atLevel(level, ms)
+  await muster('config unset failover_after --yes')
+  expect(carriedOut()).toMatchObject([{ settings }])
+})
+
+it('takes no failover time by way of k3s’ variables', async () => {
+  const { stderr } = await muster('config set distribution.env.MUSTER_FAILOVER_AFTER_MS 3600000 --yes')
+  expect(stderr).toContain('muster.failover_after sets the failover')
+  expect(carriedOut()).toEqual([])
+})

@@ -1,0 +1,34 @@
+import { expect, it } from 'vitest'
+import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
+import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
+import { temporary } from '../distribution/backups/fixtures.ts'
+
+/** The digests of active, which runs, of passive and of recovery. */
+const slots = (...digests: (string | null)[]) => ({
+  booted: { slot: 'active', digest: digests[0] ?? null, version: null },
+  slots: digests.map((digest, i) => ({
+    slot: ['active', 'passive', 'recovery'][i] ?? '',
+    digest,
+    version: null,
+    state: 'good' as const,
+  })),
+  reversible: null,
+})
+
+it('takes a slot for old until this muster has run on its image', async () => {
+  const directory = temporary()
+  const boot = (...digests: (string | null)[]) => trackSlotLevels(directory, false)(slots(...digests))
+  expect(await boot(null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: null })
+  expect(await boot('a', null, null)).toEqual({ fallback: FIRST_LEVEL, recovery: FIRST_LEVEL })
+  expect(await boot('b', 'a', null)).toEqual({ fallback: LEVEL, recovery: FIRST_LEVEL })
+  expect(await boot('b', 'a', 'b')).toEqual({ fallback: LEVEL, recovery: LEVEL })
+})
+
+it('knows all slots of a machine that was installed with this muster', async () => {
+  const directory = temporary()
+  await trackSlotLevels(directory, true)(slots(null, null, null))
+  expect(await trackSlotLevels(directory, false)(slots('a', null, null))).toEqual({
+    fallback: LEVEL,
+    recovery: LEVEL,
+  })
+})
