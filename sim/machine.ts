@@ -7,8 +7,7 @@ import { assertNever, type Millis, millis, type NodeId } from '../src/core/base/
 import type { Settings } from '../src/core/base/settings.ts'
 import type { Effect, Event } from '../src/core/events.ts'
 import type { KeptSilence } from '../src/core/membership/silence.ts'
-import { nextDeadline, start, step } from '../src/core/node.ts'
-import type { Durable, NodeState } from '../src/core/state.ts'
+import { type Durable, levelOfState, type NodeState } from '../src/core/state.ts'
 import { type AddressPart, createAddressPart } from './address.ts'
 import { createAnswers } from './answers.ts'
 import { identityAt, type Keys, randomBytes, sha256 } from './crypto.ts'
@@ -20,6 +19,7 @@ import { probeKubelets } from './kubelets.ts'
 import { addressesOf, type Endpoint } from './network.ts'
 import { createMeshPart, type MeshPart } from './parts.ts'
 import { type Random, randomFrom } from './random.ts'
+import { type Core, PRESENT, previousCore } from './releases.ts'
 import type { MachinePlan } from './schedule.ts'
 import { createOsPart, type OsPart } from './slots.ts'
 import type { World } from './world.ts'
@@ -40,6 +40,9 @@ export interface Machine extends Endpoint {
   readonly errand: GuardedCommandPart | null
   readonly address: AddressPart
   readonly settings: Settings
+  readonly core: Core
+  /** Restarts the daemon with another muster, unless the machine is off. */
+  install(core: Core): void
   /** Monotonic. */
   clock(): Millis
   boot(): void
@@ -83,6 +86,9 @@ export function createMachine(
   const name = index < 26 ? String.fromCharCode(97 + index) : `n${index}`
   const random: Random = randomFrom(world.seed, `machine ${index}`)
   const { counters, oracles } = world
+  let core = plan.isPrevious === true ? previousCore() : PRESENT
+  /** The machine is on, and its muster exits at a state of a later level (host/state/state-format.ts). */
+  let isTooOld = false
   let life = 0
   let keys = identityAt(identities, 0)
   let disk = createDisk(random, plan.diskMs, world.encoded)
@@ -118,6 +124,12 @@ export function createMachine(
 
   const boot = (): void => {
     if (state !== null || isDead) return
+    isTooOld = disk.durable !== null && levelOfState(disk.durable) > core.level
+    if (isTooOld) {
+      counters.add('states left to a newer muster')
+      return
+    }
+    oracles.levels.started(machine)
     run += 1
     bootedAt = world.now
     awakeSince = world.now
@@ -127,7 +139,7 @@ export function createMachine(
     timerAt = Number.POSITIVE_INFINITY
     counters.add('boots')
     world.trace?.machine(machine, disk.durable === null ? 'starts with an empty disk' : 'starts again')
-    const first = start(keys.crypto, clock(), {
+    const first = core.start(keys.crypto, clock(), {
       id: keys.id,
       settings,
       claim: {
@@ -205,7 +217,7 @@ export function createMachine(
   }
 
   const stepOnce = (of: NodeState, now: Millis, event: Event, isBehind = false): Effect[] => {
-    const effects = step(keys.crypto, of, now, event, isBehind)
+    const effects = core.step(keys.crypto, of, now, event, isBehind)
     world.stepped(index, event, effects.length)
     world.trace?.event(machine, event)
     return effects
@@ -359,7 +371,7 @@ export function createMachine(
   const rearm = (): void => {
     if (state === null || busy || paused) return
     const now = clock()
-    const due = nextDeadline(state, now).at
+    const due = core.nextDeadline(state, now).at
     const at = world.now + Math.max(0, Math.min(due - now, 60_000))
     if (at >= timerAt) return
     timerAt = at
@@ -368,7 +380,7 @@ export function createMachine(
       if (run !== thisRun || timerAt !== at) return
       timerAt = Number.POSITIVE_INFINITY
       if (state === null || paused || busy) return
-      const { at: dueNow, why } = nextDeadline(state, clock())
+      const { at: dueNow, why } = core.nextDeadline(state, clock())
       if (dueNow > clock()) rearm()
       else {
         world.woke(index, why)
@@ -434,6 +446,15 @@ export function createMachine(
       return address
     },
     settings,
+    get core() {
+      return core
+    },
+    install: (other) => {
+      const isOn = state !== null || isTooOld
+      crash(false)
+      core = other
+      if (isOn) boot()
+    },
     id: () => (state === null ? null : keys.id),
     clock,
     boot,
@@ -512,6 +533,7 @@ export function createMachine(
     connected: (peer) => distances.opened(peer),
     disconnected: (peer) => distances.closed(peer),
     receive: (from, message) => {
+      if (!oracles.levels.reads(machine, message)) return
       oracles.people.received(machine, from)
       oracles.failover.received(machine, from)
       handle({ kind: 'message', from, message })

@@ -9,6 +9,7 @@ import { createDatastoreOracle } from './oracles/datastores.ts'
 import { createEraOracle, type EraOracle } from './oracles/eras.ts'
 import { createFailoverOracle, type FailoverOracle } from './oracles/failover.ts'
 import { createFoundingOracle } from './oracles/founding.ts'
+import { createLevelOracle, type LevelOracle } from './oracles/levels.ts'
 import { createOsOracle } from './oracles/os.ts'
 import { createPeople, type People } from './oracles/people.ts'
 import { createPlanOracle, type PlanOracle } from './oracles/plans.ts'
@@ -37,6 +38,7 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   watch(): void
   readonly founding: ReturnType<typeof createFoundingOracle>
   readonly eras: EraOracle
+  readonly levels: LevelOracle
   readonly addresses: AddressOracle
   readonly failover: FailoverOracle
 }
@@ -61,7 +63,9 @@ export function createOracles(
   const quorums = createQuorums(world, plans)
   const os = createOsOracle(violate, world, copies, liars, turns, quorums)
   const returns = createRestoreOracle(violate)
+  const levels = createLevelOracle(violate, world)
   const all: readonly Oracle[] = [
+    levels,
     founding,
     replication,
     eras,
@@ -80,6 +84,7 @@ export function createOracles(
     liars,
     copies,
     bounds,
+    levels,
     copied: (id, how, durable) => {
       copies.copied(id, how, durable, how === 'restored' ? (disks.get(id) ?? null) : null)
       if (durable === null) disks.delete(id)
@@ -115,7 +120,9 @@ export function createOracles(
     ordered: (machine, order) => {
       for (const oracle of all) oracle.ordered?.(machine, order)
     },
-    logged: (machine, event, fields) => plans.logged?.(machine, event, fields),
+    logged: (machine, event, fields) => {
+      for (const oracle of all) oracle.logged?.(machine, event, fields)
+    },
     datastoreJoined: (machine, datastore) => datastores.datastoreJoined?.(machine, datastore),
     datastoreServed: (machine, datastore) => returns.datastoreServed?.(machine, datastore),
     datastoreLeft: (machine, target) => datastores.datastoreLeft?.(machine, target),

@@ -10,6 +10,7 @@ import { MUST_MOVE } from './counters.ts'
 import { sha256 } from './crypto.ts'
 import { flagsOf, runCommand, UsageError, wholeNumber } from './flags.ts'
 import { drawSchedule, type Schedule } from './schedule.ts'
+import { drawMixed, MIXED_MUST_MOVE } from './seeds/mixed-releases.ts'
 import { tallyEverywhere } from './shares.ts'
 import { shrink, sizeOf } from './shrink.ts'
 import { createTrace } from './trace.ts'
@@ -26,6 +27,7 @@ const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
   --seeds N        how many seeds (3000)
   --from N         the first of them (1)
   --fresh          the first of them follows from the commit, and the corpus is played, too
+  --mixed          with --seeds or --seed: the previous release runs beside this one
   --first          end at the first failure
   --json           one document on stdout
   --seed N         replay one seed as a transcript
@@ -49,6 +51,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     schedule: { type: 'string' },
     corpus: { type: 'boolean', default: false },
     fresh: { type: 'boolean', default: false },
+    mixed: { type: 'boolean', default: false },
     first: { type: 'boolean', default: false },
     json: { type: 'boolean', default: false },
     everything: { type: 'boolean', default: false },
@@ -64,7 +67,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const runs = wholeNumber('runs', values.runs, 1)
   const one =
     seed !== undefined
-      ? drawSchedule(wholeNumber('seed', seed, 0))
+      ? (values.mixed ? drawMixed : drawSchedule)(wholeNumber('seed', seed, 0))
       : schedule !== undefined
         ? scheduleIn(schedule)
         : null
@@ -79,8 +82,9 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const tallies: Tally[] = []
   let mustMove: readonly string[] = []
   if (values.corpus) tallies.push(await tallyOf(kept(), options))
-  else if (values.first) {
-    tallies.push(await tallyOf(drawn(wholeNumber('from', from ?? '1', 0), count), options))
+  else if (values.first || values.mixed) {
+    if (!values.first) mustMove = MIXED_MUST_MOVE
+    tallies.push(await tallyOf(drawn(wholeNumber('from', from ?? '1', 0), count, values.mixed), options))
   } else {
     const isFresh = values.fresh || (from === undefined && seeds === undefined)
     const first = isFresh ? freshSeed() : wholeNumber('from', from ?? '1', 0)
@@ -105,9 +109,12 @@ function freshSeed(): number {
   return Number.parseInt(sha256(new TextEncoder().encode(stdout?.trim() ?? '')).slice(0, 10), 16)
 }
 
-function* drawn(from: number, count: number) {
+function* drawn(from: number, count: number, isMixed: boolean) {
   for (let seed = from; seed < from + count; seed++) {
-    yield { schedule: drawSchedule(seed), replay: `npm run sim -- --seed ${seed}` }
+    yield {
+      schedule: (isMixed ? drawMixed : drawSchedule)(seed),
+      replay: `npm run sim -- --seed ${seed}${isMixed ? ' --mixed' : ''}`,
+    }
   }
 }
 

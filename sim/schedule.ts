@@ -36,6 +36,8 @@ export interface MachinePlan {
   readonly diskMs: readonly number[]
   /** Absent if the machine has the first day's file, which is the schedule's `cluster`. */
   readonly file?: OwnFile
+  /** It begins with the previous release. */
+  readonly isPrevious?: boolean
 }
 
 export interface Schedule {

@@ -17,6 +17,7 @@ import { errand } from './errand.ts'
 import type { Aim, FaultScene, FaultType } from './fault.ts'
 import { forget } from './forget.ts'
 import { hunt } from './hunt.ts'
+import { install } from './install.ts'
 import { k3sSpoilt } from './k3s-spoilt.ts'
 import { meshDown } from './mesh-down.ts'
 import { meshFails } from './mesh-fails.ts'
@@ -26,6 +27,7 @@ import { move } from './move.ts'
 import { oldCopy } from './old-copy.ts'
 import { pause } from './pause.ts'
 import { powerCut } from './power-cut.ts'
+import { raise } from './raise.ts'
 import { recover } from './recover.ts'
 import { rotate } from './rotate.ts'
 import { ruin } from './ruin.ts'
@@ -75,6 +77,8 @@ const KINDS = {
   upgrade,
   'run-all': runAll,
   'steer-all': steerAll,
+  install,
+  raise,
 }
 
 type Kinds = typeof KINDS

@@ -4,7 +4,7 @@ import type { Plan } from '../../src/core/plan/plan.ts'
 import type { World } from '../world.ts'
 
 export function commandOnServer(
-  { machines, operator }: World,
+  { machines, operator }: Pick<World, 'machines' | 'operator'>,
   from: number,
   commandFor: (plan: Plan) => Command | null,
 ): void {

@@ -9,6 +9,7 @@ import { eraMutants } from './eras.ts'
 import { errandMutants } from './errands.ts'
 import { failoverMutants } from './failover.ts'
 import { k3sMutants } from './k3s.ts'
+import { levelMutants } from './levels.ts'
 import { membershipMutants } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { osMutants } from './os.ts'
@@ -363,6 +364,7 @@ export const mutants: readonly Mutant[] = [
   ...osMutants,
   ...addressMutants,
   ...failoverMutants,
+  ...levelMutants,
   ...errandMutants,
   ...statusMutants,
   // --- gossip, persistence

@@ -2,6 +2,7 @@ import { tallyOf } from '../campaign.ts'
 import { readCorpus } from '../corpus.ts'
 import { flagsOf, runCommand, wholeNumber } from '../flags.ts'
 import { drawSchedule, type Schedule } from '../schedule.ts'
+import { drawMixed } from '../seeds/mixed-releases.ts'
 
 const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from N] [--slots] [--errands] [--ruins] [--address] [--failover] [--cpu N]
 
@@ -12,6 +13,7 @@ const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from
   --ruins      only seeds in which most servers burn, and a person recovers
   --address    only seeds whose cluster has a shared address
   --failover   only seeds whose cluster has failover_after
+  --mixed      seeds with the previous release beside this one
   --cpu N      begin no other schedule after so many seconds of the processor (3600)
 
 Says what came of it on stdout, as JSON. Exit codes: 0, 2 wrong usage`
@@ -39,6 +41,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     ruins: { type: 'boolean', default: false },
     address: { type: 'boolean', default: false },
     failover: { type: 'boolean', default: false },
+    mixed: { type: 'boolean', default: false },
     cpu: { type: 'string', default: '3600' },
   })
   const seeds = wholeNumber('seeds', values.seeds, 1)
@@ -50,7 +53,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   let drawn = 0
   let next = from
   const nextFrom = (seed: number): Schedule => {
-    const schedule = drawSchedule(seed)
+    const schedule = (values.mixed ? drawMixed : drawSchedule)(seed)
     const isWanted =
       (!values.slots || schedule.hasSlots === true) &&
       (!values.address || schedule.cluster.address !== undefined) &&
@@ -63,7 +66,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   function* schedules(): Iterable<{ readonly schedule: Schedule; readonly replay: string }> {
     yield* kept.filter(isOwn)
     for (let i = 0; i < seeds && !cut; i++) {
-      if (i === Math.min(EARLY_SEEDS, seeds - 1)) yield* kept.filter((entry) => !isOwn(entry))
+      if (!values.mixed && i === Math.min(EARLY_SEEDS, seeds - 1))
+        yield* kept.filter((entry) => !isOwn(entry))
       const schedule = nextFrom(next)
       next = schedule.seed + 1
       drawn += 1

@@ -16,7 +16,6 @@ import {
 } from '../../src/core/plan/plan.ts'
 import { asksForDowntime } from '../../src/core/plan/revisions.ts'
 import { stageOf } from '../../src/core/rollouts/node-stage.ts'
-import { statusOf } from '../../src/core/status/report.ts'
 import type { Datastore } from '../datastore.ts'
 import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
@@ -51,7 +50,7 @@ export function lacks(world: World, machine: Machine, up: ReadonlyMap<string, Ma
     if (!mayMislead(world, certified.plan)) return 'it knows no leader'
     world.counters.add('excused: a voter that lies keeps others from a leader')
   }
-  const difference = differs(world, statusOf(state, machine.clock()), certified.plan, up)
+  const difference = differs(world, machine.core.statusOf(state, machine.clock()), certified.plan, up)
   return difference === null ? null : `by its status ${difference}`
 }
 
@@ -88,9 +87,9 @@ function owesUpgrade(world: World, plan: Plan): boolean {
   return os.policy.acceptDowntime || (plan.voters.length >= 3 && !isFew)
 }
 
-export function told({ state, clock }: Machine): string {
+export function told({ state, clock, core }: Machine): string {
   if (state === null) return 'nothing'
-  const { self, waitingFor, problems } = statusOf(state, clock())
+  const { self, waitingFor, problems } = core.statusOf(state, clock())
   return `${self.stage}; waits for ${waitingFor.join('; ') || 'nothing'}; problems: ${problems.map((p) => p.code).join(', ') || 'none'}`
 }
 
@@ -239,7 +238,7 @@ const isKeptOnTrial = (world: World, { os, disk }: Machine): boolean =>
 function isUnaware(world: World, plan: Plan, machine: Machine): boolean {
   const { state, keys } = machine
   if (state === null || memberOf(plan, keys.id) === undefined || asks(world, machine)) return false
-  const { problems } = statusOf(state, machine.clock())
+  const { problems } = machine.core.statusOf(state, machine.clock())
   return problems.every(({ code }) => code !== 'act.long' && code !== 'act.ghost')
 }
 
@@ -268,7 +267,7 @@ function asksForPerson(world: World, machine: Machine): string | null {
   const isMisled = machine.datastore.isMisled()
   const isLost = machine.datastore.isStale()
   if (!isCopied && !isMisled && !isLost && !isKeptOut(world, keys.id, state.root)) return null
-  const { problems, waitingFor } = statusOf(state, machine.clock())
+  const { problems, waitingFor } = machine.core.statusOf(state, machine.clock())
   const waits = waitingFor.some((text) => text.includes('a person to approve'))
   return problems.find(({ code }) => PERSONAL.has(code))?.code ?? (waits ? 'node.pending' : null)
 }

@@ -5,7 +5,6 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { memberOf, type Plan } from '../../src/core/plan/plan.ts'
-import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
@@ -62,7 +61,7 @@ export function createStatusOracle(
   const read = (machine: Machine): void => {
     const { state, keys, disk } = machine
     if (state === null) return
-    const status = statusOf(state, machine.clock())
+    const status = machine.core.statusOf(state, machine.clock())
     world().counters.add('statuses read')
     const { cluster, self, nodes, problems, waitingFor } = status
     const { id } = keys
@@ -137,7 +136,7 @@ export function createStatusOracle(
     const { state, disk, mesh, datastore, keys } = machine
     if (state === null || machine.paused || mesh.muted() || datastore.muted()) return null
     if (world().now - machine.awakeSince < 2 * LOOK_MS) return null
-    if (statusOf(state, machine.clock()).self.stage !== 'ready') return null
+    if (machine.core.statusOf(state, machine.clock()).self.stage !== 'ready') return null
     const plan = disk.durable?.certified?.plan
     const own = plan === undefined ? undefined : memberOf(plan, keys.id)
     if (plan === undefined || own === undefined) return 'it is in no plan'
@@ -208,7 +207,7 @@ export function createStatusOracle(
   const unsaid = (machine: Machine, { unreached }: Loneliness): string | null => {
     const { state, disk } = machine
     if (state === null) return null
-    const { cluster, problems, waitingFor } = statusOf(state, machine.clock())
+    const { cluster, problems, waitingFor } = machine.core.statusOf(state, machine.clock())
     const said = problems.filter(({ severity }) => severity !== 'info')
     const wallMs = machine.clock() + state.wallOffsetMs
     // When others come and go, the wait for them begins anew each time. So nobody has waited for long.

@@ -5,17 +5,17 @@
 import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../../sim/crypto.ts'
 import { CLUSTER, NO_DATASTORE } from '../../sim/ordinary.ts'
 import { randomFrom } from '../../sim/random.ts'
+import { type Core, PRESENT } from '../../sim/releases.ts'
 import { type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { Claim } from '../../src/core/base/record.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { KeptSilence } from '../../src/core/membership/silence.ts'
-import { nextDeadline, start, step } from '../../src/core/node.ts'
+import { start } from '../../src/core/node.ts'
 import type { DistributionFacts, DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message, MessageOf } from '../../src/core/protocol.ts'
 import type { Durable, NodeState, StandIn } from '../../src/core/state.ts'
-import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 
 export interface Actor {
@@ -26,6 +26,8 @@ export interface Actor {
   readonly claim: Claim
   /** Of a machine that is off: its last one. */
   state: NodeState
+  /** Change it only while the machine is off. */
+  core: Core
   isOn: boolean
   /** What a power cut leaves. */
   disk: Durable | null
@@ -50,6 +52,7 @@ export interface Casting {
   readonly distribution?: (index: number) => DistributionFacts
   /** Boot ID at the n-th power-on; by default unknown. */
   readonly boot?: (index: number, boots: number) => string
+  readonly core?: (index: number) => Core
   /** Not switched on yet. */
   readonly off?: (index: number) => boolean
 }
@@ -87,7 +90,7 @@ export async function cast(casting: Casting): Promise<Cast> {
 
   const boot = (actor: Actor): void => {
     const index = actors.indexOf(actor)
-    const first = start(actor.keys.crypto, stage.now, {
+    const first = actor.core.start(actor.keys.crypto, stage.now, {
       id: actor.id,
       settings: actor.settings,
       claim: actor.claim,
@@ -173,13 +176,14 @@ export async function cast(casting: Casting): Promise<Cast> {
       const to = actors.find((actor) => actor.id === id)
       if (to === undefined || !to.isOn || cut.has(from) || cut.has(to)) continue
       if (!from.state.links.has(id) || stage.drop(from, to, message)) continue
+      if (to.core !== PRESENT && !to.core.messageSchema.safeParse(message).success) continue
       takeStep(to, { kind: 'message', from: from.id, message })
     }
     isDelivering = false
   }
 
   const takeStep = (actor: Actor, event: Event): void =>
-    carryOut(actor, step(actor.keys.crypto, actor.state, stage.now, event))
+    carryOut(actor, actor.core.step(actor.keys.crypto, actor.state, stage.now, event))
 
   const stage: Cast = {
     actors,
@@ -202,7 +206,7 @@ export async function cast(casting: Casting): Promise<Cast> {
         if (wakes > 1_000_000) throw new Error('the cores are busy without end')
         const due = actors
           .filter((actor) => actor.isOn)
-          .map((actor) => ({ actor, at: nextDeadline(actor.state, stage.now).at }))
+          .map((actor) => ({ actor, at: actor.core.nextDeadline(actor.state, stage.now).at }))
           .reduce<{ actor: Actor; at: number } | null>((a, b) => (a === null || b.at < a.at ? b : a), null)
         if (due === null || due.at > end) break
         stage.now = millis(Math.max(stage.now, due.at))
@@ -268,6 +272,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       settings,
       claim,
       state: unborn(keys, settings, claim),
+      core: casting.core?.(i) ?? PRESENT,
       isOn: false,
       disk: null,
       silence: null,
@@ -348,4 +353,5 @@ export const sent = <K extends Message['kind']>(actor: Actor, kind: K): MessageO
 export const logged = (actor: Actor, event: string): Extract<Effect, { kind: 'log' }>[] =>
   actor.effects.filter((effect) => effect.kind === 'log').filter((effect) => effect.event === event)
 
-export const statusIn = (stage: Cast, actor: Actor): StatusDocument => statusOf(actor.state, stage.now)
+export const statusIn = (stage: Cast, actor: Actor): StatusDocument =>
+  actor.core.statusOf(actor.state, stage.now)

@@ -1,0 +1,79 @@
+/** Rule 16. The previous release's own schemas and voters say what it can read and compute. */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
+import type { Message } from '../../src/core/protocol.ts'
+import type { Machine } from '../machine.ts'
+import { PRESENT } from '../releases.ts'
+import type { World } from '../world.ts'
+import type { Oracle, Violate } from './watch.ts'
+
+export interface LevelOracle extends Oracle {
+  /** Whether any disk has had a plan of the new level, certified or not. */
+  isRaised(): boolean
+  started(machine: Machine): void
+  reads(machine: Machine, message: Message): boolean
+}
+
+/** Without these a machine would found a second cluster. */
+const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records', 'genesis.share'])
+
+export function createLevelOracle(violate: Violate, world: () => World): LevelOracle {
+  const [ranPresent, ranPrevious] = [new Set<NodeId>(), new Set<NodeId>()]
+  /** Eras in which the previous release held a plan beyond the genesis. */
+  const shared = new Set<string>()
+  const raised = new Set<string>()
+
+  const checkRaised = (plan: Plan): void => {
+    const old = plan.members.find(({ id }) => ranPrevious.has(id) && !ranPresent.has(id))
+    if (old !== undefined) violate(16, `${old.id} is a member at level ${plan.level}, and was never updated`)
+    if (/MUSTER_|reader:|etcd-heartbeat:/.test(JSON.stringify([plan.settings, plan.rollout])))
+      violate(16, `a plan of level ${plan.level} still keeps a fact in another’s field`)
+    if (raised.has(plan.era)) return
+    raised.add(plan.era)
+    world().counters.add(plan.raisedFrom === undefined ? 'clusters begun at the new level' : 'levels raised')
+    if (plan.raisedFrom === undefined && shared.has(plan.era))
+      violate(16, 'the level of a cluster with the previous release rose without a person')
+  }
+
+  return {
+    isRaised: () => raised.size > 0,
+    started: ({ core, keys: { id }, disk: { durable } }) => {
+      if (core === PRESENT) return void ranPresent.add(id)
+      ranPrevious.add(id)
+      if (durable !== null && !core.durableSchema.safeParse(durable).success)
+        violate(16, `the previous release takes the state of ${id} for damaged, and moves it aside`)
+    },
+    reads: ({ core }, message) => {
+      if (core === PRESENT || core.messageSchema.safeParse(message).success) return true
+      // A machine may have gone back while the message was on its way.
+      const isLate = message.kind === 'command' && message.ordered.command.verb === 'raise'
+      if ((raised.size === 0 && !isLate) || OF_ALL_LEVELS.has(message.kind))
+        violate(16, `the previous release cannot read a '${message.kind}'`)
+      return false
+    },
+    logged: ({ keys }, event, { why }) => {
+      if (
+        ranPrevious.size > 0 &&
+        event === 'message.refused' &&
+        /does not follow from its base/.test(String(why))
+      )
+        violate(16, `${keys.id} computes another plan than the leader`)
+    },
+    persisted: (id, { certified, voting }, before) => {
+      if (ranPrevious.size === 0) return
+      for (const plan of [voting.accepted?.plan, certified?.plan])
+        if (plan?.level !== undefined) checkRaised(plan)
+      const [was, is] = [before?.certified?.plan, certified?.plan]
+      if (is === undefined || was?.era !== is.era) return
+      if (!ranPresent.has(id) && is.history.length > 0) shared.add(is.era)
+      if ((is.level ?? 0) < (was.level ?? 0)) violate(16, `the level goes down on ${id}`)
+      const hidden = was.settings.k3s?.server.env.MUSTER_FAILOVER_AFTER_MS
+      const isOnlyRaised = is.level !== was.level && certified?.index === (before?.certified?.index ?? 0) + 1
+      if (isOnlyRaised && hidden !== undefined && String(is.settings.failoverAfterMs) !== hidden)
+        violate(
+          16,
+          `raising the level changes failover_after from ${hidden} to ${is.settings.failoverAfterMs}`,
+        )
+    },
+  }
+}

@@ -1,0 +1,66 @@
+/**
+ * Adds the previous release to an ordinary seed. Machines are updated one by one, and a person raises the level, too
+ * early and in time, while machines crash and fall back.
+ */
+import type { Fault } from '../faults/list.ts'
+import { randomFrom } from '../random.ts'
+import { drawSchedule, type Schedule } from '../schedule.ts'
+
+export const MIXED_MUST_MOVE = [
+  'levels raised',
+  'fallbacks to the previous release',
+  'states left to a newer muster',
+  'ruins',
+]
+
+/** Longer than a command is repeated. */
+const LAST_RAISE_MS = 40_000
+const MACHINES_MAX = 9
+
+export function drawMixed(seed: number): Schedule {
+  const schedule = drawSchedule(seed)
+  const { length } = schedule.machines
+  if (length > MACHINES_MAX) return { ...drawMixed(seed + 1), seed }
+  const random = randomFrom(seed, 'releases')
+  const raiseAt = random.between(20_000, Math.max(schedule.calmAt, 60_000))
+  const lateAt = raiseAt + 20_000
+  const calmAt = Math.max(schedule.calmAt, lateAt + LAST_RAISE_MS)
+  const share = random.pick([1_000, 1_000, 400])
+  const faults: Fault[] = [...schedule.faults]
+  for (const at of [random.below(raiseAt), raiseAt, lateAt])
+    faults.push({ kind: 'raise', at, machine: random.below(length) })
+  const machines = schedule.machines.map((plan, machine) => {
+    const install = (release: 'present' | 'previous' | 'needed', at: number) =>
+      faults.push({ kind: 'install', at, machine, release })
+    if (random.perMille(930)) install('present', random.below(raiseAt - 5_000))
+    if (random.perMille(250)) {
+      const at = raiseAt + random.pick([-3_000, 0, 5, 30, 200, 10_000])
+      install('previous', at)
+      install('present', at + random.pick([2_000, 15_000]))
+    } else if (random.perMille(300)) {
+      const point = random.pick(['in-write', 'after-write', 'between-effects'] as const)
+      faults.push({
+        kind: 'crash',
+        at: raiseAt - 1,
+        machine,
+        point,
+        skip: random.below(2),
+        power: true,
+        offMs: 3_000,
+      })
+      if (random.perMille(500)) install('previous', raiseAt + 2_000)
+    }
+    install('needed', calmAt)
+    return { ...plan, isPrevious: random.perMille(share) }
+  })
+  // Lies and flipped bits would be messages that no release sent.
+  const network = { ...schedule.network, corruptPerMille: 0 }
+  return {
+    ...schedule,
+    machines,
+    network,
+    liar: null,
+    calmAt,
+    faults: faults.toSorted((a, b) => a.at - b.at),
+  }
+}
