@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../sim/ordinary.ts'
 import { digest, millis } from '../../src/core/base/ids.ts'
 import { RECALL_MS } from '../../src/core/base/timing.ts'
-import type { Effect, NodeStart } from '../../src/core/events.ts'
+import type { NodeStart } from '../../src/core/events.ts'
 import { foundingRefusal } from '../../src/core/founding/refusal.ts'
 import { mayPromise } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
@@ -164,14 +164,19 @@ describe('a disk in another machine', () => {
       const more = { signs: signsOf('b'), knownSigns, fingerprint }
       return start(a.keys.crypto, stage.now, { ...startOf(a), ...more })
     }
-    const kept = (effects: readonly Effect[]) => effects.filter(({ kind }) => kind === 'signs')
-    expect(kept(startWith(null).effects)).toEqual([{ kind: 'signs', signs: signsOf('b') }])
-    expect(kept(startWith(signsOf('b')).effects)).toEqual([])
-    const { state, effects } = startWith(signsOf('a'))
+    // Before the founding, and at level 15, they are kept beside the state.
+    const fresh = start(a.keys.crypto, stage.now, { ...startOf(a), durable: null, signs: signsOf('b') })
+    expect(fresh.effects).toContainEqual({ kind: 'signs', signs: signsOf('b') })
+    expect(fresh.state.durable).not.toHaveProperty('hardware')
+    expect(startWith(null).state.durable.hardware).toEqual(signsOf('b'))
+    const moved = startWith(signsOf('a')).state
+    expect(moved.blocked?.code).toBe('state.other-machine')
+    // From now on the state itself tells.
+    a.disk = moved.durable
+    const { state } = startWith(null)
     expect(state.blocked?.code).toBe('state.other-machine')
-    expect(kept(effects)).toEqual([])
-    const adopted = step(a.keys.crypto, state, stage.now, { kind: 'adopt' })
-    expect(kept(adopted)).toEqual([{ kind: 'signs', signs: signsOf('b') }])
+    step(a.keys.crypto, state, stage.now, { kind: 'adopt' })
+    expect(state.durable.hardware).toEqual(signsOf('b'))
     expect(state.blocked).toBeNull()
   })
 

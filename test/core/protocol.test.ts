@@ -108,10 +108,10 @@ describe('a message', () => {
     )
   })
 
-  test('with a field more, a field less or a field of another type is a ProtocolError', () => {
+  test('with a field more is read without it; with a field less or a field of another type is a ProtocolError', () => {
     for (const message of heard.slice(0, 500)) {
       const fields: Record<string, unknown> = { ...message }
-      expect(read(encode({ ...fields, more: 1 }))).toBeNull()
+      expect(read(encode({ ...fields, more: 1 }))).toEqual(message)
       for (const key of Object.keys(fields)) {
         const { [key]: _gone, ...less } = fields
         expect(read(encode(less))).toBeNull()
@@ -132,7 +132,8 @@ describe('a message', () => {
 
   test('is decoded into plain data: no key of the prototype gets through', () => {
     const bytes = encode(JSON.parse('{"kind":"genesis.pull","__proto__":{"polluted":true}}'))
-    expect(read(bytes)).toBeNull()
+    expect(read(bytes)).toStrictEqual({ kind: 'genesis.pull' })
+    expect(read(bytes)).not.toHaveProperty('polluted')
     expect((decode(encode({ a: 1 })) as { polluted?: boolean }).polluted).toBeUndefined()
   })
 })
