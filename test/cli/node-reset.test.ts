@@ -48,7 +48,7 @@ describe('muster node reset', () => {
     const { daemon } = lab()
     daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
     await reset(['rack-2', '--yes'])
-    expect(daemon.orders).toMatchObject([{ command: { reset: marks()[0] }, by: { why: 'factory reset' } }])
+    expect(daemon.orders).toMatchObject([{ command: { reset: marks[0] }, by: { why: 'factory reset' } }])
   })
 
   it('removes no machine that refuses, and says what works', async () => {

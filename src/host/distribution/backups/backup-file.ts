@@ -17,6 +17,7 @@ import { type FileHandle, open, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip, createGzip } from 'node:zlib'
+import { pipe } from 'it-pipe'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { type Digest, digest } from '../../../core/base/ids.ts'
@@ -241,9 +242,13 @@ export async function openBackup(
       decipher,
       eachChunk(isOld ? commentReader(saved, SETTINGS_MAX) : null),
       createGunzip(),
-      eachChunk(sectionReader(secrets, SECRETS_MAX)),
-      eachChunk(isOld ? null : sectionReader(saved, SETTINGS_MAX)),
-      (rest: AsyncIterable<Uint8Array>) => exactly(about.bytes, rest),
+      (plain: AsyncIterable<Uint8Array>) =>
+        pipe(
+          plain,
+          eachChunk(sectionReader(secrets, SECRETS_MAX)),
+          eachChunk(isOld ? null : sectionReader(saved, SETTINGS_MAX)),
+          (snapshot) => exactly(about.bytes, snapshot),
+        ),
       createWriteStream(part, { mode: 0o600 }),
     )
     const settings = savedSettingsSchema.nullable().parse(JSON.parse(String(Buffer.concat(saved)) || 'null'))
