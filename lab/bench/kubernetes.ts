@@ -63,7 +63,7 @@ async function bring(
 ): Promise<void> {
   const given = archives.filter((path) => typeof path === 'string')
   if (given.length === 0) return
-  const script = `mkdir -p ${directory} && cp "$@" ${directory}/ && sync`
+  const script = `mkdir -p ${directory} && cp "$@" ${directory}/ && sync -f ${directory}`
   for (const host of hosts) {
     const { exitCode, stderr } = await host.exec(['sh', '-c', script, 'sh', ...given])
     if (exitCode !== 0) throw new Error(stderr)

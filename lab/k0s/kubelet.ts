@@ -3,7 +3,7 @@
  * Node and sends heartbeats. A worker whose server is gone uses another, as with k0s' node-local load
  * balancing.
  */
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parse, stringify } from 'yaml'
@@ -14,6 +14,7 @@ import { log, wordsOf } from '../kubernetes/log.ts'
 import { KubeError, SECRETS } from '../kubernetes/objects.ts'
 import type { Pair } from '../kubernetes/pki.ts'
 import { checkLabels, Registration } from '../kubernetes/registration.ts'
+import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { K0sControllerState } from './cluster-state.ts'
 import { readPair, writePrivately } from './pki.ts'
 import { BOOTSTRAP, KUBERNETES } from './servers.ts'
@@ -144,7 +145,7 @@ export class K0sKubelet {
           const first = url()
           this.#servers = all.includes(first) ? [first, ...all.filter((each) => each !== first)] : all
           mkdirSync(this.#vars.data, { recursive: true })
-          writeFileSync(this.#file, JSON.stringify(all))
+          writeSynced(this.#file, JSON.stringify(all))
         })
         .catch((error: unknown) => log('info', `Failed to list the API servers: ${wordsOf(error)}`))
         .finally(() => setTimeout(round, scaled(5_000)))

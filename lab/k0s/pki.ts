@@ -1,15 +1,17 @@
 /** A controller's `pki` directory: the shared CAs, and its own certificates. Existing files stay. */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto'
-import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { dirname, join } from 'node:path'
 import { stringify } from 'yaml'
 import { createAuthority, type Pair, type Subject, sign } from '../kubernetes/pki.ts'
+import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { NodeConfig, Vars } from './settings.ts'
 
+/** Unlike k3s, k0s syncs its keys and certificates. */
 export function writePrivately(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o751 })
-  writeFileSync(path, text, { mode: 0o640 })
+  writeSynced(path, text)
   chmodSync(path, 0o640)
 }
 

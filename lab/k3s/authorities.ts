@@ -7,6 +7,7 @@ import { createCipheriv, createDecipheriv, createHash, randomBytes, X509Certific
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { dirname, join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { createAuthority, type Pair, type Subject, sign } from '../kubernetes/pki.ts'
 
@@ -36,29 +37,37 @@ export function authorityOf(authorities: Authorities, name: keyof typeof NAMES):
   return { crt: authorities[`${name}.crt`] ?? '', key: authorities[`${name}.key`] ?? '' }
 }
 
+/** Like k3s, it does not sync. */
 export function writePrivately(path: string, text: string): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   writeFileSync(path, text, { mode: 0o600 })
   chmodSync(path, 0o600)
 }
 
+/** k3s makes a key that is missing, but never replaces an empty one. */
+export function checkKey(path: string): void {
+  if (existsSync(path) && readFileSync(path).length === 0)
+    throw new Error(`error loading key from ${path}: <nil>`)
+}
+
 const RENEWED_MS = 120 * 24 * 3_600_000
 
 /**
- * A start keeps a certificate, unless it is in its last 120 days, lacks a name, or is of another CA.
+ * A start keeps a certificate, unless it is in its last 120 days, lacks a name, or is of another CA. It also
+ * keeps one that a power cut has emptied, and fails on it.
  * @param path without `.crt` and `.key`
  */
 export async function keptCertificate(path: string, authority: Pair, subject: Subject): Promise<Pair> {
-  try {
+  checkKey(`${path}.key`)
+  if (existsSync(`${path}.crt`) && existsSync(`${path}.key`)) {
     const kept = { crt: readFileSync(`${path}.crt`, 'utf8'), key: readFileSync(`${path}.key`, 'utf8') }
+    if (kept.crt === '') throw new Error(`${path}.crt: tls: failed to find any PEM data in certificate input`)
     const old = new X509Certificate(kept.crt)
     const hasNames = (subject.hosts ?? []).every((host) =>
       isIP(host) ? old.checkIP(host) : old.checkHost(host),
     )
     const isOwn = old.verify(new X509Certificate(authority.crt).publicKey)
     if (hasNames && isOwn && Date.parse(old.validTo) - Date.now() > RENEWED_MS) return kept
-  } catch {
-    // This is the first start, or the power went while it wrote.
   }
   const made = await sign(authority, subject)
   writePrivately(`${path}.key`, made.key)
@@ -67,6 +76,7 @@ export async function keptCertificate(path: string, authority: Pair, subject: Su
 }
 
 export function saveAuthorities(directory: string, authorities: Authorities): void {
+  if (isDeepStrictEqual(savedAuthorities(directory), authorities)) return
   for (const [file, text] of Object.entries(authorities)) writePrivately(join(directory, 'tls', file), text)
 }
 

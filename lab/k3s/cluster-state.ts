@@ -1,13 +1,14 @@
 /** State that the parts of a running server share. */
 
-import { existsSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { isBefore } from '../kubernetes/baked.ts'
 import type { EtcdGatewayClient } from '../kubernetes/etcd-gateway.ts'
 import type { Objects } from '../kubernetes/objects.ts'
+import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { K3sPasswords } from './access.ts'
-import { Authorities, bootstrapKey, decrypt, encrypt } from './authorities.ts'
+import { Authorities, bootstrapKey, decrypt, encrypt, savedAuthorities } from './authorities.ts'
 import type { EmbeddedEtcd } from './embedded-etcd.ts'
 import { readPasswd, reconcilePasswd, StoredPasswd, writePasswd } from './passwd.ts'
 import type { ServerSettings } from './settings.ts'
@@ -54,12 +55,16 @@ export async function settleBootstrap(state: K3sServerState): Promise<void> {
   noteBootstrap(state)
 }
 
-/** Marks that this etcd holds the bootstrap data. The real program reads that without a running etcd. */
+/** A copy of the CAs in this etcd's bootstrap data. The real program reads them without a running etcd. */
 const noted = (directory: string): string => join(directory, 'db/etcd/double-bootstrap')
 
 export function noteBootstrap({ settings: { directory } }: K3sServerState): void {
-  if (existsSync(join(directory, 'db/etcd'))) writeFileSync(noted(directory), '', { flush: true })
+  if (existsSync(join(directory, 'db/etcd')))
+    writeSynced(noted(directory), JSON.stringify(savedAuthorities(directory)))
 }
+
+export const storedAuthorities = ({ directory }: ServerSettings): Authorities | null =>
+  existsSync(noted(directory)) ? Authorities.parse(JSON.parse(readFileSync(noted(directory), 'utf8'))) : null
 
 /** Since v1.35, k3s does not start on data whose first start was cut off too early. */
 export function checkBootstrap({ directory, server }: ServerSettings): void {

@@ -7,8 +7,9 @@ import { baked, scaled } from '../kubernetes/baked.ts'
 import { call } from '../kubernetes/https-client.ts'
 import { log, wordsOf } from '../kubernetes/log.ts'
 import { checkLabels, Registration } from '../kubernetes/registration.ts'
-import { writePrivately } from './authorities.ts'
+import { checkKey, writePrivately } from './authorities.ts'
 import { EXTERNAL, HOSTNAME, INTERNAL } from './cloud-provider.ts'
+import { Containerd } from './containerd.ts'
 import type { K3sNodeSettings } from './settings.ts'
 
 const PASSWORD_FILE = '/etc/rancher/node/password'
@@ -23,11 +24,13 @@ export interface SupervisorAccess {
 export class K3sKubelet {
   readonly #settings: K3sNodeSettings
   readonly #supervisor: SupervisorAccess
+  readonly #containerd: Containerd
   #cert: { readonly crt: string; readonly key: string } | null = null
 
   constructor(settings: K3sNodeSettings, supervisor: SupervisorAccess) {
     this.#settings = settings
     this.#supervisor = supervisor
+    this.#containerd = new Containerd(settings.dataDirectory)
   }
 
   /** Waits until the server accepts the node, even with the wrong password for its name. */
@@ -35,9 +38,10 @@ export class K3sKubelet {
     checkLabels(this.#settings.labels)
     for (;;) {
       try {
+        const agent = join(this.#settings.dataDirectory, 'agent')
+        checkKey(join(agent, 'client-kubelet.key'))
         this.#cert = await this.#certificate()
         const { crt, key } = this.#cert
-        const agent = join(this.#settings.dataDirectory, 'agent')
         writePrivately(join(agent, 'server-ca.crt'), this.#supervisor.ca)
         writePrivately(join(agent, 'client-kubelet.crt'), crt)
         writePrivately(join(agent, 'client-kubelet.key'), key)
@@ -79,6 +83,7 @@ export class K3sKubelet {
         labels,
         annotations,
         isInCloud: true,
+        run: (image) => this.#containerd.run(image),
         version: baked.version,
         images: join(dataDirectory, 'agent/images'),
         manifests: join(dataDirectory, 'agent/pod-manifests'),

@@ -5,7 +5,7 @@
  *           → voter → api-ready → node-registered
  */
 import { spawn } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { createServer } from 'node:https'
 import { dirname, join } from 'node:path'
@@ -18,6 +18,7 @@ import { type ApiState, serveKubernetes } from '../kubernetes/kube-api.ts'
 import { Fatal, log, wordsOf } from '../kubernetes/log.ts'
 import { Objects } from '../kubernetes/objects.ts'
 import type { Pair, Subject } from '../kubernetes/pki.ts'
+import { writeSynced } from '../kubernetes/synced-file.ts'
 import { callerOf } from './access.ts'
 import {
   type Authorities,
@@ -35,6 +36,7 @@ import {
   noteBootstrap,
   openBootstrap,
   settleBootstrap,
+  storedAuthorities,
 } from './cluster-state.ts'
 import { K3sControllers } from './controllers.ts'
 import { compareCritical } from './critical.ts'
@@ -134,9 +136,10 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
   try {
     if (isInitialised(settings)) {
       log('info', 'Managed etcd cluster bootstrap already complete and initialized')
-      if (saved === null) throw new Error('tls directory is missing from the data directory')
       if (!settings.clusterReset) checkBootstrap(settings)
-      return { authorities: saved, password: parseToken(token).password, introduction: null }
+      const isWhole = saved !== null && !Object.values(saved).includes('')
+      const authorities = isWhole ? saved : await authoritiesOfCluster(settings)
+      return { authorities, password: parseToken(token).password, introduction: null }
     }
     // With a server to join, `cluster-init` has no effect.
     if (datastore.endpoint === '' && server !== '') return await joining(settings)
@@ -155,6 +158,14 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
   } catch (error) {
     throw new Fatal(`starting kubernetes: preparing server: ${wordsOf(error)}`)
   }
+}
+
+/** A member replaces missing or empty CAs by those in its datastore, or by another server's. */
+async function authoritiesOfCluster(settings: ServerSettings): Promise<Authorities> {
+  const stored = storedAuthorities(settings)
+  if (stored !== null) return stored
+  if (settings.server === '') throw new Error('no bootstrap data found in datastore')
+  return (await joining(settings)).authorities
 }
 
 async function joining(settings: ServerSettings): Promise<Prepared> {
@@ -178,12 +189,6 @@ function savedToken(directory: string): string {
   return existsSync(file) ? readFileSync(file, 'utf8').trim() : ''
 }
 
-/** For what the real program keeps in etcd, where a power cut does not tear it. */
-function remember(file: string, text: string): void {
-  writeFileSync(`${file}.new`, text, { flush: true })
-  renameSync(`${file}.new`, file)
-}
-
 function checkVersion(settings: ServerSettings): void {
   const file = join(settings.directory, 'double-version')
   const last = existsSync(file) ? minorOf(readFileSync(file, 'utf8')) : null
@@ -193,7 +198,7 @@ function checkVersion(settings: ServerSettings): void {
     if (now > last + 1)
       throw new Fatal(`double: ${baked.version} leaves out a minor after what had these data`)
   }
-  remember(file, baked.version)
+  writeSynced(file, baked.version)
 }
 
 /** After some seconds k3s' controllers find nodes with a pod CIDR outside of the configured one. */
@@ -201,7 +206,7 @@ async function watchRange({ settings, member }: K3sServerState): Promise<void> {
   const file = join(settings.directory, 'double-range')
   const range = settings.critical.ClusterIPRange ?? ''
   const first = existsSync(file) ? readFileSync(file, 'utf8') : range
-  remember(file, first)
+  writeSynced(file, first)
   if (first === range) return
   await sleep(scaled(10_000))
   log(

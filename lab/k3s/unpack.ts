@@ -1,16 +1,45 @@
-/** k3s unpacks itself before any command but `--version`, once for each version. */
+/**
+ * k3s unpacks itself before any command but `--version`, once for each version, and runs what it has unpacked. It
+ * syncs nothing, and later only asks whether the version is there.
+ */
 import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, renameSync, symlinkSync } from 'node:fs'
+import {
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { baked } from '../kubernetes/baked.ts'
+import { Fatal } from '../kubernetes/log.ts'
 
 /** @param dataDirectory of the arguments, else the environment, else k3s' default */
 export function unpack(dataDirectory = process.env.K3S_DATA_DIR ?? '/var/lib/rancher/k3s'): void {
-  const all = join(dataDirectory, 'data')
-  const own = join(all, createHash('sha256').update(baked.version).digest('hex'))
-  if (existsSync(own)) return
-  mkdirSync(join(own, 'bin'), { recursive: true })
-  const current = join(all, 'current')
-  if (existsSync(current)) renameSync(current, join(all, 'previous'))
-  symlinkSync(own, current)
+  const checksum = createHash('sha256').update(baked.version).digest('hex')
+  const own = join(dataDirectory, 'data', checksum)
+  if (!existsSync(own)) extract(own, checksum)
+  const program = join(own, 'bin/k3s')
+  if (readFileSync(program, 'utf8') !== baked.version)
+    throw new Fatal(`exec ${program} failed: exec format error`)
+}
+
+function extract(own: string, checksum: string): void {
+  // The real program has one such directory, and a lock.
+  const temporary = `${own}-${process.pid}-tmp`
+  mkdirSync(join(temporary, 'bin'), { recursive: true })
+  writeFileSync(join(temporary, 'bin/k3s'), baked.version)
+  writeFileSync(join(temporary, 'bin/.sha256sums'), `${checksum}  k3s\n`)
+  try {
+    const current = join(own, '../current')
+    if (lstatSync(current, { throwIfNoEntry: false })) renameSync(current, join(own, '../previous'))
+    symlinkSync(own, current)
+    renameSync(temporary, own)
+  } catch (error) {
+    rmSync(temporary, { recursive: true })
+    if (!existsSync(own)) throw error
+  }
 }

@@ -23,6 +23,8 @@ export interface NodeIdentity {
   /** Directories of image archives and static pods. */
   readonly images: string
   readonly manifests: string
+  /** The phase in which a pod of this image ends; null without the image. */
+  run?(image: string): string | null
 }
 
 export interface KubeletConnection {
@@ -50,6 +52,11 @@ const Pods = z.object({
         namespace: z.string(),
         deletionTimestamp: z.string().optional(),
       }),
+      spec: z.object({
+        restartPolicy: z.string().default('Always'),
+        containers: z.array(z.object({ image: z.string().default('') })).default([]),
+      }),
+      status: z.object({ phase: z.string().optional() }).optional(),
     }),
   ),
 })
@@ -93,7 +100,7 @@ export class Registration {
         .finally(() => setTimeout(round, scaled(10_000)))
     }
     round()
-    this.#endPods()
+    this.#syncPods()
   }
 
   /** According to the cluster; null where it has none. */
@@ -120,15 +127,19 @@ export class Registration {
     this.#expect(await this.#patch({ metadata: { annotations }, status: isLocated ? {} : { addresses } }))
   }
 
-  #endPods(): void {
+  #syncPods(): void {
     const { name } = this.#node
     const round = async (): Promise<void> => {
       const own = encodeURIComponent(`spec.nodeName=${name}`)
       const { text } = await this.#api('GET', `/api/v1/pods?fieldSelector=${own}`)
-      for (const { metadata } of Pods.parse(JSON.parse(text)).items) {
-        if (metadata.deletionTimestamp === undefined) continue
+      for (const { metadata, spec, status } of Pods.parse(JSON.parse(text)).items) {
         const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`
-        this.#expect(await this.#api('DELETE', `${path}?gracePeriodSeconds=0`))
+        if (metadata.deletionTimestamp !== undefined) {
+          this.#expect(await this.#api('DELETE', `${path}?gracePeriodSeconds=0`))
+        } else if (spec.restartPolicy !== 'Always' && status?.phase === undefined) {
+          const phase = this.#node.run?.(spec.containers[0]?.image ?? '')
+          if (phase) this.#expect(await this.#api('PATCH', `${path}/status`, { status: { phase } }))
+        }
       }
     }
     const again = (): void => {

@@ -1,0 +1,54 @@
+/**
+ * What containerd does with archives of images, as far as a power cut matters. It unpacks an image for its first
+ * container, and never again. It syncs its record of that, but the files only with `sync_fs`. Here a copy of the
+ * archive stands for those files.
+ */
+import { spawnSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import * as z from 'zod'
+
+const Manifest = z.array(z.object({ RepoTags: z.array(z.string()) }))
+
+const SNAPSHOTS = 'containerd/io.containerd.snapshotter.v1.overlayfs/snapshots'
+
+const filesIn = (directory: string, extension: string): string[] =>
+  (existsSync(directory) ? readdirSync(directory) : [])
+    .filter((name) => name.endsWith(extension))
+    .map((name) => join(directory, name))
+
+export class Containerd {
+  readonly #agent: string
+  readonly #syncs: boolean
+
+  constructor(dataDirectory: string) {
+    this.#agent = join(dataDirectory, 'agent')
+    const dropIns = filesIn(join(this.#agent, 'etc/containerd/config-v3.toml.d'), '.toml')
+    this.#syncs = dropIns.some((path) =>
+      /diff-service["']\]\s+sync_fs = true/.test(readFileSync(path, 'utf8')),
+    )
+  }
+
+  /** @returns how a container of this image ends; null without the image */
+  run(image: string): 'Succeeded' | 'Failed' | null {
+    const archive = filesIn(join(this.#agent, 'images'), '.tar').find((path) =>
+      imagesIn(path).includes(image),
+    )
+    if (archive === undefined) return null
+    const bytes = readFileSync(archive)
+    const snapshot = join(this.#agent, SNAPSHOTS, createHash('sha256').update(bytes).digest('hex'))
+    const unpacked = join(snapshot, 'fs/var/tmp/archive')
+    if (!existsSync(join(snapshot, 'committed'))) {
+      mkdirSync(dirname(unpacked), { recursive: true })
+      writeFileSync(unpacked, bytes, { flush: this.#syncs })
+      writeFileSync(join(snapshot, 'committed'), '', { flush: true })
+    }
+    return readFileSync(unpacked).equals(bytes) ? 'Succeeded' : 'Failed'
+  }
+}
+
+function imagesIn(archive: string): string[] {
+  const { status, stdout } = spawnSync('tar', ['-xOf', archive, 'manifest.json'], { encoding: 'utf8' })
+  return status === 0 ? Manifest.parse(JSON.parse(stdout)).flatMap(({ RepoTags }) => RepoTags) : []
+}
