@@ -1,0 +1,79 @@
+/** `npm run sweep`: cuts the power at seeded moments in the lives of k3s clusters, which must come back by themselves. */
+import { randomInt } from 'node:crypto'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { runCommand } from '../sim/flags.ts'
+import { randomFrom } from '../sim/random.ts'
+import { errorText } from '../src/core/base/error-text.ts'
+import type { LabHost } from './machines/host.ts'
+import { createLab, STATE_PATH } from './machines/lab.ts'
+import { installMissing } from './machines/packages.ts'
+import { findProgram } from './machines/program.ts'
+import { cleanStale } from './machines/registry.ts'
+import { Life } from './sweep/life.ts'
+import { parseOptions, USAGE } from './sweep/options.ts'
+import { type Cut, drawCuts, type Phase } from './sweep/plan.ts'
+import { Site } from './sweep/site.ts'
+
+/** About how long one stage of a start takes. */
+const STAGE_MS = { double: 1_000, real: 5_000 } as const
+
+const say = (line: string): void => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${line}`)
+
+async function main(args: readonly string[]): Promise<number> {
+  const { seed, sizes, phases, patienceMs, logs, real } = parseOptions(
+    args,
+    process.env,
+    randomInt(1, 1_000_000),
+  )
+  cleanStale('sweep')
+  await installMissing('lab', say)
+  if (real !== null) await installMissing('pods', say)
+  const program = await findProgram()
+  const played: Phase[] = []
+  const onCut = ({ phase }: Cut, where: string): void => say(`cut ${played.push(phase)}, ${phase}: ${where}`)
+
+  for (const [index, hosts] of sizes.entries()) {
+    // Each cluster has a seed of its own, so that it can be played alone.
+    const own = seed + index
+    say(`--seed ${own} --nodes ${hosts}, on ${real?.first ?? 'the double of k3s'}`)
+    const cuts = drawCuts(randomFrom(own, 'cuts'), hosts, STAGE_MS[real === null ? 'double' : 'real']).filter(
+      ({ step, phase }) => phases.includes(phase) && (step === 'form' || phases.includes(step)),
+    )
+    const lab = await createLab({
+      name: 'sweep',
+      hosts,
+      config: '',
+      program,
+      ownDirectories: ['/etc', '/var/lib', '/var/log'],
+    })
+    try {
+      if (!lab.losesUnsynced) throw new Error('a true power cut needs loop devices')
+      await new Life(await Site.prepare(lab, program, real), { cuts, patienceMs, onCut, say }).play()
+    } catch (error) {
+      for (const host of lab.hosts.slice(0, hosts)) await show(host, logs)
+      say(`FAILED after cut ${played.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)
+      return 1
+    } finally {
+      await lab.destroy()
+    }
+  }
+  const counts = phases.map((phase) => `${phase} ${played.filter((each) => each === phase).length}`)
+  say(`all ${played.length} cuts passed: ${counts.join(', ')}`)
+  return 0
+}
+
+/** What a person would look at. */
+async function show(host: LabHost, logs: string | null): Promise<void> {
+  const textOf = (said: Promise<{ stdout: string }>) => said.then(({ stdout }) => stdout, errorText)
+  const k3s = await textOf(host.exec(['cat', `${STATE_PATH}/k3s/k3s.log`]))
+  console.log(
+    [`--- ${host.name}`, await textOf(host.muster(['status'])), ...k3s.split('\n').slice(-5)].join('\n'),
+  )
+  if (logs === null) return
+  mkdirSync(logs, { recursive: true })
+  writeFileSync(join(logs, `${host.name}.log`), host.log())
+  writeFileSync(join(logs, `${host.name}.k3s.log`), k3s)
+}
+
+process.exitCode = await runCommand(USAGE, main)

@@ -1,0 +1,108 @@
+/**
+ * Where a seed cuts the power in the life of one cluster. A time alone would seldom hit the few milliseconds that
+ * matter, and on a slower computer it would hit another phase. So each cut comes a drawn delay after a landmark.
+ */
+import type { Random } from '../../sim/random.ts'
+
+export const PHASES = [
+  'unpack',
+  'first-start',
+  'join',
+  'image',
+  'app',
+  'settings',
+  'upgrade',
+  'backup',
+  'restore',
+  'shutdown',
+] as const
+export type Phase = (typeof PHASES)[number]
+
+/** What a person does with a cluster, in this order. */
+export const STEPS = ['form', 'app', 'image', 'settings', 'upgrade', 'backup', 'restore', 'shutdown'] as const
+export type StepName = (typeof STEPS)[number]
+
+/** A new file below k3s' data directory or muster's state, by a glob; or an event in the daemon's log. */
+export type Landmark = `${'k3s' | 'state' | 'log'}:${string}`
+
+export interface Cut {
+  readonly step: StepName
+  readonly phase: Phase
+  readonly after: Landmark
+  /** Of the machines in the order in which they reach the landmark, from 0. */
+  readonly rank: number
+  readonly delayMs: number
+  /** All machines lose power with that one. */
+  readonly isAll: boolean
+  /** The file system has just committed its journal, so unsynced files come back empty instead of missing. */
+  readonly isCommitted: boolean
+  readonly darkMs: number
+}
+
+const UNPACK: Landmark[] = ['k3s:data/*/bin', 'k3s:data/*[0-9a-f]/bin/k3s']
+/** The directory of an image's payload, which the snapshots of containers lack. */
+const IMAGE: Landmark = 'k3s:agent/containerd/*/snapshots/*/fs/var/tmp'
+const AGENT_START: Landmark[] = ['k3s:agent/client-kubelet.key', 'k3s:agent/client-kubelet.crt']
+const SERVER_START: Landmark[] = [
+  'k3s:server/tls/server-ca.key',
+  'k3s:server/tls/client-admin.crt',
+  'k3s:agent/client-kubelet.key',
+  'k3s:server/db/etcd/name',
+  'k3s:server/db/etcd/member',
+  'k3s:server/db/etcd/member/wal',
+  'log:datastore.healthy',
+]
+const RESTART: Landmark[] = ['log:datastore.ending', 'log:datastore.started']
+const BACKUP: Landmark[] = ['state:backups/work/*', 'state:backups/*.backup', 'log:backup.saved']
+const RESTORE: Landmark[] = [
+  'log:datastore.ending',
+  'k3s:server/db/etcd-old-*',
+  'k3s:server/db/reset-flag',
+  'log:datastore.reset',
+]
+const SHUTDOWN: Landmark[] = ['log:shutdown.begun', 'log:shutdown.stage apps', 'log:shutdown.stage backup']
+
+/** The longest delay in what is over within a second. */
+const BRIEF_MS = 200
+/** Long enough for the others to notice. */
+const DARK_MS = 8_000
+
+export const serversAmong = (machines: number): number => (machines < 3 ? 1 : 3)
+
+/** @param startMs about how long one stage of k3s' start takes */
+export function drawCuts(random: Random, machines: number, startMs: number): Cut[] {
+  const servers = serversAmong(machines)
+  const cut = (
+    step: StepName,
+    phase: Phase,
+    landmarks: Landmark[],
+    rank: number,
+    withinMs = startMs,
+  ): Cut => ({
+    step,
+    phase,
+    after: random.pick(landmarks),
+    rank,
+    delayMs: random.below(random.pick([0, BRIEF_MS, withinMs])),
+    isAll: random.perMille(400),
+    isCommitted: random.perMille(750),
+    darkMs: random.pick([0, 0, DARK_MS]),
+  })
+  const joiners = Array.from({ length: machines - 1 }, (_, i) => i + 1)
+  return [
+    cut('form', 'unpack', UNPACK, random.below(machines)),
+    cut('form', 'first-start', SERVER_START, 0),
+    ...joiners.map((rank) => cut('form', 'join', rank < servers ? SERVER_START : AGENT_START, rank)),
+    cut('form', 'image', [IMAGE], random.below(machines)),
+    cut('app', 'app', ['state:content/*', 'log:manifest.placed'], random.below(servers), BRIEF_MS),
+    cut('image', 'image', [IMAGE, 'k3s:agent/images/*.tar'], random.below(machines)),
+    cut('settings', 'settings', RESTART, random.below(servers)),
+    cut('upgrade', 'upgrade', ['log:content.fetched', ...RESTART], random.below(machines)),
+    cut('upgrade', 'unpack', UNPACK, random.below(machines)),
+    cut('backup', 'backup', BACKUP, 0, BRIEF_MS),
+    cut('restore', 'restore', RESTORE, 0),
+    // The other servers join the restored datastore.
+    cut('restore', 'restore', ['log:datastore.started'], random.below(servers)),
+    cut('shutdown', 'shutdown', SHUTDOWN, 0, BRIEF_MS),
+  ]
+}

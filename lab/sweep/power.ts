@@ -1,0 +1,166 @@
+/** The power of a sweep's machines. One loop does all the switching, so that no two hands reach for one machine. */
+import { chmodSync, existsSync, globSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type LabHost, pathOn } from '../machines/host.ts'
+import type { Lab } from '../machines/lab.ts'
+import { DISK_PATH } from '../machines/lab-machine.ts'
+import { LogTail } from '../nemesis/logs.ts'
+import type { Cut, Landmark } from './plan.ts'
+
+const LOOK_MS = { armed: 20, idle: 200 } as const
+const WANTS_OFF = '/run/poweroff'
+
+interface Machine {
+  readonly host: LabHost
+  readonly tail: LogTail
+  /** Logged since the cuts were armed. */
+  readonly events: Set<string>
+  /** When its power returns; null while it is on. */
+  darkUntil: number | null
+  isShuttingDown: boolean
+}
+
+interface Armed {
+  readonly cut: Cut
+  readonly oldFiles: ReadonlySet<string>
+  /** In that order. */
+  readonly reached: Map<Machine, number>
+}
+
+export class Power {
+  readonly #lab: Lab
+  readonly #machines: readonly Machine[]
+  readonly #env: Readonly<Record<string, string>>
+  readonly #onCut: (cut: Cut, where: string) => void
+  readonly #armed = new Set<Armed>()
+  #isOverdue = false
+
+  constructor(lab: Lab, hosts: readonly LabHost[], onCut: (cut: Cut, where: string) => void) {
+    this.#lab = lab
+    this.#onCut = onCut
+    this.#machines = hosts.map((host) => ({
+      host,
+      tail: new LogTail(host),
+      events: new Set(),
+      darkUntil: null,
+      isShuttingDown: false,
+    }))
+    this.#env = { MUSTER_POWEROFF: lab.share('poweroff', `#!/bin/sh\n: >${WANTS_OFF}\n`) }
+    chmodSync(join(lab.directory, 'shared/poweroff'), 0o755)
+  }
+
+  /** How many cuts are still to come. */
+  get pending(): number {
+    return this.#armed.size
+  }
+
+  get isAllOn(): boolean {
+    return this.#machines.every(({ darkUntil, isShuttingDown }) => darkUntil === null && !isShuttingDown)
+  }
+
+  arm(cuts: readonly Cut[]): void {
+    this.#isOverdue = false
+    for (const { events } of this.#machines) events.clear()
+    for (const cut of cuts) {
+      const oldFiles = new Set(this.#machines.flatMap(({ host }) => filesAt(host, cut.after)))
+      this.#armed.add({ cut, oldFiles, reached: new Map() })
+    }
+  }
+
+  /** For when a step is over. A file may have come and gone between two looks. */
+  cutNow(): void {
+    this.#isOverdue = true
+  }
+
+  /** Starts the daemons, and runs until the signal. @throws if a daemon ends by itself */
+  async run(signal: AbortSignal): Promise<void> {
+    await Promise.all(this.#machines.map(({ host }) => host.startDaemon({ env: this.#env })))
+    for (; !signal.aborted; await sleep(this.pending > 0 ? LOOK_MS.armed : LOOK_MS.idle)) {
+      for (const machine of this.#on()) this.#observe(machine)
+      for (const armed of this.#armed) await this.#cutIfDue(armed)
+      for (const machine of this.#on()) await this.#haltIfAsked(machine)
+      // Nobody switches a machine on while the others are still going down.
+      if (!this.#on().some(({ isShuttingDown }) => isShuttingDown))
+        await Promise.all(this.#machines.map((machine) => this.#switchOnIfDue(machine)))
+    }
+  }
+
+  #on(): Machine[] {
+    return this.#machines.filter(({ darkUntil }) => darkUntil === null)
+  }
+
+  #observe(machine: Machine): void {
+    const { host, tail, events } = machine
+    if (!host.running) throw new Error(`the daemon of ${host.name} has ended by itself`)
+    for (const { event, stage } of tail.news()) {
+      events.add(`log:${event}`).add(`log:${event} ${stage}`)
+      if (event === 'shutdown.begun') machine.isShuttingDown = true
+    }
+    for (const { cut, oldFiles, reached } of this.#armed) {
+      if (reached.has(machine)) continue
+      if (events.has(cut.after) || filesAt(host, cut.after).some((path) => !oldFiles.has(path)))
+        reached.set(machine, performance.now())
+    }
+  }
+
+  async #cutIfDue(armed: Armed): Promise<void> {
+    const { cut, reached } = armed
+    const [machine = this.#machines[cut.rank], at] = [...reached][cut.rank] ?? []
+    const sinceMs = at === undefined ? null : Math.round(performance.now() - at)
+    const isDue = sinceMs === null ? this.#isOverdue : sinceMs >= cut.delayMs
+    if (!isDue || machine?.darkUntil !== null) return
+    await Promise.all(
+      (cut.isAll ? this.#on() : [machine]).map((victim) => {
+        victim.darkUntil = performance.now() + cut.darkMs
+        // Syncing any file commits the journal, as ext4 does by itself every five seconds.
+        if (cut.isCommitted) writeFileSync(pathOn(victim.host, `${DISK_PATH}/commit`), 'now', { flush: true })
+        return this.#lab.powerOff(victim.host)
+      }),
+    )
+    this.#armed.delete(armed)
+    this.#postponeOthers()
+    const when = sinceMs === null ? `at the end, without ${cut.after}` : `${sinceMs} ms after ${cut.after}`
+    this.#onCut(
+      cut,
+      `${machine.host.name}${cut.isAll && this.#machines.length > 1 ? ' and all others' : ''}, ${when}`,
+    )
+  }
+
+  /** A cut that comes due in the dark would hit a machine that has done nothing yet. It waits for k3s' next start. */
+  #postponeOthers(): void {
+    for (const armed of this.#armed) {
+      const machine = [...armed.reached.keys()][armed.cut.rank]
+      if (machine === undefined || machine.darkUntil === null) continue
+      machine.events.clear()
+      // The others count as having come before it.
+      const others = this.#machines.filter((other) => other !== machine)
+      const cut: Cut = { ...armed.cut, after: 'log:datastore.started', rank: others.length }
+      this.#armed.delete(armed)
+      this.#armed.add({ ...armed, cut, reached: new Map(others.map((other) => [other, 0])) })
+    }
+  }
+
+  async #haltIfAsked(machine: Machine): Promise<void> {
+    if (!existsSync(pathOn(machine.host, WANTS_OFF))) return
+    machine.darkUntil = 0
+    await this.#lab.halt(machine.host)
+  }
+
+  async #switchOnIfDue(machine: Machine): Promise<void> {
+    if (machine.darkUntil === null || performance.now() < machine.darkUntil) return
+    // The last lines of the boot before say nothing about this one.
+    machine.tail.news()
+    await this.#lab.powerOn(machine.host)
+    await machine.host.startDaemon({ env: this.#env })
+    machine.isShuttingDown = false
+    machine.darkUntil = null
+  }
+}
+
+function filesAt(host: LabHost, landmark: Landmark): string[] {
+  const [place, pattern = ''] = landmark.split(':')
+  if (place === 'log') return []
+  const cwd = place === 'k3s' ? pathOn(host, '/var/lib/rancher/k3s') : host.place.stateDirectory
+  return globSync(pattern, { cwd }).map((path) => join(host.name, path))
+}

@@ -1,0 +1,112 @@
+/** One cluster of a sweep: its machines, and a web server from which they get k3s and images. */
+import { createHash, randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { K3S } from '../../src/host/distribution/k3s/program.ts'
+import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
+import { installK3s } from '../k3s/install.ts'
+import { pauseImage } from '../k3s/pause.ts'
+import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
+import { ADMINS, callAs } from '../kubernetes/administrator.ts'
+import { type ContainerImage, writeImages } from '../kubernetes/images.ts'
+import { configuration, newToken } from '../machines/configuration.ts'
+import type { LabHost } from '../machines/host.ts'
+import { CONFIG_PATH, type Lab } from '../machines/lab.ts'
+import { OriginServer, type Published } from '../machines/origin.ts'
+import type { MusterProgram } from '../machines/program.ts'
+
+export const BUSYBOX = '/usr/bin/busybox'
+export const DEFAULT = '/api/v1/namespaces/default'
+const DOUBLES = { first: 'v1.36.3+k3s1', next: 'v1.36.4+k3s1' } as const
+/** Enough for a cut to fall into its unpacking. */
+const PAYLOAD_BYTES = 8 * 1024 * 1024
+
+/** Paths of two releases. */
+export interface RealK3s {
+  readonly first: string
+  readonly next: string
+}
+
+export class Site {
+  readonly lab: Lab
+  readonly hosts: readonly LabHost[]
+  /** Null for the double. */
+  readonly real: RealK3s | null
+  /** Those that have been seen ready. */
+  readonly servers = new Set<LabHost>()
+  /** By the name of the image in each. */
+  readonly archives = new Map<string, Published>()
+  /** The ConfigMaps that a server has confirmed, in that order. */
+  readonly confirmed: string[] = []
+  /** How many of them were confirmed before the backup began; null without a backup. */
+  backedUp: number | null = null
+  readonly #origin: OriginServer
+
+  private constructor(lab: Lab, origin: OriginServer, real: RealK3s | null) {
+    this.lab = lab
+    this.hosts = lab.hosts.filter((host) => host !== origin.host)
+    this.real = real
+    this.#origin = origin
+  }
+
+  /** Writes the machines' configuration. */
+  static async prepare(lab: Lab, program: MusterProgram, real: RealK3s | null): Promise<Site> {
+    const origin = await OriginServer.start(lab)
+    const site = new Site(lab, origin, real)
+    const names = real === null ? [] : [await pauseImage(origin.host, real.first)]
+    const images = await site.publishImage({
+      names,
+      files: [BUSYBOX],
+      command: [BUSYBOX, 'sleep', '2147483647'],
+    })
+    const settings = { ...(await site.publishK3s('first')), images, args: [WITHOUT_PARTS] }
+    const token = await newToken(program, site.hosts.length)
+    lab.share(
+      basename(CONFIG_PATH),
+      configuration({ token, distribution: 'k3s', settings, more: { settle: '2s' } }),
+    )
+    return site
+  }
+
+  /** Where the person types. */
+  get server(): LabHost {
+    const [first] = this.servers
+    if (first === undefined) throw new Error('no server has been ready yet')
+    return first
+  }
+
+  /** @returns the keys below `distribution` that name it */
+  async publishK3s(which: keyof RealK3s) {
+    const path =
+      this.real?.[which] ?? (await installK3s(join(this.lab.directory, which), { version: DOUBLES[which] }))
+    const version = versionIn(K3S, (await this.#origin.host.exec([path, '--version'])).stdout)
+    if (version === null) throw new Error(`${path} does not report a version of k3s`)
+    return { version, download: { [ownArchitecture() ?? 'amd64']: await this.#origin.publish(path, which) } }
+  }
+
+  /** One more image, whose container succeeds only if its files are whole. @returns `distribution.images` */
+  async publishImage(...beside: ContainerImage[]): Promise<Published[]> {
+    const number = this.archives.size + 1
+    const payload = join(this.lab.directory, `payload-${number}`)
+    const bytes = randomBytes(PAYLOAD_BYTES)
+    writeFileSync(payload, bytes)
+    const check = `echo '${createHash('sha256').update(bytes).digest('hex')}  ${payload}' | ${BUSYBOX} sha256sum -c`
+    const name = `lab.test/payload:${number}`
+    const archive = `${payload}.tar`
+    await writeImages(archive, [
+      { names: [name], files: [BUSYBOX, payload], command: [BUSYBOX, 'sh', '-c', check] },
+      ...beside,
+    ])
+    this.archives.set(name, await this.#origin.publish(archive, basename(archive)))
+    return [...this.archives.values()]
+  }
+}
+
+/** @returns null if there is no such object. @throws for any other refusal, except that the object exists already */
+export async function api(server: LabHost, method: string, path: string, body?: object): Promise<unknown> {
+  const { status, text } = await callAs(server, ADMINS.k3s, method, path, body)
+  if (status === 404 && method !== 'POST') return null
+  if (status >= 300 && status !== 409) throw new Error(`${server.name}: ${method} ${path}: ${status} ${text}`)
+  return JSON.parse(text)
+}
