@@ -10,7 +10,7 @@ import type { Through } from './through.ts'
 /** For k3s' own intervals, beside other load. */
 const READY_MS = 300_000
 
-/** Three nodes form, one is killed and comes back, one joins, all lose power. No secret may show. */
+/** Three nodes form, one is killed and comes back, one joins, all are killed. No secret may show. */
 export async function formsAndResumes(
   checks: Checks,
   project: Project,
