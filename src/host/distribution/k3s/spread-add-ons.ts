@@ -6,7 +6,7 @@
  * An annotation says what muster wrote last. Where anything else is found, a person has been there, and it stays.
  */
 import { createHash } from 'node:crypto'
-import { stringify } from 'yaml'
+import { parse, stringify } from 'yaml'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
@@ -15,7 +15,14 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../control-plane.ts'
 import type { KubernetesNode } from '../kubernetes/api.ts'
-import { metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { acceptsPod, type Toleration, tolerationsSchema } from '../kubernetes/nodes/tolerations.ts'
+import {
+  type KubernetesObject,
+  metadataSchema,
+  patchObject,
+  type Requests,
+  readObject,
+} from '../kubernetes/objects.ts'
 import { API_PORT } from '../kubernetes/paths.ts'
 
 const WRITTEN = 'muster.dev/written'
@@ -56,26 +63,40 @@ export function startSpreading(options: SpreadOptions): { stop(): Promise<void> 
 }
 
 type Changed = { readonly name: string; readonly replicas: number }[]
-type Nodes = readonly Pick<KubernetesNode, 'isServer'>[]
+type Nodes = readonly Pick<KubernetesNode, 'isServer' | 'taints'>[]
 
-/** As many as it takes for one to outlive the servers that the cluster can lose, and at least two. */
-const replicasAmong = (machines: number, nodes: Nodes): number =>
-  Math.min(machines, Math.max(2, majorityOf(nodes.filter(({ isServer }) => isServer).length)))
+const serversOf = (nodes: Nodes): Nodes => nodes.filter(({ isServer }) => isServer)
+
+/**
+ * Returns as many as it takes for one to outlive the servers that the cluster can lose, and at least two. But each
+ * needs a machine of its own that accepts it, or it would stay Pending.
+ */
+function replicasAmong(nodes: Nodes, tolerations: readonly Toleration[]): number {
+  const places = nodes.filter((node) => acceptsPod(node, tolerations)).length
+  return Math.min(places, Math.max(2, majorityOf(serversOf(nodes).length)))
+}
+
+/** k3s notes which manifest an object came from. Those of its add-ons are named like the object. */
+const isOfK3s = ({ metadata }: KubernetesObject): boolean =>
+  metadata.annotations['objectset.rio.cattle.io/owner-name'] === metadata.name
 
 // --- Traefik ---------------------------------------------------------------------------------------------
 
 const HELM = '/apis/helm.cattle.io/v1/namespaces/kube-system'
 
+/** Only pods with these values avoid each other. Else the last of them would keep k3s' own pod from the only machine. */
+const SPREAD = { 'muster.dev/spread': 'traefik' }
+
 /** For the chart of any k3s since 1.21. */
-export const traefikValues = (replicas: number): string =>
+const traefikValues = (replicas: number): string =>
   stringify({
-    deployment: { replicas },
+    deployment: { replicas, podLabels: { ...SPREAD } },
     nodeSelector: { 'node-role.kubernetes.io/control-plane': 'true' },
     affinity: {
       podAntiAffinity: {
         requiredDuringSchedulingIgnoredDuringExecution: [
           {
-            labelSelector: { matchLabels: { 'app.kubernetes.io/name': 'traefik' } },
+            labelSelector: { matchLabels: SPREAD },
             topologyKey: 'kubernetes.io/hostname',
           },
         ],
@@ -97,24 +118,38 @@ export const traefikValues = (replicas: number): string =>
     ],
   })
 
-const configSchema = z.object({
+/** A HelmChart and its HelmChartConfig have these fields in common. */
+const helmSchema = z.object({
   metadata: metadataSchema,
-  spec: z.object({ valuesContent: z.string().default('') }).prefault({}),
+  spec: z
+    .object({ valuesContent: z.string().default(''), failurePolicy: z.string().optional() })
+    .prefault({}),
 })
+const valuesSchema = z.object({ tolerations: tolerationsSchema })
 
 const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex').slice(0, 16)
 
 export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Changed> {
-  if ((await readObject(api, `${HELM}/helmcharts/traefik`, z.unknown())) === null) return []
+  const chart = await readObject(api, `${HELM}/helmcharts/traefik`, helmSchema)
   const path = `${HELM}/helmchartconfigs/traefik`
-  const found = await readObject(api, path, configSchema)
+  const found = await readObject(api, path, helmSchema)
   if (found !== null && found.metadata.annotations[WRITTEN] !== digestOf(found.spec.valuesContent)) return []
-  const replicas = replicasAmong(nodes.filter(({ isServer }) => isServer).length, nodes)
+  if (chart === null || !isOfK3s(chart)) {
+    // Our values would replace those of a person's own chart of that name.
+    if (found !== null) await api.request('DELETE', path)
+    return []
+  }
+  const { tolerations } = valuesSchema.parse(parse(chart.spec.valuesContent) ?? {})
+  const replicas = Math.max(1, replicasAmong(serversOf(nodes), tolerations))
   // Beside one server, k3s' own pod is better: it may run anywhere.
   const valuesContent = replicas < 2 ? '' : traefikValues(replicas)
-  if (valuesContent === (found?.spec.valuesContent ?? '')) return []
+  // Left out, it becomes `reinstall` and overrides the chart's: a failed upgrade would then uninstall Traefik.
+  // Only a person sets `abort`.
+  const { failurePolicy } = found?.spec.failurePolicy === 'abort' ? found.spec : chart.spec
+  if (found === null && valuesContent === '') return []
+  if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []
   const metadata = { name: 'traefik', annotations: { [WRITTEN]: digestOf(valuesContent) } }
-  const config = { metadata, spec: { valuesContent } }
+  const config = { metadata, spec: { valuesContent, failurePolicy } }
   if (found !== null) await patchObject(api, path, found, config)
   else
     await api.request('POST', `${HELM}/helmchartconfigs`, {
@@ -135,6 +170,8 @@ const deploymentSchema = z.object({
     replicas: z.number().default(1),
     template: z.object({
       spec: z.object({
+        tolerations: tolerationsSchema,
+        topologySpreadConstraints: z.array(z.looseObject({})).default([]),
         containers: z.array(z.looseObject({ env: z.array(z.looseObject({ name: z.string() })).default([]) })),
       }),
     }),
@@ -149,13 +186,19 @@ const SHORT_PING = ['HTTP2_READ_IDLE_TIMEOUT_SECONDS', 'HTTP2_PING_TIMEOUT_SECON
 
 export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
   const found = await readObject(api, COREDNS, deploymentSchema)
-  if (found === null) return []
-  const { annotations } = found.metadata
-  const replicas = replicasAmong(nodes.length, nodes)
-  const isOfK3s = annotations['objectset.rio.cattle.io/owner-name'] === 'coredns'
-  const isUntouched = found.spec.replicas === Number(annotations[WRITTEN] ?? 1)
-  if (!isOfK3s || !isUntouched || replicas === found.spec.replicas || replicas === 0) return []
-  const containers = found.spec.template.spec.containers.map((container) => ({
+  if (found === null || !isOfK3s(found)) return []
+  if (found.spec.replicas !== Number(found.metadata.annotations[WRITTEN] ?? 1)) return []
+  const pod = found.spec.template.spec
+  const replicas = Math.max(1, replicasAmong(nodes, pod.tolerations))
+  const isKeptApart =
+    replicas === 1 || pod.topologySpreadConstraints.every((rule) => 'matchLabelKeys' in rule)
+  if (replicas === found.spec.replicas && isKeptApart) return []
+  // k3s' rule also counts the pods that an update is about to end: with the old one on a, both new ones may go to b.
+  const topologySpreadConstraints = pod.topologySpreadConstraints.map((rule) => ({
+    matchLabelKeys: ['pod-template-hash'],
+    ...rule,
+  }))
+  const containers = pod.containers.map((container) => ({
     ...container,
     env: [
       ...container.env,
@@ -164,7 +207,7 @@ export async function spreadDns(api: Requests, nodes: Nodes): Promise<Changed> {
   }))
   await patchObject(api, COREDNS, found, {
     metadata: { annotations: { [WRITTEN]: String(replicas) } },
-    spec: { replicas, template: { spec: { containers } } },
+    spec: { replicas, template: { spec: { containers, topologySpreadConstraints } } },
   })
-  return [{ name: 'coredns', replicas }]
+  return replicas === found.spec.replicas ? [] : [{ name: 'coredns', replicas }]
 }
