@@ -54,7 +54,13 @@ afterAll(() => {
 it('has k3s, firmware, microcode, what volumes need, and the person’s packages', async () => {
   expect(await textIn(system, '/usr/bin/k3s')).toBe(K3S.trimEnd())
   const firmware = ['rtl_nic', 'i915', 'intel-ucode', 'amd-ucode'].map((name) => `/usr/lib/firmware/${name}`)
-  for (const path of [...firmware, '/usr/sbin/iscsiadm', '/usr/sbin/mount.nfs', '/usr/bin/jq'])
+  for (const path of [
+    ...firmware,
+    '/usr/sbin/apparmor_parser',
+    '/usr/sbin/iscsiadm',
+    '/usr/sbin/mount.nfs',
+    '/usr/bin/jq',
+  ])
     expect(await findInode(system, path), path).not.toBeNull()
 })
 

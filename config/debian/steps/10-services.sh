@@ -5,3 +5,5 @@ systemctl enable muster systemd-networkd systemd-resolved systemd-timesyncd
 systemctl mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service
 # smartctl is there for people. Its daemon fails on disks that have no SMART, and has nobody to write to.
 systemctl disable smartmontools
+# containerd loads its profile itself. Debian's are for desktops, and would be compiled anew at each boot.
+systemctl disable apparmor

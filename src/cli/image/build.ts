@@ -30,7 +30,8 @@ volumes need, and some tools. Its version is the time of the build, in UTC. Two 
 Unless the cloud-config names operators, you get a key beside your contexts.yaml, and the machines let it in. Later builds
 take the same key. Behind sudo, key and disk image belong to you, not to root.
 
-The disk image contains the token. It replaces an earlier disk image of that name, but no other file. The work is done in
+The disk image contains the token, and the manifests with their Secrets.
+It replaces an earlier disk image of that name, but no other file. The work is done in
 TMPDIR, else in /var/tmp. MUSTER_K3S_MIRROR, http_proxy and HTTPS_PROXY count if you write them after the word sudo.
 
 Exit codes: 0 fine, 1 something is missing or the disk is full, 2 wrong usage or configuration. With --json {"file",

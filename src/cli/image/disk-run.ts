@@ -145,6 +145,10 @@ export class DiskRun {
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
     remark('It contains the token: whoever has the file can join.')
+    if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
+      remark(
+        'Its manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
+      )
     const file = plain(shellWord(nearby(output)))
     const next = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],

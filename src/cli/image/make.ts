@@ -12,7 +12,8 @@ use images of Kairos, or those of config/debian/Dockerfile. \`muster image build
 A manifest that the cloud-config names by a relative path goes into the disk image. Files with absolute paths must be in
 the system.
 
-All machines get the same disk image. It contains the token, so only its owner can read the file. The last partition grows
+All machines get the same disk image. It contains the token and the manifests with their Secrets,
+so only its owner can read the file. The last partition grows
 to the end of a larger disk at the first boot.
 
 Exit codes: 0 fine, 1 the system would not boot or the disk is full, 2 wrong usage or configuration. With --json {"file",

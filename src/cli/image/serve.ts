@@ -31,7 +31,8 @@ Once the machines that it installed are a cluster, \`muster --cluster NAME statu
 A firewall here, or another PXE server, keeps machines from loading anything, which is reported. Then use --dhcp, a stick
 (\`muster image stick\`), or set next-server and the file name in your DHCP server: this computer, and bios.0 or uefi.efi.
 
-While it runs, everybody on that network can read the image, which contains the token. A firewall on this computer must
+While it runs, everybody on that network can read the image, with the token and any Secrets in its manifests.
+A firewall on this computer must
 allow 67, 69 and 4011/udp, and 7949/tcp. It needs root, and Debian's packages dnsmasq-base and busybox-static.
 
 Exit codes: 0 you ended it, 1 it failed, 2 wrong usage. With --json a document on a line for each change of a

@@ -21,7 +21,7 @@ Only machines with blank disks are installed without asking. Each other one show
 asks whether to delete that. --wipe answers for a machine without a keyboard, and also installs one anew that has muster's
 system. The system goes to the fastest disk that is large enough, or to the smaller of two equally fast ones.
 
-The stick contains the token.
+The stick contains the token, and the manifests with their Secrets.
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage. With --json {"file", "bytes"}.
 
@@ -72,7 +72,7 @@ async function make(
     context.print(plain(`${output}: for sticks of ${sizeText(bytes)} or more`))
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }
-  remark('It contains the token: whoever has the stick can join.')
+  remark('It contains the token: whoever has the stick can join, and read any Secrets in its manifests.')
   remark(
     'When a machine’s screen shows the cluster, take its name and address from there, and compare the ID:',
   )

@@ -7,7 +7,7 @@ import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
 import { type DebianArchitecture, ownDebianArchitecture, PROCESSORS } from './architectures.ts'
-import { type KubernetesSource, kubernetesFor } from './kubernetes.ts'
+import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
 import { hasNodeFor, nodeFor } from './node.ts'
 import { placeMuster, placeProgram } from './own-muster.ts'
@@ -60,6 +60,7 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
     await placeMuster(options.program, join(added, 'usr'), signal)
     const root = join(work, 'root')
     await makeDebian(root, { ...options, added })
+    if (program) await checkKubernetes(root, kubernetes.cluster.distribution, signal)
     await rm(added, { recursive: true })
     return await use(root)
   } finally {

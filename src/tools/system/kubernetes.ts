@@ -1,13 +1,18 @@
-/** Gets the k3s or k0s that the machines would download, so that they need not. */
+/** Gets the k3s or k0s that the machines would download, so that they need not, and tries it in their system. */
 import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { execa } from 'execa'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { K3S_FILES, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { sha256Of } from '../../host/base/files/checksum.ts'
+import { K0S } from '../../host/distribution/k0s/program.ts'
+import { K3S } from '../../host/distribution/k3s/program.ts'
+import { versionIn } from '../../host/distribution/kubernetes/program/program-info.ts'
 import { startContent } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { withRelease } from '../bundles/release.ts'
+import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
 
 export interface KubernetesSource {
@@ -45,11 +50,19 @@ export async function kubernetesFor(
   const { sha256, url } = artefact
   const file = kind === 'k3s' ? K3S_FILES[arch] : kind
   const beside = join(folder, file)
-  if ((await stat(beside).catch(() => null))?.isFile() && (await sha256Of(beside)) === sha256) {
+  const found = (await stat(beside).catch(() => null))?.isFile() ? await sha256Of(beside) : null
+  if (found === sha256) {
     onStep(`taking ${name} from ${beside}`)
     return beside
   }
   const hint = `put the file with SHA-256 ${sha256} at ${beside}`
+  if (found !== null) {
+    const differs = `${beside} has SHA-256 ${found}, which is not that of ${name}`
+    const own =
+      'if it is your own build, name its version and checksum in distribution.version and distribution.download'
+    if (url === null) throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', differs, `${hint}; ${own}`)
+    onStep(`${differs}, so it is not used; ${own}`)
+  }
   if (url === null) throw new ContentError('MUSTER_E_CONTENT_NOBODY', `there is no address for ${name}`, hint)
   onStep(`downloading ${name}`)
   const content = await startContent({
@@ -76,4 +89,36 @@ export async function kubernetesFor(
   } finally {
     await content.stop()
   }
+}
+
+/** Enough for an emulator of another architecture. */
+const VERSION_MS = 300_000
+
+/** Asks the program for its version as a machine will, where nobody can replace it any more. @throws DiskError */
+export async function checkKubernetes(
+  root: string,
+  kind: ClusterSettings['distribution'],
+  signal: AbortSignal,
+): Promise<void> {
+  const program = kind === 'k0s' ? K0S : K3S
+  const inside = ['--pid', '--fork', '--kill-child', `--root=${root}`, '--mount-proc']
+  const { failed, stdout, all } = await execa(
+    'unshare',
+    [...inside, `/usr/bin/${kind}`, ...program.versionArguments],
+    {
+      all: true,
+      stdin: 'ignore',
+      reject: false,
+      timeout: VERSION_MS,
+      cancelSignal: signal,
+      killSignal: 'SIGKILL',
+    },
+  )
+  signal.throwIfAborted()
+  if (!failed && versionIn(program, stdout) !== null) return
+  throw new DiskError(
+    'MUSTER_E_DISK_BUILD',
+    `${kind} does not report its version in the new system: ${all.trim().slice(0, 300) || 'no output'}`,
+    `take the binary of a ${kind} release for the machines’ architecture; if your own build needs libraries, name them in \`packages\``,
+  )
 }

@@ -101,6 +101,15 @@ describe('k3s', () => {
     expect(await got('amd64', '{kind: none}')).toBeNull()
   })
 
+  it('of a person’s own is taken by its checksum, and a file with another one is named', async () => {
+    const own = `{version: v1.36.3+k3s1, download: {amd64: {checksum: "${sha256('own')}"}}}`
+    await expect(got('amd64', own)).rejects.toMatchObject({ code: 'MUSTER_E_CONTENT_NOBODY' })
+    const path = saved('k3s', 'other')
+    await expect(got('amd64', own)).rejects.toThrow(`${path} has SHA-256 ${sha256('other')}`)
+    saved('k3s', 'own')
+    expect(await got('amd64', own)).toBe('own')
+  })
+
   it('is refused with another checksum, and then taken from where the hint says', async () => {
     await expect(got('amd64')).rejects.toMatchObject({
       code: 'MUSTER_E_CONTENT_CHECKSUM',

@@ -1,0 +1,28 @@
+/** The build's trial of k3s, in a system that has only a shell. It needs root. */
+import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { checkKubernetes } from '../../src/tools/system/kubernetes.ts'
+
+const VERSION = 'echo "k3s version v1.36.3+k3s1 (469d009f)"'
+
+function check(program: string): Promise<void> {
+  const root = mkdtempSync(join(tmpdir(), 'muster-system-'))
+  onTestFinished(() => rmSync(root, { recursive: true }))
+  for (const folder of ['bin', 'usr/bin', 'proc']) mkdirSync(join(root, folder), { recursive: true })
+  copyFileSync('/usr/bin/busybox', join(root, 'bin/sh'))
+  writeFileSync(join(root, 'usr/bin/k3s'), program, { mode: 0o755 })
+  return checkKubernetes(root, 'k3s', new AbortController().signal)
+}
+
+it('a k3s that reports its version passes', async () => {
+  await expect(check(`#!/bin/sh\n${VERSION}`)).resolves.toBeUndefined()
+})
+
+it.each([
+  ['says nothing', '#!/bin/sh\n', 'no output'],
+  ['needs what only the building computer has', `#!/bin/bash\n${VERSION}`, '/usr/bin/k3s'],
+])('one that %s fails the build', async (_, program, reason) => {
+  await expect(check(program)).rejects.toThrow(reason)
+})
