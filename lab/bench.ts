@@ -53,7 +53,7 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [-
   --json        one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`, and \`pods\` needs it.
-\`apps\` needs K3S_BIN, and TRAEFIK_BIN unless K3S_IMAGES has the release's images, with which k3s installs Traefik.
+\`apps\` needs K3S_BIN, and the release's archive of images in K3S_IMAGES.
 EDGEVPN_BIN=/path/to/edgevpn measures that program too, beside \`idle\` and \`throughput\`.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {

@@ -2,18 +2,19 @@
 import type { LabHost } from '../machines/host.ts'
 import { installMissing } from '../machines/packages.ts'
 import { until } from '../machines/until.ts'
-import { PATIENCE_MS, realParts, type Shop, SITES, withShop } from './apps/shop.ts'
+import { PATIENCE_MS, realParts, type Shop, SITES, TRAEFIK, withShop } from './apps/shop.ts'
 import type { Figure } from './figure.ts'
 import type { Bench } from './setting.ts'
 
-const TRAEFIK = 'app.kubernetes.io/name=traefik'
 /** Longer than any pause between two failures that was seen. */
 const QUIET_MS = 20_000
 
 export async function apps(bench: Bench): Promise<Figure[]> {
   const parts = realParts(process.env)
   if (parts === null) {
-    bench.say('apps: left out, for the double runs no pods; K3S_BIN and TRAEFIK_BIN name the real programs')
+    bench.say(
+      'apps: left out, for the double runs no pods; K3S_BIN and K3S_IMAGES name the real k3s and its images',
+    )
     return []
   }
   await installMissing('pods', bench.say)
@@ -157,12 +158,14 @@ export async function rebootAll(shop: Shop, { say }: Pick<Bench, 'say'>): Promis
 async function withKubernetesAlone(shop: Shop, bench: Bench): Promise<Outage> {
   await shop.muster('config', 'set', 'failover_after', 'never', '--yes')
   await shop.kubectl(['-n', 'kube-system', 'delete', 'helmchartconfig', 'traefik'])
-  await shop.runHelm()
   const isOne = async (): Promise<LabHost | undefined> => {
     const names = await shop.machinesOf(TRAEFIK)
     return shop.servers.find(({ name }) => names.join() === name)
   }
+  const untilOne = () => until('there is one Traefik', isOne, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
+  await untilOne()
+  // That may still be the old pod, which Helm's update replaces.
   await shop.untilWell()
-  const host = await until('there is one Traefik', isOne, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
+  const host = await untilOne()
   return await powerCut(shop, host, bench)
 }

@@ -13,8 +13,17 @@ import { leaveOut } from '../left-out.ts'
 /**
  * `node`: a kubelet, and so a Node. `containerd`: real containers. `double`: failures can be injected.
  * `versions`: there is a next version. `rotation`: it can rotate tokens. `night`: long tests, K3S_NIGHT=1.
+ * `images`: the release's images are there for its kubelets.
  */
-export type Capability = 'real' | 'node' | 'containerd' | 'double' | 'versions' | 'rotation' | 'night'
+export type Capability =
+  | 'real'
+  | 'node'
+  | 'containerd'
+  | 'double'
+  | 'versions'
+  | 'rotation'
+  | 'night'
+  | 'images'
 
 export interface TestedProgram {
   /** Null for the double. */
@@ -64,6 +73,7 @@ export function testedProgram(
     ...night,
   ]
   const images = fileIn(env, `${name}_IMAGES`, constants.R_OK)
+  if (images !== null) more.push('images')
   if (env[`${name}_NODES`] === '1')
     return { binary, next, images, has: ['node', 'containerd', ...more], ...same(...withKubelet) }
   return { binary, next, images, has: more, ...alone(binary) }

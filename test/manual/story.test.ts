@@ -14,7 +14,7 @@ import { PATIENCE_MS } from '../k3s/machines.ts'
 import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { BLOCKS, COMMANDS, FILES, PLAYED } from './script.ts'
 import { ROOT, Shop } from './shop.ts'
-import { appManifest, INGRESS, type Releases, RUNS_PODS, supply } from './supplies.ts'
+import { appManifest, type Releases, RUNS_PODS, supply } from './supplies.ts'
 
 /** Free, on the machines' LAN. */
 const ADDRESS = '10.77.0.100'
@@ -212,8 +212,6 @@ it('sets the shared address, and reaches Kubernetes there', async () => {
 })
 
 it('applies an app, which answers at the shared address', async () => {
-  if (INGRESS !== null)
-    await shop.shell(rack1, 'muster app apply - --name ingress', readFileSync(INGRESS, 'utf8'))
   const offer = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: offer, namespace: default}\ndata: {a: b}\n'
   now.greeting = 'welcome'
   rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)

@@ -3,30 +3,25 @@
  * the machines also need what they would otherwise pull from a registry.
  */
 
-import { constants, copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
+import { copyFileSync, cpSync, mkdirSync, statSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { stringify } from 'yaml'
-import { CONTAINERD } from '../../lab/bench/apps/shop.ts'
 import { installK3s } from '../../lab/k3s/install.ts'
+import { CONTAINERD, CONTAINERD_PATH, IMAGES_PATH } from '../../lab/k3s/with-add-ons.ts'
 import { writeImages } from '../../lab/kubernetes/images.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { fileIn } from '../../lab/machines/real-program.ts'
 import type { DebianMachine } from '../../lab/manual/debian-machine.ts'
 import { FIRST_VERSION, NEXT_VERSION } from '../k3s/machines.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
 import type { Shop } from './shop.ts'
 
 const APP_IMAGE = 'lab.test/busybox:1'
-/** k3s imports the archives in there when it starts. */
-const IMAGES = '/var/lib/rancher/k3s/agent/images'
 /** Slower than in other tests: at their tempo a node counts as lost after five seconds on a busy computer. */
 const TEMPO = 0.3
 
 /** Otherwise an app's objects can be seen, but it does not answer. */
 export const RUNS_PODS = testedK3s.binary !== null && testedK3s.images !== null
-/** A manifest in the place of k3s' own Traefik, for images among which its Helm job is missing. */
-export const INGRESS = RUNS_PODS ? fileIn(process.env, 'K3S_INGRESS', constants.R_OK) : null
 
 export interface Release {
   /** On the computer. */
@@ -70,7 +65,7 @@ async function real(path: string): Promise<Release> {
 
 /** By k3s' own means, so that muster's configuration stays as the pages show it. */
 async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string): Promise<void> {
-  const images = rack.outside(IMAGES)
+  const images = rack.outside(IMAGES_PATH)
   mkdirSync(images, { recursive: true })
   for (const source of [appImage, testedK3s.images ?? []].flat())
     cpSync(source, statSync(source).isDirectory() ? images : join(images, basename(source)), {
@@ -79,12 +74,12 @@ async function fitForKubelet(shop: Shop, rack: DebianMachine, appImage: string):
   const settings = {
     'kubelet-arg+': ['fail-cgroupv1=false'],
     // The last machine joins as an agent, which does not start with a flag of servers.
-    ...(INGRESS === null || rack === shop.racks.at(-1) ? {} : { 'disable+': ['traefik', 'metrics-server'] }),
+    ...(rack === shop.racks.at(-1) ? {} : { 'disable+': ['metrics-server'] }),
   }
   const save = (path: string, text: string) =>
     shop.shell(rack, `mkdir -p ${dirname(path)} && cat >${path}`, text)
   await save('/etc/rancher/k3s/config.yaml.d/lab.yaml', stringify(settings))
-  await save('/var/lib/rancher/k3s/agent/etc/containerd/config-v3.toml.d/lab.toml', CONTAINERD)
+  await save(CONTAINERD_PATH, CONTAINERD)
 }
 
 /** A web server behind an Ingress, which answers with `greeting`. Its ConfigMap says the same. */

@@ -1,53 +1,37 @@
 /** Three servers with the real k3s, the example app, one with a single replica, and a customer at the shared address. */
 import { spawn } from 'node:child_process'
-import { constants, readdirSync, readFileSync, statSync } from 'node:fs'
+import { constants } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import * as z from 'zod'
-import { pauseImage } from '../../k3s/pause.ts'
-import { withLibraries, writeImages } from '../../kubernetes/images.ts'
+import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../k3s/with-add-ons.ts'
 import type { LabHost } from '../../machines/host.ts'
 import { fileIn } from '../../machines/real-program.ts'
 import { until } from '../../machines/until.ts'
 import { isReady } from '../../machines/view.ts'
 import { type Bench, type Setting, startAll, withLab } from '../setting.ts'
 import type { Request } from './client.ts'
-import { TRAEFIK_IMAGE, traefikManifest } from './traefik.ts'
 
 const ADDRESS = '10.77.0.100'
+export const TRAEFIK = 'app.kubernetes.io/name=traefik'
 export const PATIENCE_MS = 900_000
 /** The example's Ingress takes every name that no other has. Each page says the first word of its site. */
 export const SITES = { replicas: 'shop.test', single: 'single.test' } as const
 
-const EXAMPLE = readFileSync(join(import.meta.dirname, '../../../config/examples/shop.yaml'), 'utf8')
-const SINGLE = EXAMPLE.replaceAll(/(name|app): shop/g, '$1: single')
+const SINGLE = EXAMPLE_APP.replaceAll(/(name|app): shop/g, '$1: single')
   .replace('the shop.', 'the single.')
   .replace('replicas: 3', 'replicas: 1')
   .replace('- http:', `- host: ${SITES.single}\n      http:`)
 
-/** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
-export const CONTAINERD =
-  "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
-const PREPARE = `cd /var/lib && mkdir -p rancher/k3s/agent/images rancher/k3s/agent/etc/containerd/config-v3.toml.d
-cat >rancher/k3s/agent/etc/containerd/config-v3.toml.d/lab.toml && cp "$@" rancher/k3s/agent/images/ && sync`
-
 export interface RealParts {
   readonly k3s: string
-  /** Without k3s' own there is no DNS, and kube-proxy takes the place of its load balancer. */
-  readonly images: readonly string[]
-  /** Null: k3s installs its own, from `images`. */
-  readonly traefik: string | null
+  readonly images: string
 }
 
 export function realParts(env: NodeJS.ProcessEnv): RealParts | null {
   const [k3s, images] = [fileIn(env, 'K3S_BIN'), fileIn(env, 'K3S_IMAGES', constants.R_OK)]
-  const traefik = fileIn(env, 'TRAEFIK_BIN')
-  if (k3s === null || (images ?? traefik) === null) return null
-  return { k3s, images: images === null ? [] : archivesAt(images), traefik }
+  return k3s === null || images === null ? null : { k3s, images }
 }
-
-const archivesAt = (path: string): string[] =>
-  statSync(path).isDirectory() ? readdirSync(path).map((name) => join(path, name)) : [path]
 
 const Workloads = z.object({
   items: z.array(
@@ -83,45 +67,20 @@ export class Shop {
 
   async open(): Promise<void> {
     const { lab } = this.#setting
-    const { k3s, images, traefik } = this.#parts
-    const [first] = this.servers
-    const pause = first === undefined || images.length > 0 ? [] : [await pauseImage(first, k3s)]
-    const archive = join(lab.directory, 'apps.tar')
-    // Some builds need the system's loader, of which ldd says nothing.
-    const files = traefik === null ? [] : [traefik, ...(await withLibraries('/usr/bin/true'))]
-    await writeImages(archive, [
-      {
-        names: [/image: (\S+)/.exec(EXAMPLE)?.[1] ?? '', ...pause],
-        files: ['/usr/bin/busybox'],
-        command: ['/usr/bin/busybox', 'sleep', '2147483647'],
-      },
-      { names: [TRAEFIK_IMAGE], files, command: [] },
-    ])
-    for (const host of this.servers)
-      succeeded(await host.exec(['sh', '-ec', PREPARE, 'sh', archive, ...images], { input: CONTAINERD }))
+    await supplyAddOns(lab, this.#parts.images)
     await startAll(this.#setting)
     await this.#untilReady()
-    await until('muster has configured Traefik', () => this.runHelm(), {
+    await until('there are two Traefiks', async () => (await this.machinesOf(TRAEFIK)).length === 2, {
       timeoutMs: PATIENCE_MS,
       everyMs: 2_000,
     })
-    await this.kubectl(['apply', '-f', '-'], `${EXAMPLE}---\n${SINGLE}`)
+    await this.kubectl(['apply', '-f', '-'], `${EXAMPLE_APP}---\n${SINGLE}`)
     const customer = await lab.addHost()
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]
     const [file, ...args] = customer.place.inside([...script, ADDRESS, ...Object.values(SITES)])
     const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
     createInterface(client.stdout).on('line', (line) => this.requests.push(JSON.parse(line)))
     await this.untilWell()
-  }
-
-  /** @returns whether there are values */
-  async runHelm(): Promise<boolean> {
-    const get = ['-n', 'kube-system', 'get', 'helmchartconfig', 'traefik', '--ignore-not-found']
-    const values = await this.kubectl([...get, '-o', 'jsonpath={.spec.valuesContent}'])
-    const { traefik, images } = this.#parts
-    const address = images.length === 0 ? ADDRESS : null
-    if (traefik !== null) await this.kubectl(['apply', '-f', '-'], traefikManifest(traefik, values, address))
-    return values !== ''
   }
 
   async kubectl(words: readonly string[], input = ''): Promise<string> {
@@ -201,12 +160,6 @@ function succeeded({ exitCode, stdout, stderr }: Awaited<ReturnType<LabHost['exe
 }
 
 export function withShop<T>(bench: Bench, parts: RealParts, use: (shop: Shop) => Promise<T>): Promise<T> {
-  const without = [
-    'metrics-server',
-    'local-storage',
-    ...(parts.images.length === 0 ? ['coredns', 'servicelb'] : []),
-  ]
-  const args = [`--disable=${without}`, '--kubelet-arg=fail-cgroupv1=false']
   return withLab(
     bench,
     3,
@@ -216,6 +169,6 @@ export function withShop<T>(bench: Bench, parts: RealParts, use: (shop: Shop) =>
       await shop.open()
       return await use(shop)
     },
-    { more: { address: ADDRESS }, settings: { bin: parts.k3s, args } },
+    { more: { address: ADDRESS }, settings: { bin: parts.k3s, args: WITH_ADD_ONS } },
   )
 }

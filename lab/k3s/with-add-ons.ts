@@ -1,0 +1,60 @@
+/**
+ * Runs the real k3s as people get it: with kubelets, CoreDNS, local-path, its load balancer, and Traefik from its Helm job.
+ * The lab has no registry, so the images come from the release's archive.
+ */
+import { readdirSync, readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { writeImages } from '../kubernetes/images.ts'
+import type { Lab } from '../machines/lab.ts'
+
+export const EXAMPLE_APP = readFileSync(join(import.meta.dirname, '../../config/examples/shop.yaml'), 'utf8')
+/** Each start of its pod adds a random line to the page /till/, which is on a volume. */
+export const TILL_APP = readFileSync(join(import.meta.dirname, 'till.yaml'), 'utf8')
+
+const AGENT = '/var/lib/rancher/k3s/agent'
+/** k3s imports the archives in there when it starts. */
+export const IMAGES_PATH = `${AGENT}/images`
+export const CONTAINERD_PATH = `${AGENT}/etc/containerd/config-v3.toml.d/lab.toml`
+/** Without CAP_SYS_RESOURCE, which the computer may lack, no container can get a better OOM score than k3s has. */
+export const CONTAINERD =
+  "version = 3\n[plugins.'io.containerd.cri.v1.runtime']\nrestrict_oom_score_adj = true\n"
+/** It names the machine itself. Otherwise CoreDNS would forward to a name server outside of the lab. */
+const RESOLVER_PATH = '/etc/resolv.lab.conf'
+
+/** muster does nothing with the metrics server. */
+export const WITHOUT_METRICS = '--disable=metrics-server'
+export const WITH_ADD_ONS = [
+  WITHOUT_METRICS,
+  '--kubelet-arg=fail-cgroupv1=false',
+  `--resolv-conf=${RESOLVER_PATH}`,
+]
+
+/**
+ * Returns the release's archives, and one with the image of the apps above, which it writes into `directory`.
+ * @param images an archive, or a folder of archives
+ */
+export async function archivesFor(images: string, directory: string): Promise<string[]> {
+  const own = join(directory, 'apps.tar')
+  const names = [/image: (\S+)/.exec(EXAMPLE_APP)?.[1] ?? '']
+  await writeImages(own, [{ names, files: ['/usr/bin/busybox'], command: [] }])
+  return [
+    own,
+    ...(statSync(images).isDirectory() ? readdirSync(images).map((name) => join(images, name)) : [images]),
+  ]
+}
+
+/** Call it before the daemons start. The machines need an /etc and a /var/lib of their own. */
+export async function supplyAddOns(lab: Lab, images: string): Promise<void> {
+  const archives = await archivesFor(images, lab.directory)
+  for (const host of lab.hosts) {
+    const script = `mkdir -p ${IMAGES_PATH} $(dirname ${CONTAINERD_PATH})
+      cat >${CONTAINERD_PATH}
+      echo nameserver ${host.address} >${RESOLVER_PATH}
+      cp "$@" ${IMAGES_PATH}
+      sync -f ${IMAGES_PATH} ${RESOLVER_PATH}`
+    const { exitCode, stderr } = await host.exec(['sh', '-ec', script, 'sh', ...archives], {
+      input: CONTAINERD,
+    })
+    if (exitCode !== 0) throw new Error(`${host.name} did not take the images: ${stderr}`)
+  }
+}
