@@ -95,7 +95,7 @@ export function whyRemoteDenied(holder: KeyHolder, method: string, path: string)
   return {
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
-      ? `you cannot ${line.what} with a reader’s key`
+      ? 'you cannot do this with a reader’s key, which only shows the status, logs and events'
       : 'this concerns only one machine, and cannot be done from elsewhere',
     hint: isForOperators
       ? 'use an operator’s key: add the cluster with it by `muster context add`'
