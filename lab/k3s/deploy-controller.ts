@@ -6,6 +6,7 @@
 import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { scaled } from '../kubernetes/baked.ts'
 import { existing, kindOf, objectsIn, prune, type Written, write } from '../kubernetes/deploy.ts'
 import { servedKinds } from '../kubernetes/discovery.ts'
@@ -30,12 +31,30 @@ const hashOf = (data: string | Buffer): string => createHash('sha256').update(da
 const gvkOf = (apiVersion: string, kind: string): string =>
   `${apiVersion.includes('/') ? '' : '/'}${apiVersion}, Kind=${kind}`
 
+/** wrangler deletes an object in which this field changes (pkg/apply/reconcilers.go). */
+const FIXED: Readonly<Record<string, (object: Readonly<Record<string, unknown>>) => unknown>> = {
+  Job: ({ spec }) => Object(spec).template,
+  Service: ({ spec }) => Object(spec).type,
+  Secret: ({ type }) => type,
+  Deployment: ({ spec }) => Object(spec).selector,
+  DaemonSet: ({ spec }) => Object(spec).selector,
+}
+
+function mustReplace(old: Kube | null, next: Written): boolean {
+  const fixed = FIXED[next.kind]
+  return old !== null && fixed?.(next) !== undefined && !isDeepStrictEqual(fixed(old), fixed(next))
+}
+
+const NO_KIND = 'the server could not find the requested resource'
+
 export class DeployController {
   readonly #objects: Objects
   readonly #directory: string
   readonly #node: string
   readonly #modified = new Map<string, number>()
   readonly #eventTokens = new Map<string, { readonly left: number; readonly at: number }>()
+  /** k3s never forgets a kind that it has seen served, and goes on listing it. */
+  readonly #seenKinds = new Set<string>()
   /** From the start until a round has no error, every file is applied whatever its checksum. */
   #isForced = true
 
@@ -106,6 +125,7 @@ export class DeployController {
       label: 'objectset.rio.cattle.io/hash',
       value: hashOf(metadata.name).slice(0, 40),
       applied: 'objectset.rio.cattle.io/applied',
+      annotations: { 'objectset.rio.cattle.io/owner-name': metadata.name },
     }
     const kinds = await servedKinds(objects)
     const errors: string[] = []
@@ -115,22 +135,33 @@ export class DeployController {
       gvks.add(gvk)
       const kind = kindOf(kinds, object)
       if (kind === undefined) {
-        errors.push('the server could not find the requested resource')
+        if (!this.#seenKinds.has(gvk)) errors.push(NO_KIND)
         continue
       }
       const namespace = kind.isNamespaced ? (object.metadata.namespace ?? 'default') : ''
+      const { name } = object.metadata
+      const key = namespace === '' ? name : `${namespace}/${name}`
+      if (mustReplace(await existing(objects, kind, namespace, name), object)) {
+        await objects.delete(kind, namespace, name)
+        errors.push(`DesiredSet - Replace Wait ${gvk} ${key} for  ${SYSTEM}/${metadata.name}`)
+        continue
+      }
       try {
         await write(objects, kind, namespace, object, owner)
       } catch (error) {
         if (!(error instanceof KubeError)) throw error
-        const { name } = object.metadata
         const verb = (await existing(objects, kind, namespace, name)) === null ? 'create' : 'update'
-        const key = namespace === '' ? name : `${namespace}/${name}`
         errors.push(`failed to ${verb} ${key} ${gvk} for  ${SYSTEM}/${metadata.name}: ${error.message}`)
       }
     }
-    for (const kind of kinds)
-      if (gvks.has(gvkOf(apiVersionOf(kind), kind.kind))) await prune(objects, kind, wanted, owner)
+    for (const gvk of gvks) {
+      const kind = kinds.find((each) => gvkOf(apiVersionOf(each), each.kind) === gvk)
+      if (kind !== undefined) {
+        this.#seenKinds.add(gvk)
+        await prune(objects, kind, wanted, owner)
+      } else if (this.#seenKinds.has(gvk))
+        errors.push(`failed to list ${gvk} for  ${SYSTEM}/${metadata.name}: ${NO_KIND}`)
+    }
     if (errors.length > 0) throw new Error(errors.join(', '))
   }
 

@@ -56,6 +56,7 @@ export interface Owner {
   readonly value: string
   /** The annotation that holds the object as it was last applied. */
   readonly applied: string
+  readonly annotations?: Readonly<Record<string, string>>
 }
 
 export const existing = (
@@ -75,10 +76,13 @@ export async function write(
   kind: ResourceKind,
   namespace: string,
   object: Written,
-  { label, value, applied }: Owner,
+  { label, value, applied, annotations }: Owner,
 ): Promise<void> {
   const { name, resourceVersion } = object.metadata
-  const marks = { labels: { [label]: value }, annotations: { [applied]: JSON.stringify(object) } }
+  const marks = {
+    labels: { [label]: value },
+    annotations: { ...annotations, [applied]: JSON.stringify(object) },
+  }
   const marked = await admit(objects, kind, namespace, merge(object, { metadata: marks }))
   if ((await existing(objects, kind, namespace, name)) === null) {
     if (resourceVersion !== undefined && resourceVersion !== '')

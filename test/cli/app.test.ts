@@ -102,6 +102,25 @@ describe('muster app apply', () => {
     expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
   })
 
+  it('does not promise to keep another app’s claim in a namespace that it deletes', async () => {
+    lab().daemon.appsNow = [
+      { ...appWith('shop', [hours, space, stock]), strays: [{ object: stock, fate: 'taken' }] },
+    ]
+    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
+    expect(JSON.parse(stdout)).toMatchObject({ deleted: [space, stock] })
+  })
+
+  it.for([
+    [false, 'this machine cannot have it applied again'],
+    [true, 'still lacks ConfigMap shop/hours'],
+  ] as const)('fails if a deleted object is not back (on a server: %s)', async ([isServer, words]) => {
+    const strays = [{ object: hours, fate: 'deleted' }] as const
+    lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
+    lab().daemon.applyAgain = async () => isServer
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
+  })
+
   it('asks if no server can tell what the app has', async () => {
     lab().daemon.appsNow = [appWith('shop', null)]
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])

@@ -100,6 +100,29 @@ export function appChecks(of: () => AppCluster): void {
     await untilProblem('shop', null)
   })
 
+  it('every member lists an app whose object was deleted as incomplete, and the same text brings it back', async () => {
+    await done(apply('menu.yaml', map('menu')))
+    await of().call('DELETE', `${MAPS}/menu`)
+    for (const host of of().members)
+      await untilSeen([host], 'menu is incomplete', async () =>
+        /^menu +incomplete .* lacks ConfigMap default\/menu/m.test(
+          (await host.muster(['app', 'list'])).stdout,
+        ),
+      )
+    const { stdout } = await done(apply('menu.yaml', map('menu')))
+    expect(stdout).toBe('menu is applied, and got back ConfigMap default/menu')
+    expect(await isThere(`${MAPS}/menu`)).toBe(true)
+  })
+
+  it('an object that another app has taken over is said to stay, and stays', async () => {
+    await done(apply('from.yaml', map('moved')))
+    await done(apply('to.yaml', map('moved', 'default', '0-24'), '--name', 'to', '--yes'))
+    const { stderr } = await done(apply('from.yaml', map('rest'), '--name', 'from', '--yes'))
+    expect(stderr).toContain('keeps what another app has taken over: ConfigMap default/moved')
+    expect(stderr).not.toContain('deletes')
+    expect(await isThere(`${MAPS}/moved`)).toBe(true)
+  })
+
   it('a manifest is applied by itself once what it lacked exists', async () => {
     const refused = await apply('late.yaml', map('late', 'later'))
     expect([refused.exitCode, refused.stderr]).toEqual([

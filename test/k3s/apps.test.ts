@@ -35,6 +35,46 @@ afterAll(async () => {
 
 appChecks(() => apps)
 
+async function succeeds(words: string[], input = ''): Promise<void> {
+  const { exitCode, stderr } = await apps.server.muster(['app', ...words, '--yes'], {
+    input,
+    timeoutMs: PATIENCE_MS,
+  })
+  expect(exitCode, stderr).toBe(0)
+}
+const applies = (name: string, text: string): Promise<void> => succeeds(['apply', '-', '--name', name], text)
+
+it('a Job with a new image is replaced', async () => {
+  const job = (image: string): string => `apiVersion: batch/v1
+kind: Job
+metadata: {name: migrate}
+spec: {suspend: true, template: {spec: {restartPolicy: Never, containers: [{name: migrate, image: "${image}"}]}}}
+`
+  await applies('migrate', job('shop:1'))
+  await applies('migrate', job('shop:2'))
+  expect((await apps.call('GET', '/apis/batch/v1/namespaces/default/jobs/migrate')).text).toContain('shop:2')
+})
+
+it('an app can be removed after its operator', async () => {
+  const definition = `apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: tills.shop.example}
+spec:
+  group: shop.example
+  scope: Namespaced
+  names: {kind: Till, plural: tills, singular: till}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+`
+  await applies('operator', definition)
+  await applies(
+    'tills',
+    `apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n---\n${map('tills')}`,
+  )
+  await succeeds(['remove', 'operator'])
+  await succeeds(['remove', 'tills'])
+  expect((await apps.call('GET', '/api/v1/namespaces/default/configmaps/tills')).status).toBe(404)
+})
+
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
 /** On the laptop. */
 const type = (words: string[], input = ''): Promise<ExecResult> =>

@@ -6,6 +6,7 @@ import { UsageError, VerbError } from '../framework/errors.ts'
 import { appNameOf } from './app-name.ts'
 import {
   type AppOptions,
+  checked,
   presentApps,
   requireManifestAccepted,
   sendManifest,
@@ -14,8 +15,18 @@ import {
   warnAndAsk,
   withAppOptions,
 } from './change-app.ts'
-import { deletionLines, inBoth, leftoverDeletions, unknownDeletions, without } from './deletions.ts'
+import {
+  fateOf,
+  inBoth,
+  lacksHeading,
+  leftoverDeletions,
+  objectsText,
+  straysOf,
+  unknownDeletions,
+  without,
+} from './deletions.ts'
 import { type GivenManifest, manifestFrom } from './manifest-source.ts'
+import { nullFromOlderDaemon } from './manifest-warnings.ts'
 
 interface ApplyOptions extends AppOptions {
   readonly name?: string
@@ -25,7 +36,8 @@ interface ApplyOptions extends AppOptions {
 const HELP = `
 The app is named after the file, without its version: shop-1.5.yaml updates shop. Objects that the app had and the new
 text lacks are deleted, with their volumes: you see them first, and are asked. If Kubernetes refuses the manifest, the
-command fails with the reason, and \`muster status\` shows it until the app is corrected or removed.
+command fails with the reason, and \`muster status\` shows it until the app is corrected or removed. The same text is
+applied again, which brings back objects that were deleted.
 ${COMMAND_HELP} It also has "name", "sha256", and "added" and "deleted" as lists of
 {"group", "kind", "namespace", "name"}, or null if no server can tell.
 
@@ -53,18 +65,20 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
     options.name,
     apps.map((app) => app.name),
   )
-  const old = apps.find((app) => app.name === name)
-  const others = apps.filter((app) => app !== old)
+  const listed = apps.find((app) => app.name === name)
+  const old = listed && (await checked(listed, options, context))
+  const others = apps.filter((app) => app !== listed)
   if (options.name === undefined) refuseMistakenName(name, given, old, others)
   const isSame = old?.sha256 === given.sha256
   const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers({ app: name }))
   const before = hasLeftovers ? null : objectsBefore(old, given)
+  const missing = straysOf(old, 'deleted')
+  const fate = fateOf(without(before ?? [], given.objects), old, others, lacksHeading(name))
   const [added, deleted] =
-    before === null ? [null, null] : [without(given.objects, before), without(before, given.objects)]
+    before === null ? [null, null] : [without(given.objects, without(before, missing)), fate.deleted]
   const warnings = [
     ...(deleted === null ? [hasLeftovers ? leftoverDeletions(name) : unknownDeletions(name)] : []),
-    ...(deleted?.length ? [`The new text of ${name} lacks these objects. Kubernetes deletes them:`] : []),
-    ...deletionLines(deleted ?? [], others),
+    ...fate.lines,
     ...(isSame ? [] : others.flatMap((app) => sharedWith(app, given) ?? [])),
   ]
   const print = (message: string, more: readonly string[] = []): void =>
@@ -75,17 +89,55 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   if (options.dryRun && !isSame) await requireManifestAccepted(name, given.sha256, options, context)
   if (options.dryRun)
     return print(
-      isSame ? `${name} has this text already` : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,
+      isSame
+        ? `${name} has this text already${lacking(missing, ', and would get back ')}`
+        : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,
       warnings,
     )
-  if (!isSame) {
+  if (isSame) await applyAgain(old, options, context)
+  else {
     await warnAndAsk(warnings, options, context)
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
     context.remark(`Waiting for Kubernetes to apply ${name}.`)
   }
-  const { state, reason } = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
-  if (state === 'applied')
-    return print(isSame ? `${name} is applied, and has this text already` : `${name} is applied: ${count}`)
+  const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
+  await requireWhole(app, missing.length > 0, options, context)
+  const again = lacking(missing, 'got back ') || 'has this text already'
+  print(isSame ? `${name} is applied, and ${again}` : `${name} is applied: ${count}`)
+}
+
+const lacking = (missing: readonly AppObject[], words: string): string =>
+  missing.length === 0 ? '' : `${words}${objectsText(missing)}`
+
+async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
+  const { name, sha256 } = app
+  const answer = await context.connect(options).applyAgain({ name, sha256 }).catch(nullFromOlderDaemon)
+  if (answer?.hasBegun) return context.remark(`Waiting for Kubernetes to apply ${name} again.`)
+  const missing = straysOf(app, 'deleted')
+  if (missing.length === 0) return
+  throw new VerbError(
+    'MUSTER_E_REFUSED',
+    `${name} lacks ${objectsText(missing)}, and this machine cannot have it applied again`,
+    'run the command on a server, or with --cluster and an operator’s key',
+  )
+}
+
+/** An object that waits for its finalizer can be applied without an error, and vanishes afterwards. */
+async function requireWhole(
+  app: AppReport,
+  wasLacking: boolean,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const { name, state, reason } = app
+  const missing = wasLacking ? straysOf(await checked(app, options, context), 'deleted') : []
+  if (missing.length > 0)
+    throw new VerbError(
+      'MUSTER_E_NOT_REACHED',
+      `${name} still lacks ${objectsText(missing)}, which Kubernetes is deleting`,
+      'run the command again once that is done; a volume claim goes only when no pod uses it',
+    )
+  if (state === 'applied') return
   throw new VerbError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,

@@ -46,6 +46,13 @@ export async function presentApps(options: AppOptions, context: Context): Promis
   )
 }
 
+/** Looks the app's objects up in Kubernetes. */
+export async function checked(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
+  const apps = await context.connect(options).apps({ check: app.name })
+  const now = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+  return { ...app, strays: now?.strays }
+}
+
 export const shown = (line: string): string => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
 
 /** With --yes, or without a terminal, the warnings are still said. */

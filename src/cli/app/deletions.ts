@@ -1,5 +1,7 @@
 /** Says what Kubernetes deletes when a manifest changes or goes. */
-import { type AppObject, type AppReport, objectText } from '../../host/observe/apps/app-report.ts'
+
+import { joinNames } from '../../core/base/join-names.ts'
+import { type AppObject, type AppReport, objectText, type Stray } from '../../host/observe/apps/app-report.ts'
 import { plain } from '../terminal/plain.ts'
 
 /** Most kinds have a namespace, and k3s puts objects that name none into `default`. */
@@ -13,6 +15,37 @@ export function without(objects: readonly AppObject[], others: readonly AppObjec
 
 export const inBoth = (objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] =>
   without(objects, without(objects, others))
+
+export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray['fate']): AppObject[] =>
+  (app?.strays ?? []).flatMap((stray) => (stray.fate === fate ? [stray.object] : []))
+
+export const objectsText = (objects: readonly AppObject[]): string => joinNames(objects.map(objectText))
+
+/** @param dropped what the app no longer has. Kubernetes deletes only those that the app still owns. */
+export function fateOf(
+  dropped: readonly AppObject[],
+  app: AppReport | undefined,
+  others: readonly AppReport[],
+  heading: string,
+): { readonly deleted: AppObject[]; readonly lines: string[] } {
+  const kept = inBoth(dropped, straysOf(app, 'taken'))
+  const spaces = new Set(
+    without(dropped, kept).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
+  )
+  // A Namespace takes all in it along, whoever owns that.
+  const staying = kept.filter(({ namespace }) => namespace === null || !spaces.has(namespace))
+  const deleted = without(dropped, staying)
+  const lines = [
+    ...(deleted.length === 0 ? [] : [heading, ...deletionLines(deleted, others)]),
+    ...(staying.length === 0
+      ? []
+      : [`Kubernetes keeps what another app has taken over: ${plain(objectsText(staying))}.`]),
+  ]
+  return { deleted, lines }
+}
+
+export const lacksHeading = (name: string): string =>
+  `The new text of ${name} lacks these objects. Kubernetes deletes them:`
 
 /** What goes with an object, by its kind. These are listed first, and all of them. */
 const LOSSES: ReadonlyMap<string, string> = new Map([

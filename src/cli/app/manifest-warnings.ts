@@ -5,8 +5,16 @@ import { readManifest } from '../../config/manifest/read-manifest.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import type { AppObject } from '../../host/observe/apps/app-report.ts'
-import { deletionLines, inBoth, leftoverDeletions, unknownDeletions, without } from './deletions.ts'
+import { ALL_APPS, type AppObject } from '../../host/observe/apps/app-report.ts'
+import {
+  deletionLines,
+  fateOf,
+  inBoth,
+  lacksHeading,
+  leftoverDeletions,
+  unknownDeletions,
+  without,
+} from './deletions.ts'
 import { appObjectOf } from './manifest-source.ts'
 
 /** @param brought the texts of local files; those behind a `url` are not known here */
@@ -26,7 +34,7 @@ export async function manifestWarnings(
     if (await client.hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
       leftovers.push(leftoverDeletions(name))
   if (changed.length === 0) return leftovers
-  const apps = (await client.apps({ objects: '1' }).catch(nullFromOlderDaemon)) ?? []
+  const apps = (await client.apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
@@ -42,10 +50,8 @@ export async function manifestWarnings(
       if (before === null) return [unknownDeletions(name)]
       if (after === null)
         return [`Objects of ${name} that its new text lacks are deleted, with their volumes.`]
-      const lines = deletionLines(without(before, after), staying)
-      return lines.length === 0
-        ? []
-        : [`The new text of ${name} lacks these objects. Kubernetes deletes them:`, ...lines]
+      const app = apps.find((each) => each.name === name)
+      return fateOf(without(before, after), app, staying, lacksHeading(name)).lines
     }
     const renamed = added.find(
       (each) =>
@@ -71,7 +77,7 @@ export async function manifestWarnings(
 }
 
 /** That daemon has no such routes. @until 15 */
-function nullFromOlderDaemon(error: unknown): null {
+export function nullFromOlderDaemon(error: unknown): null {
   if (error instanceof DaemonApiError) return null
   throw error
 }

@@ -9,6 +9,7 @@ import { VerbError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 import {
   type AppOptions,
+  checked,
   presentApps,
   requireManifestAccepted,
   sendManifest,
@@ -17,7 +18,7 @@ import {
   warnAndAsk,
   withAppOptions,
 } from './change-app.ts'
-import { deletionLines } from './deletions.ts'
+import { fateOf } from './deletions.ts'
 import { sumOf } from './manifest-source.ts'
 
 const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
@@ -47,14 +48,14 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
       names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
     throw new VerbError('MUSTER_E_REFUSED', `no app is called ${name}`, hint)
   }
-  const deleted = app.objects
   const others = apps.filter((each) => each !== app)
+  const heading = `Kubernetes deletes the objects of ${name}:`
+  const fate = fateOf(app.objects ?? [], await checked(app, options, context), others, heading)
+  const deleted = app.objects && fate.deleted
   const warnings =
     deleted === null
       ? [`No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`]
-      : deleted.length === 0
-        ? []
-        : [`Kubernetes deletes the objects of ${name}:`, ...deletionLines(deleted, others)]
+      : fate.lines
   const print = (message: string, more: readonly string[] = []): void =>
     options.json
       ? context.printJson({ ok: true, message, name, deleted })

@@ -98,7 +98,8 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
       apiVersion,
       volumes: await askVolumes({ status: () => view.status(), ask: (...asked) => view.inquire(...asked) }),
     }),
-    apps: async ({ objects }) => ({ apiVersion, apps: await view.apps(objects === '1') }),
+    apps: async ({ objects, check }) => ({ apiVersion, apps: await view.apps(objects === '1', check) }),
+    applyAgain: async (app) => ({ hasBegun: await view.applyAgain(app) }),
     hasLeftovers: async ({ app }) => ({
       apiVersion,
       hasLeftovers: fileNameSchema.safeParse(app).success && (await view.hasLeftovers(app)),

@@ -143,11 +143,21 @@ export const ROUTES = {
   volumes: get('/v1/volumes', 'read', {
     answer: documentOf({ volumes: z.array(volumeSchema).nullable() }).transform(({ volumes }) => volumes),
   }),
-  /** Tells what became of each manifest, and with `objects` also the kinds and names of its objects. */
+  /**
+   * Tells what became of each manifest, and with `objects` also the kinds and names of its objects. `check` names an
+   * app whose objects are looked up in Kubernetes, or is `*` for all.
+   */
   apps: get('/v1/apps', 'read', {
-    request: z.object({ objects: z.literal('1').optional().catch(undefined) }),
+    request: z.object({ objects: z.literal('1').optional().catch(undefined), check: text(253).optional() }),
     answer: appsSchema.transform(({ apps }) => apps),
     timeoutMs: COMMAND_MS,
+  }),
+  /** Has Kubernetes apply an app's present text again. Only a server begins that. */
+  applyAgain: post('/v1/apps/again', 'datastore', {
+    request: z.strictObject({ name: text(253), sha256: text(64) }),
+    answer: z.object({ hasBegun: z.boolean() }),
+    needsServer: true,
+    isFirstStep: true,
   }),
   /** Tells whether Kubernetes has objects of an app of this name that is not in the plan. */
   hasLeftovers: get('/v1/leftovers', 'read', {

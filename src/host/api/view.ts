@@ -32,7 +32,8 @@ export interface DaemonParts {
   traffic(): Promise<Readonly<AnswerOf<'traffic'>>>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   health(): Promise<ClusterHealth>
-  apps(withObjects: boolean): Promise<Readonly<AnswerOf<'apps'>>>
+  apps(withObjects: boolean, checked?: string): Promise<Readonly<AnswerOf<'apps'>>>
+  applyAgain(app: RequestOf<'applyAgain'>): Promise<boolean>
   hasLeftovers(app: string): Promise<boolean>
   readonly backups: Pick<Backups, 'list' | 'save' | 'open'>
   /** Resolves in bounded time, when it is in the plan or will not be. */

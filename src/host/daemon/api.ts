@@ -76,6 +76,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask: inquiry.ask }).look,
     apps: parts.apps,
+    applyAgain: parts.applyAgain,
     hasLeftovers: parts.hasLeftovers,
     settings: remembered.known,
     networkToken: () => token.shown(),

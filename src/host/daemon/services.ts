@@ -31,7 +31,8 @@ interface Served extends MeshParts, FileParts, SystemParts {
   readonly driver: CoreDriver
 }
 
-export interface Services extends Pick<DaemonView, 'order' | 'image' | 'apps' | 'hasLeftovers'> {
+export interface Services
+  extends Pick<DaemonView, 'order' | 'image' | 'apps' | 'applyAgain' | 'hasLeftovers'> {
   readonly inquiry: Inquiry
   readonly shutdown: Shutdown
   readonly power: PowerRequests
@@ -106,6 +107,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     give: (wish) => distribution.offerProgram(wish),
     holding: (request) => distribution.holding(request),
     manifests: apps.answer,
+    applyAgain: apps.applyAgainHere,
     hasLeftovers: apps.answerLeftovers,
     shutdown,
     paths: () => Object.fromEntries(mesh.routes()),
@@ -120,7 +122,16 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   members.ask = inquiry.ask
   base.problems.push(inquiry.problems)
   network.onOpen(inquiry.join)
-  return { order, image, inquiry, shutdown, power, apps: apps.list, hasLeftovers: apps.hasLeftovers }
+  return {
+    order,
+    image,
+    inquiry,
+    shutdown,
+    power,
+    apps: apps.list,
+    applyAgain: apps.applyAgain,
+    hasLeftovers: apps.hasLeftovers,
+  }
 }
 
 function startShutdown(base: DaemonContext, parts: Served, call: PowerRequests['shutdown']): Shutdown {

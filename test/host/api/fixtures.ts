@@ -251,6 +251,8 @@ export class FakeDaemon implements DaemonView {
 
   leftovers: readonly string[] = []
 
+  applyAgain = (): Promise<boolean> => Promise.resolve(false)
+
   hasLeftovers(app: string): Promise<boolean> {
     return Promise.resolve(this.leftovers.includes(app))
   }

@@ -14,6 +14,16 @@ export const appObjectSchema = z.object({
 })
 export type AppObject = z.infer<typeof appObjectSchema>
 
+export const straySchema = z.object({
+  object: appObjectSchema,
+  /** `taken`: another app has applied it since, and so only that one would delete it. */
+  fate: z.enum(['deleted', 'taken']),
+})
+export type Stray = z.infer<typeof straySchema>
+
+/** In place of the name of the app whose objects are checked. */
+export const ALL_APPS = '*'
+
 export const appStateSchema = z.object({
   name: word,
   sha256: z.string().max(64),
@@ -26,6 +36,8 @@ export type AppState = z.infer<typeof appStateSchema>
 export const appReportSchema = appStateSchema.extend({
   /** Null unless they were asked for and a server can read the text. */
   objects: z.array(appObjectSchema).readonly().nullable(),
+  /** Those of its objects that are no longer its own. Absent unless the app is applied, and a server has checked. */
+  strays: z.array(straySchema).readonly().optional(),
 })
 export type AppReport = z.infer<typeof appReportSchema>
 

@@ -20,6 +20,7 @@ import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
 import {
+  ALL_APPS,
   type AppObject,
   type AppReport,
   type AppState,
@@ -27,6 +28,8 @@ import {
   appStateSchema,
   leftoversSchema,
   REASON_MAX,
+  type Stray,
+  straySchema,
 } from './app-report.ts'
 import { stackHasObjects } from './k0s-stacks.ts'
 import { addonHasObjects } from './k3s-addons.ts'
@@ -40,9 +43,14 @@ export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'n
 }
 
 export interface Apps {
-  list(withObjects: boolean): Promise<AppReport[]>
+  /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
+  list(withObjects: boolean, checked?: string): Promise<AppReport[]>
   /** This server's answer to another member. @throws InquiryError if it cannot know */
-  answer(withObjects: boolean): AsyncIterable<AppsItem>
+  answer(withObjects: boolean, checked?: string): AsyncIterable<AppsItem>
+  /** Has Kubernetes apply a text that it has already. Returns false unless this is a server. */
+  applyAgain(app: PlannedManifest): Promise<boolean>
+  /** This server's part in that. */
+  applyAgainHere(app: PlannedManifest): void
   /**
    * Whether Kubernetes has objects of an app that is not in the plan, as after the restore of a backup without
    * manifests. A new manifest of that name deletes those that it lacks. False if no server can tell.
@@ -58,6 +66,7 @@ export interface Apps {
 const itemSchema = z.union([
   z.object({ app: appStateSchema, hasObjects: z.boolean() }),
   z.object({ object: appObjectSchema }),
+  z.object({ stray: straySchema }),
 ])
 type AppsItem = z.infer<typeof itemSchema>
 
@@ -104,16 +113,19 @@ export function startApps(options: AppsOptions): Apps {
     return await withOwnApi(options, (api) => use(kind, api))
   }
 
+  const ownStates = (): AppState[] =>
+    readBack.states().map((app) => ({
+      ...app,
+      reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
+    }))
+
   const readHere = async (): Promise<void> => {
     try {
       await withApi((kind, api) =>
         readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
       )
     } finally {
-      known = readBack.states().map((app) => ({
-        ...app,
-        reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
-      }))
+      known = ownStates()
     }
   }
 
@@ -142,11 +154,13 @@ export function startApps(options: AppsOptions): Apps {
   }
 
   /** Returns null if no server answers. */
-  const askServers = async (objects: boolean): Promise<AppReport[] | null> => {
+  const askServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
     for (const id of otherServers()) {
-      const signal = AbortSignal.timeout(objects ? ANSWER_MS.objects : ANSWER_MS.states)
+      const signal = AbortSignal.timeout(
+        objects || checked !== undefined ? ANSWER_MS.objects : ANSWER_MS.states,
+      )
       const said = await options
-        .ask(id, { about: 'manifests', objects }, signal)
+        .ask(id, { about: 'manifests', objects, checked }, signal)
         .then(reportsOf)
         .catch(() => null)
       // A truncated answer ends like a complete one.
@@ -180,28 +194,66 @@ export function startApps(options: AppsOptions): Apps {
   const lookBriefly = (): Promise<unknown> =>
     Promise.race([look(true), sleep(LIST_WAIT_MS, null, { ref: false })])
 
+  /** A busy server is not ready for moments, in which its API mostly answers. */
+  const isServer = (): boolean => status().self.role === 'server'
+
+  const reportHere = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
+    const objects = withObjects ? await readBack.objectsOf(app.name) : null
+    if (app.state !== 'applied' || (checked !== app.name && checked !== ALL_APPS)) return { ...app, objects }
+    const kind = options.distribution()?.kind ?? 'none'
+    if (!isKubernetes(kind) || !isServer()) return { ...app, objects }
+    const check = (api: Requests): Promise<Stray[]> => readBack.straysOf(app.name, kind, api)
+    const strays = await withOwnApi(options, check).catch(() => undefined)
+    return { ...app, objects, strays }
+  }
+
+  const applyAgainHere = (app: PlannedManifest): void => {
+    readBack.follow(manifests())
+    readBack.applyAgain(app)
+    known = ownStates()
+    void look(true)
+  }
+
   return {
-    async list(withObjects) {
+    async list(withObjects, checked) {
       await lookBriefly()
       const apps: AppReport[] = []
-      for (const app of states())
-        apps.push({ ...app, objects: withObjects ? await readBack.objectsOf(app.name) : null })
-      if (!withObjects || apps.every(({ objects }) => objects !== null)) return apps
-      const told = (await askServers(true)) ?? []
-      return apps.map((app) => ({
-        ...app,
-        objects: app.objects ?? told.find(({ sha256 }) => sha256 === app.sha256)?.objects ?? null,
-      }))
+      for (const app of states()) apps.push(await reportHere(app, withObjects, checked))
+      const lacksObjects = withObjects && apps.some(({ objects }) => objects === null)
+      const lacksCheck = checked !== undefined && apps.length > 0 && !runsControlPlane(options)
+      if (!lacksObjects && !lacksCheck) return apps
+      const told = (await askServers(withObjects, checked)) ?? []
+      return apps.map((app) => {
+        const theirs = told.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+        return {
+          ...app,
+          objects: app.objects ?? theirs?.objects ?? null,
+          strays: app.strays ?? theirs?.strays,
+        }
+      })
     },
-    async *answer(withObjects) {
+    async *answer(withObjects, checked) {
       if (!withObjects && !runsControlPlane(options)) throw noApiHere()
       if (runsControlPlane(options)) await lookBriefly()
       readBack.follow(manifests())
       for (const app of states()) {
-        const objects = withObjects ? await readBack.objectsOf(app.name) : null
+        const { objects, strays = [] } = await reportHere(app, withObjects, checked)
         yield { app, hasObjects: objects !== null }
         for (const object of objects ?? []) yield { object }
+        for (const stray of strays) yield { stray }
       }
+    },
+    applyAgainHere,
+    async applyAgain({ name, sha256 }) {
+      if (!isServer()) return false
+      applyAgainHere({ name, sha256 })
+      // Every k3s server applies its own files, but of k0s' controllers only one, which k0s chooses.
+      const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
+      const question = { about: 'apply-again', name, sha256 } as const
+      const tell = async (id: string): Promise<unknown> =>
+        Array.fromAsync(await options.ask(id, question, AbortSignal.timeout(ANSWER_MS.states)))
+      await Promise.allSettled(others.map(tell))
+      return true
     },
     answerLeftovers,
     hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
@@ -211,13 +263,18 @@ export function startApps(options: AppsOptions): Apps {
 }
 
 async function reportsOf(items: AsyncIterable<unknown>): Promise<AppReport[]> {
-  const apps: (AppState & { objects: AppObject[] | null })[] = []
+  const apps: (AppState & { objects: AppObject[] | null; strays?: Stray[] })[] = []
   let count = 0
   for await (const given of items) {
     if (++count > ITEMS_MAX) throw new Error('the answer is too long')
     const item = itemSchema.parse(given)
     if ('app' in item) apps.push({ ...item.app, objects: item.hasObjects ? [] : null })
-    else apps.at(-1)?.objects?.push(item.object)
+    const app = apps.at(-1)
+    if ('object' in item) app?.objects?.push(item.object)
+    if ('stray' in item && app !== undefined) {
+      app.strays ??= []
+      app.strays.push(item.stray)
+    }
   }
   return apps
 }

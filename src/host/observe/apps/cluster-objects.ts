@@ -22,11 +22,15 @@ const storedSchema = z.object({
     name: z.string(),
     namespace: z.string().optional(),
     annotations: z.record(z.string(), z.string()).default({}),
+    labels: z.record(z.string(), z.string()).default({}),
+    deletionTimestamp: z.string().nullish(),
     ownerReferences: z.array(z.unknown()).default([]),
   }),
 })
 export type StoredObject = z.infer<typeof storedSchema>
 const listSchema = z.object({ items: z.array(storedSchema).nullish() })
+
+type ObjectName = Omit<WantedObject, 'value'>
 
 /** Kubernetes copies a Service's labels to these. */
 const COPIES = ['Endpoints', 'EndpointSlice']
@@ -43,7 +47,11 @@ export class ClusterObjects {
     this.#defaultNamespace = defaultNamespace
   }
 
-  async stored(object: WantedObject): Promise<StoredObject | null> {
+  async serves(apiVersion: string, kind: string): Promise<boolean> {
+    return (await this.#resourcesOf(apiVersion)).some((each) => each.kind === kind)
+  }
+
+  async stored(object: ObjectName): Promise<StoredObject | null> {
     const place = await this.#placeOf(object)
     return 'fault' in place ? null : await readObject(this.#api, place.object, storedSchema)
   }
@@ -94,7 +102,7 @@ export class ClusterObjects {
     kind,
     namespace,
     name,
-  }: WantedObject): Promise<{ readonly list: string; readonly object: string } | { readonly fault: string }> {
+  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | { readonly fault: string }> {
     const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
     if (resource === undefined) return { fault: `no matches for kind "${kind}" in version "${apiVersion}"` }
     const inside = namespace ?? this.#defaultNamespace

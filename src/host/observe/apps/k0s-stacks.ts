@@ -8,7 +8,7 @@ import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import { isMap, type WantedObject } from './manifest-content.ts'
 import type { Verdict } from './refusals.ts'
 
-const STACK = 'k0s.k0sproject.io/stack'
+export const STACK = 'k0s.k0sproject.io/stack'
 const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
 /** k0s begins a second after a change, and waits up to five for each new kind. */
 const PATIENCE_MS = 8_000

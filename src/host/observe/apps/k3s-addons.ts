@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { type Requests, readObject } from '../../distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type Look } from './applier.ts'
 import { ClusterObjects } from './cluster-objects.ts'
-import type { Verdict } from './refusals.ts'
+import { REPLACED, type Verdict } from './refusals.ts'
 
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS = 'addon.k3s.cattle.io/gvks'
@@ -65,6 +65,11 @@ async function lastFailure({ api, owner, node, writtenAt }: Look): Promise<strin
   return failure.message
     .replace(/^.*? manifest at "[^"]*" failed: /, '')
     .replace(/failed to (?:create|update) (\S+) \S*, Kind=(\w+) for +\S+: /g, '$2 $1: ')
+    .replace(/DesiredSet - Replace Wait \S*, Kind=(\w+) (\S+) for +[^\s,]+/g, `$1 $2 ${REPLACED}`)
+    .replace(
+      /failed to list (\S*), Kind=(\w+) for +\S+: (?=the server could not find)/g,
+      'the kind $2 of $1 is gone: ',
+    )
 }
 
 async function dryRun({ api, content }: Look): Promise<string | null> {
@@ -83,14 +88,23 @@ async function dryRun({ api, content }: Look): Promise<string | null> {
 /**
  * k3s writes what it can of a refused text, but leaves the Addon as it was. So it would pass over the former
  * text if that came back, and would never delete objects of the kinds that only the refused text has.
+ *
+ * It also fails for ever on a former kind whose CustomResourceDefinition is gone, so such kinds are dropped.
  */
 async function noteHalfApplied({ api, owner, content }: Look, { metadata, spec }: Addon): Promise<void> {
   const known = metadata.annotations[KINDS]?.split(';').filter((kind) => kind !== '') ?? []
   const kinds = (await content()).objects
     .filter(({ apiVersion }) => /^([a-z0-9.-]+\/)?[a-z0-9]+$/.test(apiVersion))
     .map(({ group, apiVersion, kind }) => `${group === '' ? '/' : ''}${apiVersion}, Kind=${kind}`)
-  if (spec.checksum === '' && kinds.every((kind) => known.includes(kind))) return
-  const annotations = { [KINDS]: [...new Set([...known, ...kinds])].join(';') }
+  const cluster = new ClusterObjects(api, 'default')
+  const kept = new Set(kinds)
+  for (const former of known.filter((kind) => !kept.has(kind))) {
+    const [apiVersion = '', kind = ''] = former.replace(/^\//, '').split(', Kind=')
+    // A group that only does not answer still has its objects.
+    if (await cluster.serves(apiVersion, kind).catch(() => true)) kept.add(former)
+  }
+  if (spec.checksum === '' && kept.size === known.length && known.every((kind) => kept.has(kind))) return
+  const annotations = { [KINDS]: [...kept].join(';') }
   await api.request('PATCH', `${ADDONS}/${owner}`, {
     metadata: { resourceVersion: metadata.resourceVersion, annotations },
     spec: { checksum: '' },

@@ -4,12 +4,13 @@ import { lutimes, readFile, stat } from 'node:fs/promises'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import type { Requests } from '../../distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../distribution/kubernetes/program/fetch.ts'
-import type { AppObject, AppState } from './app-report.ts'
+import type { AppObject, AppState, Stray } from './app-report.ts'
 import type { ReadApplier } from './applier.ts'
 import { readStack } from './k0s-stacks.ts'
 import { forgetAddon, readAddon } from './k3s-addons.ts'
 import { contentOf, type ManifestContent, type ReadObjects } from './manifest-content.ts'
 import { mayPass, shownReason } from './refusals.ts'
+import { findStrays, type KnownObject, knownObjectOf } from './strays.ts'
 
 export interface PlannedManifest {
   readonly name: string
@@ -53,7 +54,9 @@ interface Tracked extends PlannedManifest {
   touchedAt: number
   /** Dropped once the manifest is applied: parsed, it takes several times its size. */
   content: Promise<ManifestContent> | null
-  objects: readonly AppObject[] | null
+  objects: readonly KnownObject[] | null
+  /** A person wants the same text applied again, and the applier has not been told yet. */
+  isWantedAgain: boolean
 }
 
 export class ReadBack {
@@ -86,6 +89,7 @@ export class ReadBack {
           touchedAt: Number.NEGATIVE_INFINITY,
           content: null,
           objects: null,
+          isWantedAgain: false,
         },
     )
     return this.#gone.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.now())
@@ -97,13 +101,30 @@ export class ReadBack {
 
   /** Returns null if this machine lacks the text, or cannot read it. */
   async objectsOf(name: string): Promise<readonly AppObject[] | null> {
+    return (await this.#knownObjects(name))?.map(({ object }) => object) ?? null
+  }
+
+  async straysOf(name: string, kind: KubernetesKind, api: Requests): Promise<Stray[]> {
+    const known = (await this.#knownObjects(name)) ?? []
+    return await findStrays(api, kind, this.#options.placeOf(kind, name).owner, known)
+  }
+
+  /** The app is pending until that is done. One that is refused is tried again anyway. */
+  applyAgain({ name, sha256 }: PlannedManifest): void {
+    const app = this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
+    if (app === undefined || app.verdict.state === 'refused') return
+    app.verdict = { ...app.verdict, state: 'pending' }
+    app.isWantedAgain = true
+    app.dueAt = app.touchedAt = Number.NEGATIVE_INFINITY
+  }
+
+  async #knownObjects(name: string): Promise<readonly KnownObject[] | null> {
     const app = this.#tracked.find((each) => each.name === name)
     if (app === undefined || app.objects !== null) return app?.objects ?? null
     const path = await this.#options.find(app.sha256)
     if (path === null) return null
     const { objects, fault } = await (app.content ?? this.#read(path))
-    if (fault === null)
-      app.objects = objects.map(({ group, kind, namespace, name }) => ({ group, kind, namespace, name }))
+    if (fault === null) app.objects = objects.map(knownObjectOf)
     return app.objects
   }
 
@@ -145,6 +166,16 @@ export class ReadBack {
         throw error
       })
     }
+    const touch = async (): Promise<void> => {
+      if (now() - app.touchedAt < TOUCH_MS || !(await isInPlace())) return
+      app.touchedAt = now()
+      await lutimes(path, new Date(), new Date())
+    }
+    if (app.isWantedAgain) {
+      if (kind === 'k3s') await forgetAddon(server.api, owner, sha256)
+      await touch()
+      app.isWantedAgain = false
+    }
     const found = await APPLIERS[kind]({
       ...server,
       owner,
@@ -155,12 +186,10 @@ export class ReadBack {
         if (app.stalled?.stage !== stage) app.stalled = { stage, since: now() }
         return now() - app.stalled.since
       },
-      touch: async () => {
-        if (now() - app.touchedAt < TOUCH_MS || !(await isInPlace())) return
-        app.touchedAt = now()
-        await lutimes(path, new Date(), new Date())
-      },
+      touch,
     })
+    // The wish came during this look, which therefore saw the time before it.
+    if (app.isWantedAgain) return
     if (found.kind === 'applied') {
       app.verdict = { state: 'applied', reason: null }
       app.missingSince = app.stalled = app.content = null

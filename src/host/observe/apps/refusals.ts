@@ -9,6 +9,9 @@ export type Verdict =
   /** The reason is in Kubernetes' words, so it may quote the text. Null: none is known yet. */
   | { readonly kind: 'missing'; readonly reason: string | null }
 
+/** k3s deletes such an object, reports that as an error, and creates it in its next round. */
+export const REPLACED = 'cannot be changed in place, so k3s deletes it and creates it anew'
+
 const FOR_NOW =
   /failed calling webhook|conversion webhook|is being terminated|object is being deleted|the object has been modified|unable to handle the request|etcdserver:|connection refused|deadline exceeded|serviceaccount "[^"]*" not found/
 const NO_KIND = /could not find the requested resource|no matches for kind/
@@ -20,8 +23,13 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
     objects.some((object) => object.kind === kind && (name === undefined || object.name === name))
   const namespace = /namespaces "([^"]*)" not found/.exec(reason)?.[1]
   if (namespace !== undefined) return has('Namespace', namespace)
+  // Only a former text had that kind, and muster has k3s forget it.
+  const gone = [...reason.matchAll(/the kind (\w+) of (\S+) is gone/g)]
+  const isWanted = ([, kind, apiVersion]: RegExpExecArray): boolean =>
+    objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
+  if (gone.length > 0 && !gone.some(isWanted)) return true
   if (NO_KIND.test(reason)) return has('CustomResourceDefinition') || has('HelmChart')
-  return FOR_NOW.test(reason)
+  return FOR_NOW.test(reason) || reason.includes(REPLACED)
 }
 
 /** Kubernetes quotes values, and at times whole objects or patches. The status is open to everybody. */

@@ -61,7 +61,9 @@ export const questionSchema = z.discriminatedUnion('about', [
   /** The apps' outages that this server knows of (notices/outage-watch.ts). */
   z.object({ about: z.literal('outages') }),
   /** What Kubernetes made of the plan's manifests (observe/apps). */
-  z.object({ about: z.literal('manifests'), objects: z.boolean() }),
+  z.object({ about: z.literal('manifests'), objects: z.boolean(), checked: z.string().max(253).optional() }),
+  /** Has this server's k3s or k0s apply a manifest again. Only servers may ask. */
+  z.object({ about: z.literal('apply-again'), name: fileNameSchema, sha256: artefactSchema.shape.sha256 }),
   /** Whether Kubernetes has objects of an app that is not in the plan. */
   z.object({ about: z.literal('leftovers'), name: fileNameSchema }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */

@@ -43,6 +43,7 @@ export interface InquiryOptions {
       readonly origin: { readonly caFile: string | null }
     }
   readonly version: string
+  applyAgain(app: { readonly name: string; readonly sha256: string }): void
   hasLeftovers(name: string): Promise<boolean>
   readonly log: Log
   readonly onBug: OnBug
@@ -54,7 +55,7 @@ export interface InquiryOptions {
   readonly health: LocalHealth
   /** @until 15 */
   answerPower(question: PowerQuestion, from: NodeId): Promise<unknown>
-  readonly manifests: (withObjects: boolean) => AsyncIterable<unknown>
+  readonly manifests: (withObjects: boolean, checked?: string) => AsyncIterable<unknown>
   readonly content: Pick<Content, 'adoptFromPeer' | 'isShared'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
   readonly holding: (request: HoldingRequest) => Promise<Holding>
@@ -144,7 +145,10 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'outages':
         return yield* watch.outages()
       case 'manifests':
-        return yield* parts.manifests(question.objects)
+        return yield* parts.manifests(question.objects, question.checked)
+      case 'apply-again':
+        requireServer(from)
+        return parts.applyAgain(question)
       case 'leftovers':
         return yield { hasLeftovers: await parts.hasLeftovers(question.name) }
       case 'program': {

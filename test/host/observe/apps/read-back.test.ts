@@ -70,6 +70,27 @@ describe('with k3s', () => {
     expect(await serverWith('k3s', MAP, events).at(0)).toEqual(['pending', null])
   })
 
+  const NO_KIND = 'for  kube-system/shop: the server could not find the requested resource'
+  it.for([
+    [
+      'DesiredSet - Replace Wait batch/v1, Kind=Job shop/migrate for  kube-system/shop',
+      'pending',
+      /^Job shop\/migrate cannot be changed in place.* anew$/,
+    ],
+    [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
+    [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
+  ] as const)('after "%s" an app with a Till is %s', async ([message, state, reason]) => {
+    const items = [
+      event('ApplyingManifest', '03:00:01'),
+      { ...event('ApplyManifestFailed', '03:00:01'), message },
+    ]
+    const till = 'apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n'
+    expect(await serverWith('k3s', till, { [EVENTS]: { items } }).at(0)).toEqual([
+      state,
+      expect.stringMatching(reason),
+    ])
+  })
+
   it('a dry run gives the reason once k3s makes no more events', async () => {
     const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })
     expect(await server.at(0)).toEqual(['pending', null])
