@@ -75,6 +75,12 @@ describe('an unknown key', () => {
     expect(hintIn(muster(line))).toBe(hint)
   })
 
+  it.each(['image', 'packages', 'users'])('that is %s needs the header, not another place', (key) => {
+    expect(hintIn(`${key}: []\n${muster()}`)).toMatch(
+      /^a file with .* must begin with the line #cloud-config$/,
+    )
+  })
+
   it('beside `muster:` is an error in a file of muster’s own', () => {
     expect(faultsIn(`token: ${TOKEN}\n${muster()}`)).toEqual(['1 token: is outside the `muster:` block'])
     expect(hintIn(`p2p: {}\n${muster()}`)).toBe(
@@ -241,7 +247,7 @@ describe('a file', () => {
     [
       'an alias to nothing',
       'muster: *gone\n',
-      '1 muster: cannot be read: it is nested too deeply, or has too many or undefined YAML aliases',
+      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than 10000 times',
     ],
   ])('with %s is refused', (_what, text, fault) => {
     const [found] = faultsIn(text)
@@ -255,11 +261,16 @@ describe('a file', () => {
     expect(faultsIn(`${muster()}muster: {}\n`)).toEqual(['4 muster: appears twice in the same map'])
   })
 
+  it('that uses an anchor for each of 4,096 machines is read', () => {
+    const text = `${muster()}  nonsense: [&dns {a: b}, ${'*dns, '.repeat(4_096)}]\n`
+    expect(faultsIn(text)).toEqual([expect.stringContaining('muster.nonsense: unknown key')])
+  })
+
   it('whose aliases would fill the memory is refused', () => {
     const levels = Array.from({ length: 12 }, (_, n) => `  l${n + 1}: &l${n + 1} [${`*l${n}, `.repeat(10)}]`)
     const text = ['muster:', '  l0: &l0 [x]', ...levels].join('\n')
     expect(faultsIn(text)).toEqual([
-      '1 muster: cannot be read: it is nested too deeply, or has too many or undefined YAML aliases',
+      '1 muster: cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than 10000 times',
     ])
   })
 

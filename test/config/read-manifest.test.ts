@@ -47,6 +47,7 @@ items:
     ['an anchor that is used often', `  labels: &l {a: b}\nmore: [${'*l, '.repeat(500)}]\n`],
     ['merged maps', '  labels: &l {a: b}\n  annotations:\n    <<: *l\n    <<: *l\n    a: c\n'],
     ['placeholders in a script', `data:\n  a: |\n    echo \${HOME} {{ .Values.a }}\n`],
+    ['a page in a value', 'data:\n  a: |\n    ```\n    5\u00a0kg\n    ```\n'],
     ['a date and a time of day', 'data: {a: 2026-01-02, b: 12:30, c: "yes"}\n'],
   ])('takes %s', ([, rest]) => {
     expect(read(HEAD + rest)).toMatchObject({ kind: 'manifest', objects: [SHOP], warnings: [] })
@@ -62,6 +63,7 @@ items:
     [`${HEAD}  labels: {open: yes}\n`, 'has a boolean for open in ConfigMap shop'],
     [pod('{env: [{name: PORT, value: 80}]}'), 'has a number for PORT in Deployment shop'],
     [pod(`{image: "shop:\${version}"}`), 'has a template’s placeholder'],
+    [`${HEAD}data:\n\u00a0 a: b\n`, 'has a no-break space or another unusual space at line 6'],
     ['apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
   ] as const)('warns of %j', ([text, message]) => {
     expect(read(text)).toMatchObject({
@@ -76,6 +78,8 @@ items:
     ['a kustomization', 'apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n', /kustomize/],
     ['a bare kustomization', 'resources: [app.yaml]\n', /kustomize/],
     ['a compose file', 'services: {web: {image: nginx}}\n', /lacks apiVersion or kind in document 1/],
+    ['a code fence', `\`\`\`yaml\n${HEAD}\`\`\`\n`, /code fence at line 1/],
+    ['a no-break space', HEAD.replace('kind: ', 'kind:\u00a0'), /no-break space .* at line 2/],
     ['a web page', '<!DOCTYPE html>\n<html></html>\n', /web page/],
     ['a template of Helm', `${HEAD}  namespace: {{ .Release.Namespace }}\n`, /helm template/],
     ['another template', `${HEAD}  namespace: {{ site }}\n`, /template’s \{\{ … \}\} at line 5/],

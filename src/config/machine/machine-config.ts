@@ -154,6 +154,7 @@ const KEYS = {
   runcmd: commands,
   network: networkSchema,
 }
+export const MACHINE_KEYS: readonly string[] = Object.keys(KEYS)
 const machineSchema = z.object(KEYS).partial()
 
 export type MachineConfig = z.output<typeof machineSchema>

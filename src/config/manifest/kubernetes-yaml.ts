@@ -4,7 +4,7 @@
  */
 import { type Document, isCollection, isScalar, Lexer, LineCounter, parseDocument, visit } from 'yaml'
 import { shown } from '../config-error.ts'
-import { whyInvalid } from '../reading/document.ts'
+import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
 
 /** The message goes on after the name of the file. */
 export interface Remark {
@@ -16,8 +16,6 @@ type YamlDocument =
   | { readonly value: unknown; readonly line: number; readonly warnings: readonly Remark[] }
   | { readonly fault: Remark }
 
-/** Against alias bombs ("billion laughs"). */
-const ALIASES_MAX = 10_000
 const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
 const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
 

@@ -1,6 +1,7 @@
 /** Reads a manifest as Kubernetes' programs do, and says beforehand what they will not take. */
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
+import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
 import { type Remark, yamlDocuments } from './kubernetes-yaml.ts'
 import { at, objectRemarks } from './object-checks.ts'
@@ -45,17 +46,18 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
     return refuse({ message, hint })
   }
   const objects: ManifestObject[] = []
-  const warnings: Remark[] = []
+  // With such a space as its indentation a key is valid YAML, but another key.
+  const warnings: Remark[] = [pasted(text) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text)) {
-    if ('fault' in document) return refuse(otherFile(text) ?? document.fault)
+    if ('fault' in document) return refuse(otherFile(text) ?? pasted(text) ?? document.fault)
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
     number += 1
     for (const item of itemsOf(document.value)) {
       if (isKustomization(item)) return refuse(KUSTOMIZATION)
       const object = objectOf(item)
-      if (object === null) return refuse(otherFile(text) ?? noObject(number, document.line))
+      if (object === null) return refuse(otherFile(text) ?? pasted(text) ?? noObject(number, document.line))
       objects.push(object)
       if (warnings.length < WARNINGS_MAX) warnings.push(...objectRemarks(item, object))
     }
@@ -109,5 +111,21 @@ function otherFile(text: string): Remark | null {
   return {
     message: 'is a template of Helm, not a manifest',
     hint: 'make a manifest of it: `helm template NAME CHART > app.yaml`',
+  }
+}
+
+/** In the indentation, after a list's dash, or after a key's colon. */
+const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm')
+
+/** What copying from a page brings along. muster changes no manifest, because its texts may mean these characters. */
+function pasted(text: string): Remark | null {
+  const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
+  const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
+  if (fence >= 0)
+    return { message: `has a code fence at line ${lineAt(fence)}`, hint: 'delete the lines with ```' }
+  if (space < 0) return null
+  return {
+    message: `has a no-break space or another unusual space at line ${lineAt(space)}`,
+    hint: 'YAML needs plain spaces: type them anew, or download the file instead of copying it from a page',
   }
 }

@@ -1,7 +1,9 @@
 import { basename } from 'node:path'
 import { distance } from 'fastest-levenshtein'
 import { type ConfigFault, KEYS_TOLD, keyText, NOWHERE } from '../config-error.ts'
+import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
+import { MACHINE_KEYS } from '../machine/machine-config.ts'
 import { MANIFEST_BYTES_MAX } from '../manifest/read-manifest.ts'
 import { inManual } from '../manual.ts'
 import { writtenLater } from '../reading/cloud-init.ts'
@@ -95,17 +97,21 @@ export function checkTopKeys(document: ConfigDocument, faults: ConfigFault[]): v
       ...document.place([key]),
       key: keyText([key]),
       message: 'is outside the `muster:` block',
-      hint: isMuster(key)
-        ? 'did you mean `muster:`?'
-        : KAIROS_BLOCKS.includes(key)
-          ? `a file with Kairos’ blocks must begin with the line #cloud-config${almost}`
-          : `put it under \`muster:\`; a file that other programs read too must begin with the line #cloud-config${almost}`,
+      hint: hintForStray(key, `must begin with the line #cloud-config${almost}`),
     })
   }
   const next = astray[KEYS_TOLD]
   if (next === undefined) return
   const message = `and ${astray.length - KEYS_TOLD} more keys from here on are outside the \`muster:\` block`
   faults.push({ ...document.place([next]), message, hint: 'is this the right file?' })
+}
+
+function hintForStray(key: string, needsHeader: string): string {
+  if (isMuster(key)) return 'did you mean `muster:`?'
+  if (KAIROS_BLOCKS.includes(key)) return `a file with Kairos’ blocks ${needsHeader}`
+  if ([...RECIPE_KEYS, ...MACHINE_KEYS].includes(key))
+    return `a file with \`${key}:\` at the top ${needsHeader}`
+  return `put it under \`muster:\`; a file that other programs read too ${needsHeader}`
 }
 
 const isMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2

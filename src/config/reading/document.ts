@@ -22,8 +22,8 @@ const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
 const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
 /** As in Kairos: below comments or `## template: jinja`. */
 const HEADER_LINES = 10
-/** Against alias bombs ("billion laughs"). */
-const ALIASES_MAX = 100
+/** Against alias bombs ("billion laughs"). Each machine of the largest cluster may use an anchor twice. */
+export const ALIASES_MAX = 10_000
 
 /** Other messages of the YAML library quote the file, which may contain secrets. */
 const QUOTABLE: ReadonlySet<string> = new Set([
@@ -127,7 +127,7 @@ export class ConfigDocument {
       keepTexts(node)
       return twice.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
     } catch {
-      const message = 'cannot be read: it is nested too deeply, or has too many or undefined YAML aliases'
+      const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined, or more than ${ALIASES_MAX} times`
       faults.push({ ...this.place([key]), message, hint: 'write the values out in full' })
       return undefined
     }
@@ -175,9 +175,11 @@ export function lineAt(document: Document, lines: LineCounter, path: readonly Pr
   return offset === undefined ? null : lines.linePos(offset).line
 }
 
+export const ODD_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
+export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
+
 /** What web pages, Mac keyboards and chat programs insert. Every character keeps its position. */
-const plainYaml = (text: string): string =>
-  text.replace(/[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g, ' ').replace(/^```[\w-]*[ \t]*$/gm, '')
+const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
 /** Empty, or none of our keys in a cloud-config: Kairos reads only the first document. */
 const saysNothing = (documents: string, ours: readonly string[] | null): boolean =>
