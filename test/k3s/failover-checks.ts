@@ -17,6 +17,7 @@ const PODS = '/api/v1/namespaces/default/pods'
 const SLICES = '/apis/discovery.k8s.io/v1/namespaces/default/endpointslices'
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
 const UNREACHABLE = 'node.kubernetes.io/unreachable'
+const MANAGED = { 'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io' }
 const tolerating = (tolerationSeconds: number) => ({
   tolerations: [{ key: UNREACHABLE, operator: 'Exists', effect: 'NoExecute', tolerationSeconds }],
 })
@@ -37,6 +38,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
       if (!metadata.deletionTimestamp) states[metadata.name] = `ready: ${status.conditions[0].status}`
     return states
   }
+  const taints = async () => JSON.stringify((await read(`/api/v1/nodes/${failing().victim.name}`)).spec)
   const eventsOf = (event: string) => failing().cluster.lab.hosts.flatMap((host) => logged(host, event))
 
   it('gives a new cluster failover_after, which changes without a rollout', async () => {
@@ -76,12 +78,17 @@ export function failoverChecks(failing: () => FailingCluster): void {
     await make(SLICES, {
       metadata: {
         name: 'web',
-        labels: { 'endpointslice.kubernetes.io/managed-by': 'endpointslice-controller.k8s.io' },
+        labels: MANAGED,
       },
       endpoints: [victim, server].map(({ name }) => ({
         nodeName: name,
         conditions: { ready: true, serving: true },
       })),
+    })
+    await makePod('only', victim, 'StatefulSet')
+    await make(SLICES, {
+      metadata: { name: 'only', labels: { ...MANAGED, 'kubernetes.io/service-name': 'only' } },
+      endpoints: [{ nodeName: victim.name, targetRef: { uid: (await read(`${PODS}/only`)).metadata.uid } }],
     })
     const holders = { 'kube-controller-manager': victim, 'kube-scheduler': server }
     for (const [name, host] of Object.entries(holders))
@@ -94,6 +101,7 @@ export function failoverChecks(failing: () => FailingCluster): void {
       elsewhere: 'ready: True',
       database: 'ready: False',
       log: 'ready: False',
+      only: 'ready: True',
       patient: 'ready: False',
       till: 'ready: False',
     })
@@ -101,10 +109,15 @@ export function failoverChecks(failing: () => FailingCluster): void {
       { nodeName: victim.name, conditions: { ready: false, serving: false } },
       { nodeName: server.name, conditions: { ready: true } },
     ])
-    const { spec, status } = await read(`/api/v1/nodes/${victim.name}`)
-    expect(spec.taints).toContainEqual({ key: UNREACHABLE, effect: 'NoSchedule' })
-    expect(status.conditions).toContainEqual(expect.objectContaining({ type: 'Ready', status: 'Unknown' }))
+    expect(await taints()).toContain('muster.dev/lost')
     expect((await read(`${LEASES}/kube-controller-manager`)).spec.holderIdentity).toBe('')
     expect((await read(`${LEASES}/kube-scheduler`)).spec.holderIdentity).toBe(`${server.name}_5c2f`)
+  })
+
+  it('lets pods onto the machine again when it is back', async () => {
+    const { cluster, victim } = failing()
+    await cluster.lab.powerOn(victim)
+    await victim.startDaemon()
+    await expect.poll(taints, { timeout: PATIENCE_MS, interval: 1_000 }).not.toContain('muster.dev/lost')
   })
 }

@@ -8,6 +8,8 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
 import { giveUp } from '../../../src/host/distribution/failover/give-up.ts'
 import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
+import { LOST, untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
+import { settleReleased } from '../../../src/host/distribution/failover/released-pods.ts'
 import { mayMove, podSchema, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { forgetUnansweredConnections } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
@@ -16,15 +18,21 @@ import { shortAppsIn } from '../../../src/host/distribution/kubernetes/short-app
 const metadata = (name: string) => ({ name, namespace: 'default', resourceVersion: '1' })
 
 /** Has these objects, by the end of their paths, and notes the changes. */
-function kubernetes(objects: Record<string, object>) {
+function kubernetes(objects: Record<string, object>, refused = '') {
   const changes: string[] = []
-  const request = async (method: string, path: string) => {
-    const name = path.split('/').at(-1) ?? ''
-    if (method !== 'GET') changes.push(`${method} ${name}`)
+  const bodies: Record<string, unknown> = {}
+  const request = async (method: string, path: string, body?: object | null) => {
+    const [, name = ''] = /((?:kube-node-lease\/leases\/)?[^/]+(?:\/status)?)$/.exec(path.replace(/\?.*/, '')) ?? []
+    if (`${method} ${name}` === refused) throw new Error('failed calling webhook')
+    if (method !== 'GET') {
+      changes.push(`${method} ${name}`)
+      bodies[name] = body
+      return '{}'
+    }
     if (!(name in objects)) throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404)
     return JSON.stringify(objects[name])
   }
-  return { request, changes }
+  return { request, changes, bodies }
 }
 
 describe('a pod of a lost machine', () => {
@@ -82,11 +90,70 @@ describe('giving a machine up', () => {
     expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
   })
 
+  const TAINTED = { metadata: metadata('rack-1'), spec: { taints: [{ key: 'gpu' }, { key: LOST, value: '7' }] } }
+  const leased = (resourceVersion: string) => ({
+    'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
+  })
+
   it('is not repeated against a kubelet that has reported since', async () => {
-    const node = { metadata: metadata('rack-1'), status: { conditions: [{ type: 'Ready', status: 'True' }] } }
-    const api = kubernetes({ 'rack-1': node, ...heldBy('rack-1_5c2f') })
+    const api = kubernetes({ 'rack-1': TAINTED, ...leased('8'), ...heldBy('rack-1_5c2f') })
     await giveUp(api, machine, true)
     expect(api.changes).toEqual([])
+  })
+
+  it('ends when its kubelet is back, not already with its daemon', async () => {
+    const nodes = { items: [TAINTED] }
+    expect(await untaintReturned(kubernetes({ nodes, ...leased('7') }), () => true)).toEqual(['rack-1'])
+    const api = kubernetes({ nodes, ...leased('8') })
+    expect(await untaintReturned(api, () => true)).toEqual([])
+    expect(api.bodies['rack-1']).toMatchObject({ spec: { taints: [{ key: 'gpu' }] } })
+  })
+
+  const podOf = (kind: string, more: object = { labels: { 'pod-template-hash': 'c84' } }) => ({
+    metadata: { ...metadata('pod'), uid: 'rack-1', ownerReferences: [{ kind, name: 'web-c84', controller: true }], ...more },
+    spec: { nodeName: 'rack-1' },
+    status: { conditions: [{ type: 'Ready', status: 'True' }] },
+  })
+  /** @param services the machines that serve each */
+  const serving = (pod: object, services: Readonly<Record<string, readonly string[]>>) => ({
+    'rack-1': { metadata: metadata('rack-1') },
+    pods: { items: [pod] },
+    endpointslices: {
+      items: Object.entries(services).map(([name, machines]) => ({
+        metadata: { ...metadata(name), labels: { 'kubernetes.io/service-name': name } },
+        endpoints: machines.map((nodeName) => ({ nodeName, targetRef: { uid: nodeName } })),
+      })),
+    },
+  })
+  const [ALONE, BOTH] = [['rack-1'], ['rack-1', 'rack-2']]
+
+  it.each([
+    ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
+    ['marks a primary, so that its operator promotes a replica', 'Cluster', { rw: ALONE, r: BOTH }, ['PATCH pod/status', 'PATCH rw', 'PATCH r']],
+    ['releases a single replica, and leaves it in its Service', 'ReplicaSet', { web: ALONE }, ['PATCH pod']],
+    ['deletes a worker without a Service', 'ReplicaSet', {}, ['PATCH pod/status', 'DELETE pod']],
+  ])('%s', async (_, kind, services, changes) => {
+    const api = kubernetes(serving(podOf(kind), services))
+    await giveUp(api, machine, false)
+    expect(api.changes.toSorted()).toEqual(['PATCH rack-1', ...changes].sort())
+  })
+
+  const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
+  it.each(STEPS)('takes all other steps if %s is refused, and fails so that it is tried again', async (refused) => {
+    const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
+    await expect(giveUp(api, machine, false)).rejects.toThrow('webhook')
+    expect(api.changes.toSorted()).toEqual(STEPS.filter((step) => step !== refused))
+  })
+
+  it.each([
+    ['waits while nothing else serves', ALONE, false, 'web-c84', []],
+    ['is deleted once another serves', BOTH, false, 'web-c84', ['DELETE pod']],
+    ['returns to its ReplicaSet if its kubelet is back first', ALONE, true, 'web-c84', ['PATCH pod']],
+    ['does not outlive its app', ALONE, true, 'another', ['DELETE pod']],
+  ])('a released pod %s', async (_, web, isBack, replicaSet, changes) => {
+    const marks = { labels: { 'muster.dev/released': 'c84' }, annotations: { 'muster.dev/released': 'web-c84' } }
+    const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
+    expect([await settleReleased(api, () => isBack), api.changes]).toEqual([1 - changes.length, changes])
   })
 })
 

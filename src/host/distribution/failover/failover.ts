@@ -7,6 +7,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
 import { connectKubernetes } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
+import { startAftercare } from './aftercare.ts'
 import { giveUp } from './give-up.ts'
 
 export interface Failover {
@@ -23,8 +24,9 @@ const FAILURES_QUICK = 20
 const AGAIN_MS = 5_000
 const IDLE_MS = 3_600_000
 
-export function startFailover(options: Pick<LocalControlPlane, 'kubeconfig'> & { log: WriteLog }): Failover {
+export function startFailover(options: LocalControlPlane & { log: WriteLog }): Failover {
   const { log } = options
+  const aftercare = startAftercare(options)
   let order: FailoverOrder | null = null
   let told = new Set<string>()
   let failures = 0
@@ -49,6 +51,7 @@ export function startFailover(options: Pick<LocalControlPlane, 'kubeconfig'> & {
       for (const result of results) if (result.status === 'rejected') throw result.reason
     } finally {
       api.close()
+      aftercare.wake()
     }
     failures = 0
     return AGAIN_MS
@@ -85,6 +88,6 @@ export function startFailover(options: Pick<LocalControlPlane, 'kubeconfig'> & {
         },
       ]
     },
-    stop: () => loop.stop(),
+    stop: async () => void (await Promise.all([loop.stop(), aftercare.stop()])),
   }
 }

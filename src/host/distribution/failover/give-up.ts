@@ -1,61 +1,31 @@
 /**
- * Tells Kubernetes that a machine is lost. It is what Kubernetes' own controllers do minutes later, so they agree,
- * and a kubelet that comes back undoes it all. Each step may be repeated.
+ * Tells Kubernetes that a machine is lost. Each step may be repeated, and none keeps Kubernetes from what it does by
+ * itself a minute later.
  *
  * The controllers may have run on that very machine, and then take a quarter of a minute to move. So muster takes
  * the pods out of their Services itself, and frees the controllers' leases.
+ *
+ * The last pods of a Service stay in it. No other could take their requests, and only the kubelet would put them
+ * back, which after a cable fault of 12 s may take a minute.
  */
 import * as z from 'zod'
 import type { LostMachine } from '../../../core/plan/orders.ts'
-import { nodePath } from '../kubernetes/api.ts'
-import {
-  listObjects,
-  metadataSchema,
-  patchObject,
-  pathOf,
-  type Requests,
-  readObject,
-} from '../kubernetes/objects.ts'
-import { mayMove, podSchema, UNREACHABLE } from './movable-pods.ts'
+import { listObjects, metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import { lastPodsOn, leaveSlice, readSlices } from './endpoints.ts'
+import { hasReportedSince, readNode, taintAsLost } from './lost-taint.ts'
+import { type LostPod, mayMove, podSchema } from './movable-pods.ts'
+import { podPath, replacePod } from './released-pods.ts'
 
-/** As the node controller writes it. It finds the condition as it would have left it. */
-const UNKNOWN = { status: 'Unknown', reason: 'NodeStatusUnknown' }
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
-const conditions = z.array(z.looseObject({ type: z.string(), status: z.string() })).default([])
-type Condition = z.infer<typeof conditions>[number]
-
-const nodeSchema = z.object({
-  metadata: metadataSchema,
-  spec: z
-    .object({ taints: z.array(z.looseObject({ key: z.string(), effect: z.string() })).default([]) })
-    .prefault({}),
-  status: z.object({ conditions }).prefault({}),
-})
-
-type KubernetesNode = z.infer<typeof nodeSchema>
-
-const isReady = (all: readonly Condition[]): boolean =>
-  all.some(({ type, status }) => type === 'Ready' && status === 'True')
-
-const withReady = (all: readonly Condition[], change: object): Condition[] =>
-  all.map((one) =>
-    one.type === 'Ready'
-      ? {
-          ...one,
-          ...change,
-          message: MESSAGE,
-          lastTransitionTime: `${new Date().toISOString().slice(0, 19)}Z`,
-        }
-      : one,
-  )
-
-/** @param isAgain Kubernetes has been told. If the Node is ready nevertheless, its kubelet lives, and is right. */
+/** @param isAgain Kubernetes has been told. If the kubelet has reported since, it lives, and is right. */
 export async function giveUp(api: Requests, machine: LostMachine, isAgain: boolean): Promise<void> {
-  const node = await readObject(api, nodePath(machine.name), nodeSchema)
-  if (isAgain && node !== null && isReady(node.status.conditions)) return
+  const node = await readNode(api, machine.name)
   // A controller of k0s may have no Node.
-  await all([freeLeases(api, machine), ...(node === null ? [] : [emptyNode(api, node, isAgain)])])
+  if (node === null) return await freeLeases(api, machine)
+  if (isAgain && (await hasReportedSince(api, node))) return
+  const tainting = taintAsLost(api, node)
+  await all([freeLeases(api, machine), tainting, emptyNode(api, machine.name, tainting)])
 }
 
 /** Like Promise.all, but nothing goes on behind the caller's back after a failure. */
@@ -64,82 +34,35 @@ async function all(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.all(steps)
 }
 
-async function emptyNode(api: Requests, node: KubernetesNode, isAgain: boolean): Promise<void> {
-  const { name } = node.metadata
-  await markNode(api, node)
+async function emptyNode(api: Requests, name: string, tainting: Promise<void>): Promise<void> {
   const own = encodeURIComponent(`spec.nodeName=${name}`)
-  const pods = await listObjects(api, `/api/v1/pods?fieldSelector=${own}`, podSchema)
-  const ready = pods.filter(({ status }) => isReady(status.conditions))
-  // The pods come first: from a pod that is ready, the controller would put its endpoint back.
-  await all(
-    ready.map((pod) =>
-      patchObject(api, `${pathOf('/api/v1', 'pods', pod.metadata)}/status`, pod, {
-        status: { conditions: withReady(pod.status.conditions, { status: 'False' }) },
-      }),
-    ),
-  )
-  const moving = pods.filter(mayMove)
+  const [pods, slices] = await Promise.all([
+    listObjects(api, `/api/v1/pods?fieldSelector=${own}`, podSchema),
+    readSlices(api),
+  ])
+  const last = lastPodsOn(name, slices)
+  const isLast = ({ metadata }: LostPod): boolean => last.has(metadata.uid)
+  const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => markNotReady(api, pod)))
+  // A step waits for those before it, but not for their success: a webhook whose pod has died may refuse one.
   await all([
-    ...(isAgain && ready.length === 0 ? [] : [leaveServices(api, name)]),
-    all(
-      moving.map((pod) =>
-        api.request('DELETE', pathOf('/api/v1', 'pods', pod.metadata), {
-          preconditions: { uid: pod.metadata.uid },
-        }),
-      ),
+    marking,
+    // From a pod that is ready, the controller would put its endpoint back.
+    Promise.allSettled([marking]).then(() => all(slices.map((slice) => leaveSlice(api, slice, name, last)))),
+    // Without the taint, the new pods may be placed on the lost machine.
+    Promise.allSettled([marking, tainting]).then(() =>
+      all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
     ),
   ])
 }
 
-async function markNode(api: Requests, found: KubernetesNode): Promise<void> {
-  const path = nodePath(found.metadata.name)
-  let node = found
-  if (isReady(node.status.conditions)) {
-    const status = { conditions: withReady(node.status.conditions, UNKNOWN) }
-    node = nodeSchema.parse(await patchObject(api, `${path}/status`, node, { status }))
-  }
-  // The scheduler looks only at taints. Evicting by taints is left to Kubernetes, with each pod's toleration.
-  const { taints } = node.spec
-  const isUnknown = node.status.conditions.some(
-    ({ type, status }) => type === 'Ready' && status === 'Unknown',
+async function markNotReady(api: Requests, pod: LostPod): Promise<void> {
+  const ready = pod.status.conditions.find(({ type, status }) => type === 'Ready' && status === 'True')
+  if (ready === undefined) return
+  const lastTransitionTime = `${new Date().toISOString().slice(0, 19)}Z`
+  const conditions = pod.status.conditions.map((one) =>
+    one === ready ? { ...one, status: 'False', message: MESSAGE, lastTransitionTime } : one,
   )
-  if (!isUnknown || taints.some(({ key, effect }) => key === UNREACHABLE && effect === 'NoSchedule')) return
-  await patchObject(api, path, node, {
-    spec: { taints: [...taints, { key: UNREACHABLE, effect: 'NoSchedule' }] },
-  })
-}
-
-const SLICES = '/apis/discovery.k8s.io/v1'
-
-const sliceSchema = z.object({
-  metadata: metadataSchema,
-  endpoints: z
-    .array(
-      z.looseObject({
-        nodeName: z.string().optional(),
-        conditions: z.looseObject({ serving: z.boolean().optional() }).prefault({}),
-      }),
-    )
-    .nullish(),
-})
-
-async function leaveServices(api: Requests, node: string): Promise<void> {
-  // People's own slices, and those of other controllers, are theirs.
-  const managed = encodeURIComponent('endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io')
-  const slices = await listObjects(api, `${SLICES}/endpointslices?labelSelector=${managed}`, sliceSchema)
-  await all(
-    slices.map(async (slice) => {
-      const before = slice.endpoints ?? []
-      // With `publishNotReadyAddresses` an endpoint stays ready, but is no longer serving.
-      const isDue = (one: (typeof before)[number]): boolean =>
-        one.nodeName === node && one.conditions.serving !== false
-      if (!before.some(isDue)) return
-      const endpoints = before.map((one) =>
-        isDue(one) ? { ...one, conditions: { ...one.conditions, ready: false, serving: false } } : one,
-      )
-      await patchObject(api, pathOf(SLICES, 'endpointslices', slice.metadata), slice, { endpoints })
-    }),
-  )
+  await patchObject(api, `${podPath(pod)}/status`, pod, { status: { conditions } })
 }
 
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'

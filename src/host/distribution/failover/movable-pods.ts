@@ -16,11 +16,13 @@ const tolerationSchema = z.object({
 export const podSchema = z.object({
   metadata: metadataSchema.extend({
     uid: z.string(),
+    labels: z.record(z.string(), z.string()).default({}),
     deletionTimestamp: z.string().nullish(),
-    ownerReferences: z.array(z.object({ kind: z.string(), controller: z.boolean().nullish() })).default([]),
+    ownerReferences: z.array(z.object({ kind: z.string(), name: z.string().default(''), controller: z.boolean().nullish() })).default([]),
   }),
   spec: z
     .object({
+      nodeName: z.string().default(''),
       volumes: z.array(z.record(z.string(), z.unknown())).default([]),
       tolerations: z.array(tolerationSchema).default([]),
     })
@@ -32,6 +34,7 @@ export const podSchema = z.object({
     })
     .prefault({}),
 })
+export type LostPod = z.infer<typeof podSchema>
 
 const REPLACING: ReadonlySet<string> = new Set(['ReplicaSet', 'ReplicationController'])
 /** The fields of a volume that holds nothing for longer than its pod lives. */
@@ -47,7 +50,7 @@ const WITHOUT_DATA: ReadonlySet<string> = new Set([
 /** Kubernetes gives this toleration to every pod that has none of its own. */
 const DEFAULT_SECONDS = 300
 
-export function mayMove({ metadata, spec, status }: z.infer<typeof podSchema>): boolean {
+export function mayMove({ metadata, spec, status }: LostPod): boolean {
   const isOver = metadata.deletionTimestamp != null || ['Succeeded', 'Failed'].includes(status.phase)
   return (
     !isOver &&

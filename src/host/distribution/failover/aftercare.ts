@@ -1,0 +1,41 @@
+/**
+ * Ends what a failover has left in Kubernetes: taints, and released pods. Every server does it, because the leader
+ * that began may be gone, and the next one may have failover switched off.
+ */
+import { errorText } from '../../../core/base/error-text.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
+import type { WriteLog } from '../../base/log/log.ts'
+import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
+import { untaintReturned } from './lost-taint.ts'
+import { settleReleased } from './released-pods.ts'
+
+/** Once the new pod serves, every other request fails until the released one is deleted. */
+const QUICK_MS = 400
+/** A pod that takes longer to start is not in a hurry. */
+const QUICK_LOOKS = 300
+const OPEN_MS = 3_000
+const IDLE_MS = 30_000
+
+export function startAftercare(options: LocalControlPlane & { readonly log: WriteLog }): ControllerLoop {
+  let looks = 0
+  const isAlive = (name: string): boolean => options.status().nodes.some((node) => node.name === name && node.alive)
+  return new ControllerLoop({
+    async reconcile() {
+      if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
+      // The datastore's health is not asked for: after an election it is seconds behind.
+      if (options.status().self.role !== 'server') return IDLE_MS
+      return await withOwnApi(options, async (api) => {
+        const tainted = await untaintReturned(api, isAlive)
+        const waiting = await settleReleased(api, (node) => isAlive(node) && !tainted.includes(node))
+        looks = waiting === 0 ? 0 : looks + 1
+        if (waiting > 0 && looks < QUICK_LOOKS) return QUICK_MS
+        return waiting + tainted.length > 0 ? OPEN_MS : IDLE_MS
+      })
+    },
+    onError(error, failures) {
+      options.log('debug', 'failover.not-ended', { message: errorText(error) })
+      return failures === 1 ? QUICK_MS : OPEN_MS
+    },
+  })
+}

@@ -1,0 +1,54 @@
+/** The pods behind Services, as their EndpointSlices have them. */
+import * as z from 'zod'
+import { listObjects, metadataSchema, patchObject, pathOf, type Requests } from '../kubernetes/objects.ts'
+
+const SLICES = '/apis/discovery.k8s.io/v1'
+
+const flag = z.boolean().optional()
+const endpointSchema = z.looseObject({
+  nodeName: z.string().optional(),
+  targetRef: z.looseObject({ uid: z.string().optional() }).optional(),
+  conditions: z.looseObject({ serving: flag, terminating: flag }).prefault({}),
+})
+type Endpoint = z.infer<typeof endpointSchema>
+
+const sliceSchema = z.object({
+  metadata: metadataSchema.extend({ labels: z.record(z.string(), z.string()).default({}) }),
+  endpoints: z
+    .array(endpointSchema)
+    .nullish()
+    .transform((all) => all ?? []),
+})
+type Slice = z.infer<typeof sliceSchema>
+
+export function readSlices(api: Requests): Promise<Slice[]> {
+  // People's own slices, and those of other controllers, are theirs.
+  const managed = encodeURIComponent('endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io')
+  return listObjects(api, `${SLICES}/endpointslices?labelSelector=${managed}`, sliceSchema)
+}
+
+/** With `publishNotReadyAddresses` an endpoint stays ready, but is no longer serving. */
+const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== false
+
+/** Returns the UIDs of the machine's pods that are in Services, of which none has a pod that serves elsewhere. */
+export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> {
+  const serviceOf = ({ metadata }: Slice): string =>
+    `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
+  const isOther = (one: Endpoint): boolean => one.nodeName !== node && isServing(one) && !one.conditions.terminating
+  const covered = new Set(slices.filter(({ endpoints }) => endpoints.some(isOther)).map(serviceOf))
+  const podsIn = (some: readonly Slice[]): string[] =>
+    some.flatMap(({ endpoints }) => endpoints).flatMap((one) => (one.nodeName === node && one.targetRef?.uid) || [])
+  const dispensable = new Set(podsIn(slices.filter((slice) => covered.has(serviceOf(slice)))))
+  return new Set(podsIn(slices).filter((uid) => !dispensable.has(uid)))
+}
+
+/** @param spared UIDs of pods that stay in it */
+export async function leaveSlice(api: Requests, slice: Slice, node: string, spared: ReadonlySet<string>): Promise<void> {
+  const isDue = (one: Endpoint): boolean =>
+    one.nodeName === node && isServing(one) && !spared.has(one.targetRef?.uid ?? '')
+  if (!slice.endpoints.some(isDue)) return
+  const endpoints = slice.endpoints.map((one) =>
+    isDue(one) ? { ...one, conditions: { ...one.conditions, ready: false, serving: false } } : one,
+  )
+  await patchObject(api, pathOf(SLICES, 'endpointslices', slice.metadata), slice, { endpoints })
+}
