@@ -208,3 +208,12 @@ it('a rollout waits for the workloads that lack ready replicas', async () => {
   })
   expect(await shortAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
 })
+
+it('a rollout waits for the pods of an operator, by their disruption budgets', async () => {
+  const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
+    metadata: metadata(name),
+    status: { desiredHealthy: 1, currentHealthy, expectedPods },
+  })
+  const items = [budget('whole', 2, 2), budget('primary', 1, 1), budget('catching-up', 1, 2), budget('evicted', 0, 0)]
+  expect(await shortAppsIn(kubernetes({ poddisruptionbudgets: { items } }))).toEqual(['default/catching-up', 'default/evicted'])
+})

@@ -1,7 +1,7 @@
 /** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
 import * as z from 'zod'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
-import { listObjects, metadataSchema, type Requests } from './objects.ts'
+import { type KubernetesObject, listObjects, metadataSchema, type Requests } from './objects.ts'
 
 const count = z.number().optional()
 const workloadSchema = z.object({
@@ -16,6 +16,20 @@ const workloadSchema = z.object({
     })
     .prefault({}),
 })
+
+const budgetSchema = z.object({
+  metadata: metadataSchema,
+  status: z.object({ currentHealthy: count, desiredHealthy: count, expectedPods: count }).prefault({}),
+})
+
+/** An operator's pods, such as a database's, have no workload above them. Only their disruption budget counts them. */
+async function shortBudgets(api: Requests): Promise<KubernetesObject[]> {
+  const budgets = await listObjects(api, '/apis/policy/v1/poddisruptionbudgets', budgetSchema)
+  return budgets.filter(
+    ({ status: { currentHealthy = 0, desiredHealthy = 0, expectedPods = 0 } }) =>
+      currentHealthy < Math.max(desiredHealthy, expectedPods),
+  )
+}
 
 /** Null if Kubernetes does not say. */
 export const shortApps = (own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<string[] | null> =>
@@ -34,5 +48,5 @@ export async function shortAppsIn(api: Requests): Promise<string[]> {
       status.observedGeneration !== undefined && (status.numberReady ?? status.readyReplicas ?? 0) < wanted
     )
   })
-  return [...new Set(short.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`))]
+  return [...new Set([...short, ...(await shortBudgets(api))].map(({ metadata }) => `${metadata.namespace}/${metadata.name}`))]
 }
