@@ -141,6 +141,20 @@ no answer          the Ingress shop/till
 at risk            rack-2 alone runs shop/stock`)
   })
 
+  it('says so if Kubernetes has not told how the apps are', () => {
+    const ready = readyStatus()
+    const beside = { health: { ...healthOf(), apps: null }, isElsewhere: false }
+    const textWith = (kind: string): string =>
+      statusText(
+        { ...ready, distribution: { ...ready.distribution, kind } },
+        NOW,
+        terminalOf(new Screen(), {}),
+        beside,
+      )
+    expect(textWith('k3s')).toMatch(/^apps up +cannot tell/m)
+    expect(textWith('etcd')).not.toContain('apps up')
+  })
+
   it('calls no machine elsewhere this one', () => {
     const text = statusText(readyStatus(), NOW, terminalOf(new Screen(), {}), {
       health: null,

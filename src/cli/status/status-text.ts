@@ -4,6 +4,7 @@ import { actWord } from '../../core/plan/plan.ts'
 import { type ClusterHealth, isDown, isUp, overloads } from '../../core/status/health.ts'
 import {
   countDone,
+  hasKubernetes,
   type NodeStage,
   type StatusDocument,
   type StatusNode,
@@ -180,10 +181,14 @@ export function healthLines(
   { warn, bad }: Terminal,
 ): (readonly [label: string, text: string])[] {
   if (health === null) return []
+  // Without a word, missing lines would read as "no apps", or as "all is well".
+  const isUntold = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
+  const untold = isUntold ? [['apps up', warn('cannot tell: Kubernetes has not answered yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
   const { unanswered = [], risks = [] } = health.remarks ?? {}
   const known = factsOf(status, health, now).filter(([label]) => label !== 'machines alive')
   return [
+    ...untold,
     ...known,
     ...down.slice(0, DOWN_MAX).map((app) => {
       const text = `${app.namespace}/${app.name}, ${app.ready} of ${app.wanted}`
