@@ -110,9 +110,8 @@ describe('an operator', () => {
     const planned = [member.daemon.planSettings]
     member.lets({ operators: [boss.id] })
     planned.push(member.daemon.planSettings)
-    member.daemon.settings = () => planned.shift() ?? member.daemon.planSettings
     await lab().start()
-    lab().daemon.settings = member.daemon.settings
+    lab().daemon.settings = () => planned.shift() ?? member.daemon.planSettings
     const words = ['operator', 'add', guest.id, '--socket', lab().socket]
     const ran = await type(words, { stdin: 'y\n', isInteractive: true })
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/somebody else changed the keys/)])
