@@ -24,6 +24,13 @@ const machineSchema = z.object({
 })
 export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
+export const riskSchema = z.object({
+  /** It runs all ready pods of the app. */
+  machine: z.string().max(253),
+  /** Why that is so, and what a person can do. */
+  hint: z.string().max(1_024),
+})
+
 const appSchema = z.object({
   kind: z.enum(['Deployment', 'StatefulSet', 'DaemonSet']),
   namespace: z.string(),
@@ -36,6 +43,10 @@ const appSchema = z.object({
   isUnreachable: z.boolean().optional(),
   /** It is not up, as is usual during a first start or an update. */
   isStarting: z.boolean().optional(),
+  /** For how long it has had no ready pod, as far as its pods tell. */
+  downMs: z.number().optional(),
+  /** Null: it runs on several machines. Absent if that cannot be told now, or does not matter. */
+  risk: riskSchema.nullable().optional(),
 })
 export type AppHealth = Inferred<typeof appSchema>
 

@@ -14,6 +14,7 @@ import { startSpreading } from '../distribution/k3s/spread-add-ons.ts'
 import { manifestDirectory, manifestPath, ownerOf } from '../distribution/manifests/files.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { startApps } from '../observe/apps/apps.ts'
+import { startSpreadingApps } from '../observe/apps/spread-apps.ts'
 import { localHealth } from '../observe/health/local-health.ts'
 import { type Inquiry, startInquiry } from '../observe/inquiry/start-inquiry.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
@@ -92,6 +93,12 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     log: log.write,
   })
   network.onOpen((joined) => power.join(joined))
+  const spreadingApps = startSpreadingApps({
+    ...own,
+    isWanted: () => (failoverAfterMs(core.settings().k3s) ?? 0) > 0 && !shutdown.isQuiet('machines'),
+    log: log.write,
+  })
+  opened.defer(() => spreadingApps.stop())
 
   const inquiry: Inquiry = startInquiry({
     answerPower: (question, from) => power.answerInquiry(question, from),

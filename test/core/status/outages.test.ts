@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { type RiskState, watchRisks } from '../../../src/core/status/apps/lasting-risks.ts'
 import {
   newNoticesOf,
   outageSchema,
@@ -16,6 +17,7 @@ const TILL: AppHealth = { ...STOCK, name: 'till' }
 class Leader {
   status: StatusDocument = readyStatus()
   state = outageStateOf([])
+  untold: RiskState['untold'] = new Map()
   now = Date.UTC(2026, 0, 2)
   readonly notices: Notice[] = []
 
@@ -23,7 +25,10 @@ class Leader {
   sees(seconds: number, ...apps: AppHealth[]): string[] {
     const before = this.notices.length
     for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
-      const next = watchApps(this.state, { apps, isWhole: true }, this.status, this.now)
+      const seen = [{ apps, isWhole: true }, this.status, this.now] as const
+      const down = watchApps(this.state, ...seen)
+      const next = { ...down, ...watchRisks({ ...down, untold: this.untold }, ...seen) }
+      this.untold = next.untold
       this.notices.push(...newNoticesOf(this.state.outages, next.outages))
       this.state = { ...next, outages: next.outages.map((outage) => outageSchema.parse(outage)) }
     }
@@ -93,4 +98,22 @@ it('many apps that go down together are one event, which names the cause', () =>
     'app.down: shop/a, shop/b, shop/c, shop/d, shop/e and 1 more are down. shop/traefik: on rack-1, which is silent',
   ])
   expect(leader.sees(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
+})
+
+it('a new leader counts the time for which an app was down before it looked, but looks twice', () => {
+  expect(new Leader().sees(30, { ...TILL_DOWN, downMs: 40_000 })).toHaveLength(1)
+  expect(new Leader().sees(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
+})
+
+it('an app that stays at risk is told once with its hint, also through an outage, and so is the end', () => {
+  const leader = new Leader()
+  const alone = { ...TILL, risk: { machine: 'rack-1', hint: 'give it a second one' } }
+  expect(leader.sees(600, alone)).toEqual([])
+  expect(leader.sees(3_600, alone)).toEqual([
+    'problem.appeared: at risk, with only one machine: shop/till on rack-1',
+  ])
+  expect(leader.notices[0]).toMatchObject({ severity: 'warning', hint: 'give it a second one' })
+  expect(leader.sees(120, TILL_DOWN)).toEqual([expect.stringMatching(/^app.down/)])
+  expect(leader.sees(3_600, alone)).toEqual(['app.up: shop/till is up again'])
+  expect(leader.sees(10, { ...TILL, risk: null })).toEqual(['problem.gone: shop/till is no longer at risk'])
 })

@@ -6,11 +6,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
+import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
 import { giveUp } from '../../../src/host/distribution/failover/give-up.ts'
 import { isKubeletSilent } from '../../../src/host/distribution/failover/kubelet-probe.ts'
-import { LOST, untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
-import { settleReleased } from '../../../src/host/distribution/failover/released-pods.ts'
+import { untaintReturned } from '../../../src/host/distribution/failover/lost-taint.ts'
 import { mayMove, podSchema, UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { settleReleased } from '../../../src/host/distribution/failover/released-pods.ts'
 import { forgetUnansweredConnections } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { shortAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
@@ -22,7 +23,8 @@ function kubernetes(objects: Record<string, object>, refused = '') {
   const changes: string[] = []
   const bodies: Record<string, unknown> = {}
   const request = async (method: string, path: string, body?: object | null) => {
-    const [, name = ''] = /((?:kube-node-lease\/leases\/)?[^/]+(?:\/status)?)$/.exec(path.replace(/\?.*/, '')) ?? []
+    const [, name = ''] =
+      /((?:kube-node-lease\/leases\/)?[^/]+(?:\/status)?)$/.exec(path.replace(/\?.*/, '')) ?? []
     if (`${method} ${name}` === refused) throw new Error('failed calling webhook')
     if (method !== 'GET') {
       changes.push(`${method} ${name}`)
@@ -90,7 +92,10 @@ describe('giving a machine up', () => {
     expect(api.changes).toEqual(isFreed ? ['PATCH kube-scheduler'] : [])
   })
 
-  const TAINTED = { metadata: metadata('rack-1'), spec: { taints: [{ key: 'gpu' }, { key: LOST, value: '7' }] } }
+  const TAINTED = {
+    metadata: metadata('rack-1'),
+    spec: { taints: [{ key: 'gpu' }, { key: LOST, value: '7' }] },
+  }
   const leased = (resourceVersion: string) => ({
     'kube-node-lease/leases/rack-1': { metadata: { name: 'rack-1', resourceVersion } },
   })
@@ -110,7 +115,12 @@ describe('giving a machine up', () => {
   })
 
   const podOf = (kind: string, more: object = { labels: { 'pod-template-hash': 'c84' } }) => ({
-    metadata: { ...metadata('pod'), uid: 'rack-1', ownerReferences: [{ kind, name: 'web-c84', controller: true }], ...more },
+    metadata: {
+      ...metadata('pod'),
+      uid: 'rack-1',
+      ownerReferences: [{ kind, name: 'web-c84', controller: true }],
+      ...more,
+    },
     spec: { nodeName: 'rack-1' },
     status: { conditions: [{ type: 'Ready', status: 'True' }] },
   })
@@ -129,7 +139,12 @@ describe('giving a machine up', () => {
 
   it.each([
     ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
-    ['marks a primary, so that its operator promotes a replica', 'Cluster', { rw: ALONE, r: BOTH }, ['PATCH pod/status', 'PATCH rw', 'PATCH r']],
+    [
+      'marks a primary, so that its operator promotes a replica',
+      'Cluster',
+      { rw: ALONE, r: BOTH },
+      ['PATCH pod/status', 'PATCH rw', 'PATCH r'],
+    ],
     ['releases a single replica, and leaves it in its Service', 'ReplicaSet', { web: ALONE }, ['PATCH pod']],
     ['deletes a worker without a Service', 'ReplicaSet', {}, ['PATCH pod/status', 'DELETE pod']],
   ])('%s', async (_, kind, services, changes) => {
@@ -139,11 +154,14 @@ describe('giving a machine up', () => {
   })
 
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
-  it.each(STEPS)('takes all other steps if %s is refused, and fails so that it is tried again', async (refused) => {
-    const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
-    await expect(giveUp(api, machine, false)).rejects.toThrow('webhook')
-    expect(api.changes.toSorted()).toEqual(STEPS.filter((step) => step !== refused))
-  })
+  it.each(STEPS)(
+    'takes all other steps if %s is refused, and fails so that it is tried again',
+    async (refused) => {
+      const api = kubernetes(serving(podOf('ReplicaSet'), { web: BOTH }), refused)
+      await expect(giveUp(api, machine, false)).rejects.toThrow('webhook')
+      expect(api.changes.toSorted()).toEqual(STEPS.filter((step) => step !== refused))
+    },
+  )
 
   it.each([
     ['waits while nothing else serves', ALONE, false, 'web-c84', []],
@@ -151,7 +169,10 @@ describe('giving a machine up', () => {
     ['returns to its ReplicaSet if its kubelet is back first', ALONE, true, 'web-c84', ['PATCH pod']],
     ['does not outlive its app', ALONE, true, 'another', ['DELETE pod']],
   ])('a released pod %s', async (_, web, isBack, replicaSet, changes) => {
-    const marks = { labels: { 'muster.dev/released': 'c84' }, annotations: { 'muster.dev/released': 'web-c84' } }
+    const marks = {
+      labels: { 'muster.dev/released': 'c84' },
+      annotations: { 'muster.dev/released': 'web-c84' },
+    }
     const api = kubernetes({ ...serving(podOf('ReplicaSet', marks), { web }), [replicaSet]: {} })
     expect([await settleReleased(api, () => isBack), api.changes]).toEqual([1 - changes.length, changes])
   })
@@ -214,6 +235,14 @@ it('a rollout waits for the pods of an operator, by their disruption budgets', a
     metadata: metadata(name),
     status: { desiredHealthy: 1, currentHealthy, expectedPods },
   })
-  const items = [budget('whole', 2, 2), budget('primary', 1, 1), budget('catching-up', 1, 2), budget('evicted', 0, 0)]
-  expect(await shortAppsIn(kubernetes({ poddisruptionbudgets: { items } }))).toEqual(['default/catching-up', 'default/evicted'])
+  const items = [
+    budget('whole', 2, 2),
+    budget('primary', 1, 1),
+    budget('catching-up', 1, 2),
+    budget('evicted', 0, 0),
+  ]
+  expect(await shortAppsIn(kubernetes({ poddisruptionbudgets: { items } }))).toEqual([
+    'default/catching-up',
+    'default/evicted',
+  ])
 })

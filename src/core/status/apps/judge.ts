@@ -2,6 +2,7 @@
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isDown, isUp } from '../health.ts'
 import { type Entrance, entrancesOf } from './ingress.ts'
+import { riskOf } from './risks.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
 /** A first start or an update may take this long: images are pulled, and apps wait for each other. */
@@ -33,7 +34,9 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
     }
   }
   const rank = (app: AppHealth): number => (isDown(app) ? 0 : isUp(app) ? 2 : 1)
-  return [...apps.values()].sort((a, b) => rank(a) - rank(b))
+  return [...apps]
+    .map(([workload, app]) => ({ ...app, ...riskOf(workload, index, entrances) }))
+    .sort((a, b) => rank(a) - rank(b))
 }
 
 function byPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
@@ -51,8 +54,12 @@ function byPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHe
     ...app,
     why: why.slice(0, WHY_MAX),
     isStarting: !has('lost', 'left-behind') && (isNew || !has('stuck')),
+    ...(app.ready === 0 && pods.length > 0 && { downMs: Math.max(0, wallMs - lastServedAt(pods, index)) }),
   }
 }
+
+const lastServedAt = (pods: readonly AppPod[], { silent }: WorkloadIndex): number =>
+  pods.reduce((last, { machine, changedAt }) => Math.max(last, silent.get(machine ?? '') ?? changedAt), 0)
 
 /** The kubelet's words for a volume of the type `local`, and for a `hostPath` that must exist. */
 const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/

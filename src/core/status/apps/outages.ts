@@ -14,6 +14,8 @@ import { fullName, keyOf } from './workloads.ts'
 
 /** Above a failover, and a pod's restart. */
 export const DOWN_PATIENCE_MS = 60_000
+/** A new leader counts the time before its first look, too. But it needs a second look, because clocks differ. */
+const UNSEEN_MAX_MS = 50_000
 /** An app that keeps crashing is ready for moments. */
 export const UP_PATIENCE_MS = 60_000
 /** Ended outages stay for this long, so that the other servers see the end. */
@@ -21,13 +23,15 @@ const ENDED_KEPT_MS = 10 * 60_000
 /** More apps than this that go down together are one event: a machine is off, or the Ingress. */
 const APART_MAX = 3
 /** An outage must fit into one frame of an inquiry. */
-const TOGETHER_MAX = 100
+export const TOGETHER_MAX = 100
 export const OUTAGES_MAX = 128
 
 export const outageSchema = z.object({
   apps: z.array(z.string().max(600)).max(TOGETHER_MAX),
   down: noticeSchema,
   up: noticeSchema.nullable(),
+  /** These apps are not down, but at risk (lasting-risks.ts). */
+  isRisk: z.literal(true).optional(),
 })
 export type Outage = z.infer<typeof outageSchema>
 
@@ -60,19 +64,20 @@ export function watchApps(
   const outages = before.outages
     .filter(({ up }) => up === null || wallMs - new Date(up.at).getTime() < ENDED_KEPT_MS)
     .map((outage) => {
-      if (outage.up !== null || outage.apps.some((key) => down.has(key))) return outage
+      if (outage.up !== null || outage.isRisk || outage.apps.some((key) => down.has(key))) return outage
       const since = before.mending.get(outage.down.id) ?? wallMs
       mending.set(outage.down.id, since)
       const back = outage.apps.filter((key) => !isWhole || wanted.has(key))
       return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upNotice(outage, back, at) }
     })
 
-  const told = new Set(outages.flatMap((outage) => (outage.up === null ? outage.apps : [])))
+  const told = new Set(outages.flatMap((outage) => (outage.up === null && !outage.isRisk ? outage.apps : [])))
   const isPlanned = machinesInTurn(status).length > 0 || status.restore !== undefined
   const suspects = [...down]
     .filter(([key]) => !told.has(key))
     .map(([key, app]) => {
-      const { since, unexcusedSince } = before.suspects.get(key) ?? { since: wallMs, unexcusedSince: wallMs }
+      const began = wallMs - Math.min(app.downMs ?? 0, UNSEEN_MAX_MS)
+      const { since, unexcusedSince } = before.suspects.get(key) ?? { since: began, unexcusedSince: began }
       return { key, app, since, unexcusedSince: isPlanned || app.isStarting ? wallMs : unexcusedSince }
     })
   const due = suspects
@@ -105,7 +110,7 @@ function downNotice(apps: readonly AppHealth[], id: string, at: string): Notice 
 }
 
 function upNotice({ apps, down }: Outage, back: readonly string[], at: string): Notice {
-  const subject = subjectOf((back.length > 0 ? back : apps).map((key) => key.replace(/ .*/, '')))
+  const subject = subjectOf((back.length > 0 ? back : apps).map(nameIn))
   const message = `${subject} ${back.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
     0,
     MESSAGE_MAX,
@@ -114,7 +119,9 @@ function upNotice({ apps, down }: Outage, back: readonly string[], at: string): 
   return { id: endOf(down.id), at, event, severity: 'info', message, hint: '', isShared: true }
 }
 
-const subjectOf = (names: readonly string[]): string =>
+export const nameIn = (key: string): string => key.replace(/ .*/, '')
+
+export const subjectOf = (names: readonly string[]): string =>
   `${joinNames(names)} ${names.length === 1 ? 'is' : 'are'}`
 
 /** What any of several servers knows. An end outweighs its absence. */

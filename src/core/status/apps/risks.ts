@@ -1,11 +1,13 @@
 /** What the failure of a single machine would take away, said while there is time to add a replica. */
 import { compareText } from '../../base/ids.ts'
 import { joinNames } from '../../base/join-names.ts'
-import { isKubernetesOwn } from '../health.ts'
-import { entrancesOf } from './ingress.ts'
+import { type AppHealth, isKubernetesOwn } from '../health.ts'
+import { CROWDING_HINTS, crowdingOf } from './crowding.ts'
+import { type Entrance, entrancesOf } from './ingress.ts'
 import { fullName, groupBy, type Workload, type WorkloadIndex } from './workloads.ts'
 
 const MACHINES_NAMED = 3
+const CAUSES_NAMED = 5
 
 interface Loss {
   readonly machine: string
@@ -16,8 +18,7 @@ interface Loss {
 
 /** Returns a line for each machine, the worst first. With one working machine nothing could be done. */
 export function risksOf(index: WorkloadIndex): string[] {
-  const working = [...index.nodes.values()].filter(({ name, isReady }) => isReady && !index.silent.has(name))
-  if (working.length < 2) return []
+  if (index.working.length < 2) return []
   const lossOf = (workloads: readonly Workload[], what: string, isShared: boolean): Loss[] => {
     const [machine, ...others] = index.machinesOf(workloads)
     return machine === undefined || others.length > 0 ? [] : [{ machine, what, isShared }]
@@ -25,7 +26,7 @@ export function risksOf(index: WorkloadIndex): string[] {
   const { workloads } = index.read
   const entrances = entrancesOf(index)
   const controllers = new Set(entrances.flatMap((entrance) => entrance.controllers))
-  const dns = workloads.filter((workload) => isKubernetesOwn(workload) && workload.name === 'coredns')
+  const dns = workloads.filter(isDns)
   const apps = workloads.filter(
     (workload) => !isKubernetesOwn(workload) && workload.kind !== 'DaemonSet' && !controllers.has(workload),
   )
@@ -49,5 +50,28 @@ export function risksOf(index: WorkloadIndex): string[] {
       .slice(0, MACHINES_NAMED)
       .map(([name, own]) => `${name} alone runs ${joinNames([...new Set(own.map(({ what }) => what))])}`),
     ...(rest.length === 0 ? [] : [`other apps have only one machine, too: ${joinNames(rest)}`]),
+    ...[...controllers, ...dns, ...apps].flatMap((app) => whyNotSpread(app, index)).slice(0, CAUSES_NAMED),
   ]
+}
+
+const isDns = (app: Workload): boolean => isKubernetesOwn(app) && app.name === 'coredns'
+
+/** For a single replica or a volume, the machine's line says enough. */
+function whyNotSpread(app: Workload, index: WorkloadIndex): string[] {
+  const cause = crowdingOf(app, index)?.cause
+  if (cause === undefined || ['single', 'volume', 'short'].includes(cause)) return []
+  return [`${fullName(app)}: ${CROWDING_HINTS[cause]}`]
+}
+
+/** Of Kubernetes' own, only DNS and the Ingress matter to clients. */
+export function riskOf(
+  app: Workload,
+  index: WorkloadIndex,
+  entrances: readonly Entrance[],
+): Pick<AppHealth, 'risk'> {
+  const matters =
+    !isKubernetesOwn(app) || isDns(app) || entrances.some(({ controllers }) => controllers.includes(app))
+  if (!matters || app.kind === 'DaemonSet' || index.working.length < 2 || index.readyOf(app) === 0) return {}
+  const crowding = crowdingOf(app, index)
+  return { risk: crowding && { machine: crowding.machine, hint: CROWDING_HINTS[crowding.cause] } }
 }

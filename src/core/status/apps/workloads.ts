@@ -2,6 +2,7 @@
  * What muster reads from Kubernetes to judge the apps (host/observe/health/read-workloads.ts), and what it knows
  * better: which machines are silent. Times are milliseconds since 1970.
  */
+import type { Taint, Toleration } from '../../kubernetes/tolerations.ts'
 import type { AppHealth } from '../health.ts'
 import type { StatusNode } from '../status.ts'
 import type { Volume } from './volumes.ts'
@@ -10,22 +11,34 @@ export type Labels = Readonly<Record<string, string>>
 
 export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' | 'ready' | 'wanted'> {
   readonly createdAt: number
-  /** These two are of its pods. */
+  /** These four are of its pods. */
   readonly labels: Labels
   readonly images: readonly string[]
+  readonly nodeSelector: Labels
+  readonly tolerations: readonly Toleration[]
   /** Why its controller cannot create pods, such as a quota. */
   readonly failure: string | null
 }
 
+export const NOT_SPREAD = ['came-back', 'refused'] as const
+export type NotSpread = (typeof NOT_SPREAD)[number]
+
 export interface AppPod {
   readonly uid: string
+  readonly name: string
   readonly namespace: string
   /** The {@link keyOf} of its workload. */
   readonly owner: string | null
   readonly machine: string | null
   readonly createdAt: number
   readonly isReady: boolean
+  /** When that last changed. */
+  readonly changedAt: number
   readonly isLeaving: boolean
+  /** It has no data, and no toleration by which a person keeps it in its place. */
+  readonly isMovable: boolean
+  /** What a leader has noted on it when it could not spread its app. */
+  readonly notSpread: NotSpread | null
   /** It has ended, and only its object is left. */
   readonly isOver: boolean
   readonly isRunning: boolean
@@ -40,6 +53,10 @@ export interface AppPod {
 export interface AppNode {
   readonly name: string
   readonly isReady: boolean
+  /** When that last changed. */
+  readonly changedAt: number
+  readonly labels: Labels
+  readonly taints: readonly Taint[]
   /** When its kubelet last renewed its lease, by that machine's clock. */
   readonly renewedAt: number | null
   /** The taint by which Kubernetes evicts the pods of a node that is not ready. */
@@ -117,8 +134,10 @@ const RENEWED_MS = 25_000
 export class WorkloadIndex {
   readonly read: Workloads
   readonly nodes: ReadonlyMap<string, AppNode>
-  /** Names of the members whose pods count as down, whatever Kubernetes still says about them. */
-  readonly silent: ReadonlySet<string>
+  /** The members whose pods count as down, whatever Kubernetes still says about them, and since when. */
+  readonly silent: ReadonlyMap<string, number>
+  /** The Nodes that are ready, and not silent. */
+  readonly working: readonly AppNode[]
   readonly #pods: ReadonlyMap<string, readonly AppPod[]>
   readonly #volumes: ReadonlyMap<string | null, Volume>
   readonly #labelled: ReadonlyMap<string, readonly Workload[]>
@@ -134,7 +153,8 @@ export class WorkloadIndex {
       return isReady && (renewedAt ?? 0) > Math.max(silentSince + LAST_WORD_MS, read.readAt - RENEWED_MS)
     }
     const silent = members.filter((member) => isSilentMember(member) && !hasKubelet(member))
-    this.silent = new Set(silent.map(({ name }) => name))
+    this.silent = new Map(silent.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
+    this.working = nodes.filter(({ name, isReady }) => isReady && !this.silent.has(name))
     this.#pods = groupBy(pods, ({ owner }) => (owner === null ? [] : [owner]))
     this.#volumes = new Map(volumes.map((volume) => [volume.claim, volume]))
     this.#labelled = groupBy(read.workloads, ({ namespace, labels }) => labelKeys(namespace, labels))

@@ -19,7 +19,8 @@ const IDLE_MS = 30_000
 
 export function startAftercare(options: LocalControlPlane & { readonly log: WriteLog }): ControllerLoop {
   let looks = 0
-  const isAlive = (name: string): boolean => options.status().nodes.some((node) => node.name === name && node.alive)
+  const isAlive = (name: string): boolean =>
+    options.status().nodes.some((node) => node.name === name && node.alive)
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS

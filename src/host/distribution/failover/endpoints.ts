@@ -34,16 +34,24 @@ const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== 
 export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> {
   const serviceOf = ({ metadata }: Slice): string =>
     `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
-  const isOther = (one: Endpoint): boolean => one.nodeName !== node && isServing(one) && !one.conditions.terminating
+  const isOther = (one: Endpoint): boolean =>
+    one.nodeName !== node && isServing(one) && !one.conditions.terminating
   const covered = new Set(slices.filter(({ endpoints }) => endpoints.some(isOther)).map(serviceOf))
   const podsIn = (some: readonly Slice[]): string[] =>
-    some.flatMap(({ endpoints }) => endpoints).flatMap((one) => (one.nodeName === node && one.targetRef?.uid) || [])
+    some
+      .flatMap(({ endpoints }) => endpoints)
+      .flatMap((one) => (one.nodeName === node && one.targetRef?.uid) || [])
   const dispensable = new Set(podsIn(slices.filter((slice) => covered.has(serviceOf(slice)))))
   return new Set(podsIn(slices).filter((uid) => !dispensable.has(uid)))
 }
 
 /** @param spared UIDs of pods that stay in it */
-export async function leaveSlice(api: Requests, slice: Slice, node: string, spared: ReadonlySet<string>): Promise<void> {
+export async function leaveSlice(
+  api: Requests,
+  slice: Slice,
+  node: string,
+  spared: ReadonlySet<string>,
+): Promise<void> {
   const isDue = (one: Endpoint): boolean =>
     one.nodeName === node && isServing(one) && !spared.has(one.targetRef?.uid ?? '')
   if (!slice.endpoints.some(isDue)) return

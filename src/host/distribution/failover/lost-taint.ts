@@ -1,16 +1,15 @@
 /**
- * Keeps new pods off a lost machine, until its kubelet is back.
+ * Keeps new pods off a lost machine, until its kubelet is back. The taint's value is the version of the kubelet's
+ * last lease, and a label of the same name finds such Nodes.
  *
  * The Node's condition Ready is left to Kubernetes. If muster set it, a newly elected controller manager would mark
  * all pods there as not ready, also a database that is reachable again; and one that ran on would mark none, also
  * where muster did not get that far.
  */
 import * as z from 'zod'
+import { LOST } from '../../../core/kubernetes/tolerations.ts'
 import { nodePath } from '../kubernetes/api.ts'
 import { listObjects, metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
-
-/** Also a label, by which such Nodes are found. The taint's value is the version of the kubelet's last lease. */
-export const LOST = 'muster.dev/lost'
 
 const nodeSchema = z.object({
   metadata: metadataSchema,
@@ -27,10 +26,14 @@ const NO_LEASE = 'none'
 
 async function leaseOf(api: Requests, { metadata }: TaintedNode): Promise<string> {
   const path = `/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${encodeURIComponent(metadata.name)}`
-  return (await readObject(api, path, z.object({ metadata: metadataSchema })))?.metadata.resourceVersion ?? NO_LEASE
+  return (
+    (await readObject(api, path, z.object({ metadata: metadataSchema })))?.metadata.resourceVersion ??
+    NO_LEASE
+  )
 }
 
-const lostAt = ({ spec }: TaintedNode): string | undefined => spec.taints.find(({ key }) => key === LOST)?.value
+const lostAt = ({ spec }: TaintedNode): string | undefined =>
+  spec.taints.find(({ key }) => key === LOST)?.value
 
 export const hasReportedSince = async (api: Requests, node: TaintedNode): Promise<boolean> =>
   lostAt(node) !== undefined && lostAt(node) !== (await leaseOf(api, node))
@@ -43,7 +46,11 @@ export async function taintAsLost(api: Requests, node: TaintedNode): Promise<voi
 /** @returns the names of the Nodes that keep their taint */
 export async function untaintReturned(api: Requests, isAlive: (name: string) => boolean): Promise<string[]> {
   const still: string[] = []
-  for (const node of await listObjects(api, `/api/v1/nodes?labelSelector=${encodeURIComponent(LOST)}`, nodeSchema)) {
+  for (const node of await listObjects(
+    api,
+    `/api/v1/nodes?labelSelector=${encodeURIComponent(LOST)}`,
+    nodeSchema,
+  )) {
     const { name } = node.metadata
     const isBack = isAlive(name) && (lostAt(node) === NO_LEASE || lostAt(node) !== (await leaseOf(api, node)))
     if (isBack) await setTaint(api, node, null)

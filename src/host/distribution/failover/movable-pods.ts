@@ -18,7 +18,9 @@ export const podSchema = z.object({
     uid: z.string(),
     labels: z.record(z.string(), z.string()).default({}),
     deletionTimestamp: z.string().nullish(),
-    ownerReferences: z.array(z.object({ kind: z.string(), name: z.string().default(''), controller: z.boolean().nullish() })).default([]),
+    ownerReferences: z
+      .array(z.object({ kind: z.string(), name: z.string().default(''), controller: z.boolean().nullish() }))
+      .default([]),
   }),
   spec: z
     .object({
@@ -55,12 +57,24 @@ export function mayMove({ metadata, spec, status }: LostPod): boolean {
   return (
     !isOver &&
     metadata.ownerReferences.some(({ kind, controller }) => controller === true && REPLACING.has(kind)) &&
-    spec.volumes.every((volume) => Object.keys(volume).every((field) => WITHOUT_DATA.has(field))) &&
-    !spec.tolerations.some(isOwnToleration)
+    mayRunElsewhere(spec)
   )
 }
 
-const isOwnToleration = ({ key, effect, tolerationSeconds }: z.infer<typeof tolerationSchema>): boolean =>
-  ['', UNREACHABLE].includes(key) &&
-  ['', 'NoExecute'].includes(effect) &&
+interface Toleration {
+  readonly key?: string | null | undefined
+  readonly effect?: string | null | undefined
+  readonly tolerationSeconds?: number | null | undefined
+}
+
+export const mayRunElsewhere = (spec: {
+  readonly volumes: readonly object[]
+  readonly tolerations: readonly Toleration[]
+}): boolean =>
+  spec.volumes.every((volume) => Object.keys(volume).every((field) => WITHOUT_DATA.has(field))) &&
+  !spec.tolerations.some(isOwnToleration)
+
+const isOwnToleration = ({ key, effect, tolerationSeconds }: Toleration): boolean =>
+  ['', UNREACHABLE].includes(key ?? '') &&
+  ['', 'NoExecute'].includes(effect ?? '') &&
   !(key === UNREACHABLE && tolerationSeconds === DEFAULT_SECONDS)

@@ -28,13 +28,20 @@ export async function replacePod(api: Requests, pod: LostPod, isLast: boolean): 
   if (!isLast || !(TEMPLATE in labels)) return void (await deletePod(api, pod))
   const owner = ownerReferences.find(({ controller }) => controller === true)?.name
   await patchObject(api, podPath(pod), pod, {
-    metadata: { labels: { [TEMPLATE]: null, [RELEASED]: labels[TEMPLATE] }, annotations: { [RELEASED]: owner } },
+    metadata: {
+      labels: { [TEMPLATE]: null, [RELEASED]: labels[TEMPLATE] },
+      annotations: { [RELEASED]: owner },
+    },
   })
 }
 
 /** @returns how many pods still wait */
 export async function settleReleased(api: Requests, isBack: (node: string) => boolean): Promise<number> {
-  const found = await listObjects(api, `/api/v1/pods?labelSelector=${encodeURIComponent(RELEASED)}`, podSchema)
+  const found = await listObjects(
+    api,
+    `/api/v1/pods?labelSelector=${encodeURIComponent(RELEASED)}`,
+    podSchema,
+  )
   const pods = found.filter(({ metadata }) => metadata.deletionTimestamp == null)
   if (pods.length === 0) return 0
   const slices = await readSlices(api)
@@ -55,6 +62,9 @@ async function giveBack(api: Requests, pod: LostPod): Promise<void> {
   // Nobody else would delete the pod of an app that was removed meanwhile.
   if ((await readObject(api, owner, z.unknown())) === null) return void (await deletePod(api, pod))
   await patchObject(api, podPath(pod), pod, {
-    metadata: { labels: { [TEMPLATE]: labels[RELEASED], [RELEASED]: null }, annotations: { [RELEASED]: null } },
+    metadata: {
+      labels: { [TEMPLATE]: labels[RELEASED], [RELEASED]: null },
+      annotations: { [RELEASED]: null },
+    },
   })
 }

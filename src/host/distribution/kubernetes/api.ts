@@ -67,7 +67,7 @@ export interface KubernetesApi {
   /** A kubelet may list only its own pods. */
   pods(node: string): Promise<Pod[]>
   /** @returns why it stays, such as its disruption budget; null where it is leaving or gone */
-  evict(pod: Pod): Promise<string | null>
+  evict(pod: Pick<Pod, 'namespace' | 'name' | 'uid'>): Promise<string | null>
   deleteNode(name: string): Promise<boolean>
   delete(path: string): Promise<boolean>
   /**

@@ -48,5 +48,11 @@ export async function shortAppsIn(api: Requests): Promise<string[]> {
       status.observedGeneration !== undefined && (status.numberReady ?? status.readyReplicas ?? 0) < wanted
     )
   })
-  return [...new Set([...short, ...(await shortBudgets(api))].map(({ metadata }) => `${metadata.namespace}/${metadata.name}`))]
+  return [
+    ...new Set(
+      [...short, ...(await shortBudgets(api))].map(
+        ({ metadata }) => `${metadata.namespace}/${metadata.name}`,
+      ),
+    ),
+  ]
 }

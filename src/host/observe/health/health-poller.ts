@@ -10,6 +10,7 @@ import {
   type AppRemarks,
   appRemarksSchema,
   type ClusterHealth,
+  riskSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import { type Asked, itemsFrom, itemsFromAnyServer, type Members } from './ask-servers.ts'
@@ -56,6 +57,8 @@ const appHealthSchema = z.object({
   why: z.string().max(1_024).nullable(),
   isUnreachable: z.boolean().optional(),
   isStarting: z.boolean().optional(),
+  downMs: z.number().optional(),
+  risk: riskSchema.nullable().optional(),
 })
 
 interface Dated<T> {

@@ -1,5 +1,6 @@
 /** The parts of Kubernetes' objects by which muster judges apps. Everything else is dropped as it is read. */
 import * as z from 'zod'
+import { tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import {
   type AppIngress,
@@ -8,8 +9,12 @@ import {
   fullName,
   type IngressClass,
   keyOf,
+  NOT_SPREAD,
   type Workload,
 } from '../../../core/status/apps/workloads.ts'
+import { mayRunElsewhere } from '../../distribution/failover/movable-pods.ts'
+
+export const NOT_SPREAD_NOTE = 'muster.dev/not-spread'
 
 const text = z.string().nullish()
 const count = z.number().int().min(0).nullish()
@@ -27,7 +32,11 @@ const listOf = <T>(item: z.ZodType<T>) =>
 const part = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.preprocess((given) => given ?? {}, z.object(shape))
 
-const conditions = listOf(z.object({ type: z.string(), status: z.string(), message: text }))
+const conditions = listOf(
+  z.object({ type: z.string(), status: z.string(), message: text, lastTransitionTime: time }),
+)
+const readinessChange = (all: z.infer<typeof conditions>): number | null =>
+  all.find(({ type }) => type === 'Ready')?.lastTransitionTime ?? null
 const conditionOf = (all: z.infer<typeof conditions>, type: string, status: 'True' | 'False') =>
   all.find((one) => one.type === type && one.status === status)
 
@@ -50,7 +59,11 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         replicas: count,
         template: part({
           metadata: part({ labels }),
-          spec: part({ containers: listOf(z.object({ image: text })) }),
+          spec: part({
+            containers: listOf(z.object({ image: text })),
+            nodeSelector: labels,
+            tolerations: tolerationsSchema,
+          }),
         }),
       }),
       status: part({ readyReplicas: count, numberReady: count, desiredNumberScheduled: count, conditions }),
@@ -62,6 +75,8 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
       wanted: (kind === 'DaemonSet' ? status.desiredNumberScheduled : (spec.replicas ?? 1)) ?? 0,
       labels: spec.template.metadata.labels,
       images: spec.template.spec.containers.flatMap(({ image }) => image ?? []),
+      nodeSelector: spec.template.spec.nodeSelector,
+      tolerations: spec.template.spec.tolerations,
       failure: conditionOf(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
     }))
 
@@ -83,27 +98,36 @@ const ownerSchema = z.object({ kind: z.string(), name: z.string(), controller: z
 
 export const podSchema: z.ZodType<AppPod> = z
   .object({
-    metadata: metadata.extend({ uid: text, deletionTimestamp: text, ownerReferences: listOf(ownerSchema) }),
+    metadata: metadata.extend({
+      uid: text,
+      deletionTimestamp: text,
+      ownerReferences: listOf(ownerSchema),
+      annotations: part({ [NOT_SPREAD_NOTE]: z.enum(NOT_SPREAD).nullable().catch(null) }),
+    }),
     spec: part({
       nodeName: text,
-      volumes: listOf(z.object({ persistentVolumeClaim: part({ claimName: text }) })),
+      volumes: listOf(z.looseObject({ persistentVolumeClaim: z.object({ claimName: text }).optional() })),
       tolerations: listOf(z.object({ key: text, effect: text, tolerationSeconds: z.number().nullish() })),
     }),
     status: podStatusSchema,
   })
   .transform(({ metadata, spec, status }) => ({
     uid: metadata.uid ?? '',
+    name: metadata.name,
     namespace: metadata.namespace,
     owner: workloadKeyOf(metadata.namespace, metadata.ownerReferences),
     machine: spec.nodeName || null,
     createdAt: metadata.creationTimestamp ?? 0,
     isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
+    changedAt: readinessChange(status.conditions) ?? metadata.creationTimestamp ?? 0,
+    isMovable: mayRunElsewhere(spec),
+    notSpread: metadata.annotations[NOT_SPREAD_NOTE],
     isLeaving: metadata.deletionTimestamp != null,
     isOver: status.phase === 'Succeeded' || status.phase === 'Failed',
     isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
     hasRestarted: status.containerStatuses.some(({ restartCount }) => (restartCount ?? 0) > 0),
     fault: podFault(status),
-    claims: spec.volumes.flatMap(({ persistentVolumeClaim }) => persistentVolumeClaim.claimName ?? []),
+    claims: spec.volumes.flatMap(({ persistentVolumeClaim }) => persistentVolumeClaim?.claimName ?? []),
     tolerations: spec.tolerations
       .filter(({ effect }) => !effect || effect === 'NoExecute')
       .map(({ key, tolerationSeconds }) => ({ key: key ?? '', seconds: tolerationSeconds ?? null })),
@@ -142,8 +166,12 @@ const EVICTING = ['node.kubernetes.io/unreachable', 'node.kubernetes.io/not-read
 
 export const nodeSchema = z
   .object({
-    metadata,
-    spec: part({ taints: listOf(z.object({ key: z.string(), effect: z.string(), timeAdded: time })) }),
+    metadata: metadata.extend({ labels }),
+    spec: part({
+      taints: listOf(
+        z.object({ key: z.string(), value: z.string().optional(), effect: z.string(), timeAdded: time }),
+      ),
+    }),
     status: part({ conditions }),
   })
   .transform(({ metadata, spec, status }) => {
@@ -151,6 +179,9 @@ export const nodeSchema = z
     return {
       name: metadata.name,
       isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
+      changedAt: readinessChange(status.conditions) ?? 0,
+      labels: metadata.labels,
+      taints: spec.taints,
       taint: taint?.timeAdded == null ? null : { key: taint.key, addedAt: taint.timeAdded },
     }
   })

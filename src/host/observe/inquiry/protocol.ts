@@ -59,7 +59,14 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('app-remarks') }),
   z.object({ about: z.literal('volumes') }),
   /** The apps' outages that this server knows of (notices/outage-watch.ts). */
-  z.object({ about: z.literal('outages') }),
+  z.object({
+    about: z.literal('outages'),
+    /**
+     * The asker knows `isRisk`.
+     * @until 15
+     */
+    risks: z.boolean().optional(),
+  }),
   /** What Kubernetes made of the plan's manifests (observe/apps). */
   z.object({ about: z.literal('manifests'), objects: z.boolean(), checked: z.string().max(253).optional() }),
   /** Has this server's k3s or k0s apply a manifest again. Only servers may ask. */

@@ -143,7 +143,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'volumes':
         return yield* await health.volumes()
       case 'outages':
-        return yield* watch.outages()
+        return yield* watch.outages().filter(({ isRisk }) => question.risks || !isRisk)
       case 'manifests':
         return yield* parts.manifests(question.objects, question.checked)
       case 'apply-again':

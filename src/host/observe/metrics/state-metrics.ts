@@ -34,7 +34,7 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
 /** Only servers follow the apps. Their names are not for whoever reaches the metrics. */
 function exposeOutages(registry: Registry, { status, outages = [] }: StateMetrics): void {
   if (status.self.role !== 'server') return
-  const open = outages.filter(({ up }) => up === null)
+  const open = outages.filter(({ up, isRisk }) => up === null && !isRisk)
   gauge(registry, 'muster_app_outages', 'Events app.down that have not ended', open.length)
 }
 

@@ -232,6 +232,7 @@ describe('what one machine would take away', () => {
     expect(risksOf(index)).toEqual([
       'rack-3 alone runs the Ingress (traefik)',
       'rack-2 alone runs shop/stock with its volume, shop/till, shop/twins',
+      expect.stringMatching(/^shop\/twins: muster spreads it/),
     ])
   })
 

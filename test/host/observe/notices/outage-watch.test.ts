@@ -20,6 +20,8 @@ class Servers {
   leader = 0
   term = 1
   looks = 0
+  /** Kubernetes answers only one of this many looks. */
+  answersEvery = 1
 
   start(n: number): void {
     const { cluster, self, distribution, ...ready } = readyStatus()
@@ -50,7 +52,8 @@ class Servers {
       ask: async (id, { about }) => {
         if (about === 'apps') this.looks += 1
         const items = about === 'apps' ? this.apps : this.running.get(id ?? '')?.watch.outages()
-        if (items == null) throw new Error('no answer')
+        if (items == null || (about === 'apps' && this.looks % this.answersEvery > 0))
+          throw new Error('no answer')
         return (async function* () {
           yield* items
         })()
@@ -113,4 +116,24 @@ it('neither a restart nor a Kubernetes that does not answer ends or repeats an o
   servers.apps = [TILL_DOWN]
   await servers.pass()
   await servers.allHave('app.down')
+})
+
+it('looks that fail in between do not hold the event back', async () => {
+  // The leader asks each of the three servers before a look has failed.
+  servers.answersEvery = 4
+  servers.start(0)
+  await servers.allHave('app.down')
+})
+
+it('a new leader does not tell again of an app at risk', async () => {
+  servers.apps = [{ ...STOCK, risk: { machine: 'rack-1', hint: 'give it a second one' } }]
+  servers.start(0)
+  servers.start(1)
+  await servers.allHave('problem.appeared')
+  await servers.stop(0)
+  servers.leader = 1
+  servers.term += 1
+  for (let passes = 0; passes < 4; passes++) await servers.pass()
+  servers.apps = [{ ...STOCK, risk: null }]
+  await servers.allHave('problem.appeared', 'problem.gone')
 })

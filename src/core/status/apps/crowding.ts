@@ -1,0 +1,52 @@
+/** Why all ready pods of an app are on one machine, and whether muster can change that. */
+import { acceptsPod, isTemporary } from '../../kubernetes/tolerations.ts'
+import type { AppNode, NotSpread, Workload, WorkloadIndex } from './workloads.ts'
+
+export interface Crowding {
+  readonly machine: string
+  readonly cause: NotSpread | 'volume' | 'single' | 'short' | 'kept' | 'no-place' | 'chance'
+}
+
+/** Returns null if the app runs on several machines, or on none. */
+export function crowdingOf(app: Workload, index: WorkloadIndex): Crowding | null {
+  const [machine, ...others] = index.machinesOf([app])
+  return machine === undefined || others.length > 0 ? null : { machine, cause: causeOf(app, machine, index) }
+}
+
+function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding['cause'] {
+  const pods = index.podsOf(app).filter(({ isOver, isLeaving }) => !isOver && !isLeaving)
+  if (pods.some((pod) => !index.isServing(pod)) || pods.length !== app.wanted) return 'short'
+  if (pods.some((pod) => index.localVolumeOf(pod) !== undefined)) return 'volume'
+  if (app.wanted === 1) return 'single'
+  if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
+  const places = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
+  if (places.length === 0) return 'no-place'
+  // A machine that has become ready since is worth another try.
+  const isTried = pods.some(
+    ({ notSpread, createdAt }) =>
+      notSpread === 'came-back' && places.every(({ changedAt }) => changedAt <= createdAt),
+  )
+  if (isTried) return 'came-back'
+  return pods.some(({ notSpread }) => notSpread === 'refused') ? 'refused' : 'chance'
+}
+
+/** Affinities and free resources are the scheduler's knowledge: they show when a pod comes back. */
+const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload): boolean =>
+  !node.taints.some(isTemporary) &&
+  acceptsPod(node, tolerations) &&
+  Object.entries(nodeSelector).every(([key, value]) => node.labels[key] === value)
+
+export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
+  volume:
+    'its volume is on that machine’s disk: keep a backup of it, or use a database that replicates itself',
+  single: 'it has one replica: give it a second one',
+  short: 'its other pods are not ready: `muster status` says why',
+  kept: 'muster moves no pod of a StatefulSet, with a volume, or with its own toleration: delete one with kubectl',
+  'no-place':
+    'no other machine takes its pods: see their taints, whether they are cordoned, and its nodeSelector',
+  'came-back':
+    'muster evicted a pod, and the new one came to the same machine: see its affinity and requests, or add topologySpreadConstraints',
+  refused: 'Kubernetes refuses to evict a pod: let its PodDisruptionBudget allow one',
+  chance:
+    'muster spreads it, except during a rollout or with `failover_after: never`; or delete one of its pods with kubectl',
+}

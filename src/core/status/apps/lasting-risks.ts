@@ -1,0 +1,73 @@
+/** The event for apps that stay on one machine. It is kept and copied among the outages, and so is told once. */
+import { joinNames } from '../../base/join-names.ts'
+import type { AppHealth } from '../health.ts'
+import { endOf, MESSAGE_MAX, machinesInTurn, type Notice } from '../notices.ts'
+import type { StatusDocument } from '../status.ts'
+import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
+import { fullName, groupBy, keyOf } from './workloads.ts'
+
+/** Twice the time in which muster spreads an app. */
+const RISK_PATIENCE_MS = 10 * 60_000
+/** A risk may last for years, and must leave room for the apps that are down. */
+const RISKS_MAX = OUTAGES_MAX / 2
+
+export interface RiskState {
+  readonly outages: readonly Outage[]
+  /** By app: since when it is at risk, if that has not been told. */
+  readonly untold: ReadonlyMap<string, number>
+}
+
+export function watchRisks(
+  before: RiskState,
+  { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
+  status: StatusDocument,
+  wallMs: number,
+): RiskState {
+  const at = new Date(wallMs).toISOString()
+  const byKey = new Map(apps.map((app) => [keyOf(app), app]))
+  // An app that is down has no `risk`, and is not safe either.
+  const isOver = (key: string): boolean => {
+    const app = byKey.get(key)
+    return app === undefined ? isWhole : app.risk === null || app.wanted === 0
+  }
+  const isOpen = ({ isRisk, up }: Outage): boolean => isRisk === true && up === null
+  const outages = before.outages.map((one) =>
+    isOpen(one) && one.apps.every(isOver) ? { ...one, up: endNotice(one, at) } : one,
+  )
+  const told = new Set(outages.filter(isOpen).flatMap((one) => one.apps))
+  const risky =
+    machinesInTurn(status).length > 0 ? [] : apps.filter((app) => app.risk != null && !told.has(keyOf(app)))
+  const sinceOf = (app: AppHealth): number => before.untold.get(keyOf(app)) ?? wallMs
+  const due = risky.filter((app) => wallMs - sinceOf(app) >= RISK_PATIENCE_MS)
+  for (const [hint, alike] of groupBy(due, ({ risk }) => [risk?.hint ?? ''])) {
+    if (outages.length >= RISKS_MAX) break
+    const together = alike.slice(0, TOGETHER_MAX)
+    const names = together.map((app) => `${fullName(app)} on ${app.risk?.machine}`)
+    const message = `at risk, with only one machine: ${joinNames(names)}`.slice(0, MESSAGE_MAX)
+    const id = `${status.cluster.era}:risk:${at}:${outages.length}`
+    const down: Notice = {
+      id,
+      at,
+      event: 'problem.appeared',
+      severity: 'warning',
+      message,
+      hint,
+      isShared: true,
+    }
+    outages.push({ apps: together.map(keyOf), down, up: null, isRisk: true })
+  }
+  return { outages, untold: new Map(risky.map((app) => [keyOf(app), sinceOf(app)])) }
+}
+
+function endNotice({ apps, down }: Outage, at: string): Notice {
+  const message = `${subjectOf(apps.map(nameIn))} no longer at risk`.slice(0, MESSAGE_MAX)
+  return {
+    id: endOf(down.id),
+    at,
+    event: 'problem.gone',
+    severity: 'info',
+    message,
+    hint: '',
+    isShared: true,
+  }
+}

@@ -1,0 +1,70 @@
+/** Carries out on the leader what core/failover/spreading.ts decides. */
+import { errorText } from '../../../core/base/error-text.ts'
+import {
+  isCalm,
+  isSpreading,
+  NOT_SPREADING,
+  type SpreadAction,
+  spreadApps,
+} from '../../../core/failover/spreading.ts'
+import { fullName, type NotSpread, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
+import { ControllerLoop } from '../../base/controller-loop.ts'
+import type { WriteLog } from '../../base/log/log.ts'
+import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
+import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
+import { pathOf } from '../../distribution/kubernetes/objects.ts'
+import { readWorkloads } from '../health/read-workloads.ts'
+import { NOT_SPREAD_NOTE } from '../health/workload-schemas.ts'
+
+interface SpreadAppsOptions extends LocalControlPlane {
+  /** False without failover, and around a shutdown. */
+  isWanted(): boolean
+  readonly log: WriteLog
+}
+
+const LOOK_MS = { idle: 30_000, spreading: 3_000 } as const
+/** A rest is at least this many times as long as its look, which bounds the cost in a large cluster. */
+const REST_TIMES = 5
+
+export function startSpreadingApps(options: SpreadAppsOptions): ControllerLoop {
+  const { status, log } = options
+  let state = NOT_SPREADING
+  const mayAct = (): boolean => options.isWanted() && leadsControlPlane(options) && isCalm(status())
+
+  const look = async (api: KubernetesApi): Promise<void> => {
+    const index = new WorkloadIndex(await readWorkloads(api, false), status().nodes, Date.now())
+    if (!mayAct()) return
+    const next = spreadApps(state, index, performance.now())
+    state = next.state
+    for (const action of next.actions) await carryOut(api, action, log)
+  }
+
+  return new ControllerLoop({
+    isCoalesced: true,
+    async reconcile() {
+      const began = performance.now()
+      if (mayAct()) await withOwnApi(options, look)
+      else state = { ...state, crowded: new Map() }
+      const now = performance.now()
+      return Math.max(LOOK_MS[isSpreading(state, now) ? 'spreading' : 'idle'], REST_TIMES * (now - began))
+    },
+    onError(error, failures) {
+      if (failures === 3) log('warn', 'app.not-spread', { message: errorText(error) })
+      return LOOK_MS.idle
+    },
+  })
+}
+
+async function carryOut(api: KubernetesApi, { kind, pod }: SpreadAction, log: WriteLog): Promise<void> {
+  const note = async (why: NotSpread, message: string): Promise<void> => {
+    if (pod.notSpread === why) return
+    await api.request('PATCH', pathOf('/api/v1', 'pods', pod), {
+      metadata: { annotations: { [NOT_SPREAD_NOTE]: why } },
+    })
+    log('warn', 'app.not-spread', { pod: fullName(pod), message })
+  }
+  if (kind === 'give-up') return await note('came-back', `the new pod came to ${pod.machine} again`)
+  const refusal = await api.evict(pod)
+  if (refusal === null) log('info', 'app.spreading', { pod: fullName(pod), from: pod.machine ?? '' })
+  else await note('refused', refusal)
+}
