@@ -95,7 +95,8 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   network.onOpen((joined) => power.join(joined))
   const spreadingApps = startSpreadingApps({
     ...own,
-    isWanted: () => (failoverAfterMs(core.settings().k3s) ?? 0) > 0 && !shutdown.isQuiet('machines'),
+    ask: (...question) => inquiry.ask(...question),
+    isWanted: () => (core.settings().failoverAfterMs ?? 0) > 0 && !shutdown.isQuiet('machines'),
     log: log.write,
   })
   opened.defer(() => spreadingApps.stop())

@@ -31,7 +31,7 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
 }
 
 /** Affinities and free resources are the scheduler's knowledge: they show when a pod comes back. */
-const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload): boolean =>
+export const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload): boolean =>
   !node.taints.some(isTemporary) &&
   acceptsPod(node, tolerations) &&
   Object.entries(nodeSelector).every(([key, value]) => node.labels[key] === value)

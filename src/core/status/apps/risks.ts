@@ -3,6 +3,7 @@ import { compareText } from '../../base/ids.ts'
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isKubernetesOwn } from '../health.ts'
 import { CROWDING_HINTS, crowdingOf } from './crowding.ts'
+import { missingImagesOf, movablePodOf } from './images.ts'
 import { type Entrance, entrancesOf } from './ingress.ts'
 import { fullName, groupBy, type Workload, type WorkloadIndex } from './workloads.ts'
 
@@ -51,6 +52,23 @@ export function risksOf(index: WorkloadIndex): string[] {
       .map(([name, own]) => `${name} alone runs ${joinNames([...new Set(own.map(({ what }) => what))])}`),
     ...(rest.length === 0 ? [] : [`other apps have only one machine, too: ${joinNames(rest)}`]),
     ...[...controllers, ...dns, ...apps].flatMap((app) => whyNotSpread(app, index)).slice(0, CAUSES_NAMED),
+    ...needingRegistry([...controllers, ...dns, ...apps], index),
+  ]
+}
+
+function needingRegistry(apps: readonly Workload[], index: WorkloadIndex): string[] {
+  const lacksOf = (app: Workload): string[] =>
+    missingImagesOf(app, index).flatMap(({ machine, isCertain }) => (isCertain ? machine : []))
+  const lacking = apps.filter((app) => lacksOf(app).length > 0)
+  const machines = joinNames([...new Set(lacking.flatMap(lacksOf))])
+  const always = apps.filter((app) =>
+    movablePodOf(app, index)?.images.some(({ policy }) => policy === 'Always'),
+  )
+  const line = (some: readonly Workload[], why: string): string[] =>
+    some.length === 0 ? [] : [`${joinNames(some.map(fullName))} cannot move without the registry: ${why}`]
+  return [
+    ...line(lacking, `images are missing on ${machines}`),
+    ...line(always, 'set `imagePullPolicy: IfNotPresent`'),
   ]
 }
 

@@ -23,6 +23,12 @@ export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' 
 export const NOT_SPREAD = ['came-back', 'refused'] as const
 export type NotSpread = (typeof NOT_SPREAD)[number]
 
+export interface PodImage {
+  readonly name: string
+  /** Its `imagePullPolicy`. */
+  readonly policy: string
+}
+
 export interface AppPod {
   readonly uid: string
   readonly name: string
@@ -45,6 +51,8 @@ export interface AppPod {
   readonly hasRestarted: boolean
   /** Why it cannot run, in words for people. */
   readonly fault: string | null
+  readonly images: readonly PodImage[]
+  readonly pullSecrets: readonly string[]
   readonly claims: readonly string[]
   /** Only those that apply to evictions. An empty key fits every taint, and null seconds are for ever. */
   readonly tolerations: readonly { readonly key: string; readonly seconds: number | null }[]
@@ -56,6 +64,8 @@ export interface AppNode {
   /** When that last changed. */
   readonly changedAt: number
   readonly labels: Labels
+  /** The names of each. */
+  readonly images: readonly (readonly string[])[]
   readonly taints: readonly Taint[]
   /** When its kubelet last renewed its lease, by that machine's clock. */
   readonly renewedAt: number | null

@@ -1,5 +1,6 @@
-/** Carries out on the leader what core/failover/spreading.ts decides. */
+/** The leader spreads the apps and their images, as spreading.ts and image-pulls.ts in core/failover decide. */
 import { errorText } from '../../../core/base/error-text.ts'
+import { nextPull, type TriedPulls } from '../../../core/failover/image-pulls.ts'
 import {
   isCalm,
   isSpreading,
@@ -13,10 +14,12 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 import { pathOf } from '../../distribution/kubernetes/objects.ts'
+import type { Members } from '../health/ask-servers.ts'
 import { readWorkloads } from '../health/read-workloads.ts'
 import { NOT_SPREAD_NOTE } from '../health/workload-schemas.ts'
+import { carryOutPull } from './pull-images.ts'
 
-interface SpreadAppsOptions extends LocalControlPlane {
+interface SpreadAppsOptions extends LocalControlPlane, Members {
   /** False without failover, and around a shutdown. */
   isWanted(): boolean
   readonly log: WriteLog
@@ -29,11 +32,23 @@ const REST_TIMES = 5
 export function startSpreadingApps(options: SpreadAppsOptions): ControllerLoop {
   const { status, log } = options
   let state = NOT_SPREADING
+  let tried: TriedPulls = new Map()
+  let isPulling = false
   const mayAct = (): boolean => options.isWanted() && leadsControlPlane(options) && isCalm(status())
 
   const look = async (api: KubernetesApi): Promise<void> => {
     const index = new WorkloadIndex(await readWorkloads(api, false), status().nodes, Date.now())
-    if (!mayAct()) return
+    // The next leader finds the pod of a pull, and ends it.
+    isPulling &&= leadsControlPlane(options)
+    if (!leadsControlPlane(options)) return
+    const pull = nextPull(tried, index, mayAct(), performance.now())
+    tried = pull.tried
+    isPulling = pull.action.kind !== 'none'
+    if (mayAct()) await spread(api, index)
+    await carryOutPull(api, pull.action, options)
+  }
+
+  const spread = async (api: KubernetesApi, index: WorkloadIndex): Promise<void> => {
     const next = spreadApps(state, index, performance.now())
     state = next.state
     for (const action of next.actions) await carryOut(api, action, log)
@@ -43,10 +58,13 @@ export function startSpreadingApps(options: SpreadAppsOptions): ControllerLoop {
     isCoalesced: true,
     async reconcile() {
       const began = performance.now()
-      if (mayAct()) await withOwnApi(options, look)
+      if (mayAct() || isPulling) await withOwnApi(options, look)
       else state = { ...state, crowded: new Map() }
       const now = performance.now()
-      return Math.max(LOOK_MS[isSpreading(state, now) ? 'spreading' : 'idle'], REST_TIMES * (now - began))
+      return Math.max(
+        LOOK_MS[isPulling || isSpreading(state, now) ? 'spreading' : 'idle'],
+        REST_TIMES * (now - began),
+      )
     },
     onError(error, failures) {
       if (failures === 3) log('warn', 'app.not-spread', { message: errorText(error) })

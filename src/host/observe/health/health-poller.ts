@@ -78,7 +78,7 @@ const REMARKS: Asked<AppRemarks> = {
   itemsMax: 1,
   answerMs: APPS_MS,
 }
-const MACHINE: Asked<MachineHealthReport> = {
+export const MACHINE: Asked<MachineHealthReport> = {
   question: { about: 'health' },
   item: machineHealthSchema,
   itemsMax: 1,

@@ -94,6 +94,12 @@ const podStatusSchema = part({
   initContainerStatuses: listOf(containerSchema),
   containerStatuses: listOf(containerSchema),
 })
+const podImages = listOf(
+  z.object({ image: text, imagePullPolicy: text }).transform(({ image, imagePullPolicy }) => ({
+    name: image ?? '',
+    policy: imagePullPolicy ?? 'IfNotPresent',
+  })),
+)
 const ownerSchema = z.object({ kind: z.string(), name: z.string(), controller: z.boolean().nullish() })
 
 export const podSchema: z.ZodType<AppPod> = z
@@ -106,6 +112,9 @@ export const podSchema: z.ZodType<AppPod> = z
     }),
     spec: part({
       nodeName: text,
+      initContainers: podImages,
+      containers: podImages,
+      imagePullSecrets: listOf(z.object({ name: text })),
       volumes: listOf(z.looseObject({ persistentVolumeClaim: z.object({ claimName: text }).optional() })),
       tolerations: listOf(z.object({ key: text, effect: text, tolerationSeconds: z.number().nullish() })),
     }),
@@ -127,6 +136,8 @@ export const podSchema: z.ZodType<AppPod> = z
     isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
     hasRestarted: status.containerStatuses.some(({ restartCount }) => (restartCount ?? 0) > 0),
     fault: podFault(status),
+    images: [...spec.initContainers, ...spec.containers],
+    pullSecrets: spec.imagePullSecrets.flatMap(({ name }) => name ?? []),
     claims: spec.volumes.flatMap(({ persistentVolumeClaim }) => persistentVolumeClaim?.claimName ?? []),
     tolerations: spec.tolerations
       .filter(({ effect }) => !effect || effect === 'NoExecute')
@@ -172,7 +183,7 @@ export const nodeSchema = z
         z.object({ key: z.string(), value: z.string().optional(), effect: z.string(), timeAdded: time }),
       ),
     }),
-    status: part({ conditions }),
+    status: part({ conditions, images: listOf(z.object({ names: listOf(z.string()) })) }),
   })
   .transform(({ metadata, spec, status }) => {
     const taint = spec.taints.find(({ key, effect }) => effect === 'NoExecute' && EVICTING.includes(key))
@@ -181,6 +192,7 @@ export const nodeSchema = z
       isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
       changedAt: readinessChange(status.conditions) ?? 0,
       labels: metadata.labels,
+      images: status.images.map(({ names }) => names),
       taints: spec.taints,
       taint: taint?.timeAdded == null ? null : { key: taint.key, addedAt: taint.timeAdded },
     }
