@@ -102,6 +102,15 @@ describe('muster app apply', () => {
     expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
   })
 
+  it('says that a claim stays which another app has taken over', async () => {
+    lab().daemon.appsNow = [
+      { ...appWith('shop', [hours, stock]), strays: [{ object: stock, fate: 'taken' }] },
+    ]
+    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run'])
+    expect(stdout).toContain('keeps what another app has taken over: PersistentVolumeClaim shop/stock')
+    expect(stdout).not.toContain('deletes')
+  })
+
   it('does not promise to keep another app’s claim in a namespace that it deletes', async () => {
     lab().daemon.appsNow = [
       { ...appWith('shop', [hours, space, stock]), strays: [{ object: stock, fate: 'taken' }] },

@@ -114,15 +114,6 @@ export function appChecks(of: () => AppCluster): void {
     expect(await isThere(`${MAPS}/menu`)).toBe(true)
   })
 
-  it('an object that another app has taken over is said to stay, and stays', async () => {
-    await done(apply('from.yaml', map('moved')))
-    await done(apply('to.yaml', map('moved', 'default', '0-24'), '--name', 'to', '--yes'))
-    const { stderr } = await done(apply('from.yaml', map('rest'), '--name', 'from', '--yes'))
-    expect(stderr).toContain('keeps what another app has taken over: ConfigMap default/moved')
-    expect(stderr).not.toContain('deletes')
-    expect(await isThere(`${MAPS}/moved`)).toBe(true)
-  })
-
   it('a manifest is applied by itself once what it lacked exists', async () => {
     const refused = await apply('late.yaml', map('late', 'later'))
     expect([refused.exitCode, refused.stderr]).toEqual([

@@ -40,6 +40,7 @@ function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<s
   readBack.follow([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
   return {
     answers,
+    strays: () => readBack.straysOf('shop', kind, { request }),
     isTouched: () => statSync(path).mtimeMs > WRITTEN.getTime() + 1,
     async at(seconds: number) {
       now = seconds * 1_000
@@ -162,4 +163,14 @@ describe('a reason shows no value of a Secret', () => {
 it('a reason about a Secret keeps its words', () => {
   const said = 'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
   expect(shownReason(said, { objects: [], fault: null })).toBe('Secret shop/db-password, illegal base64')
+})
+
+it.for([
+  ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } }, []],
+  ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } }, ['taken']],
+  ['k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
+  ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
+] as const)('with %s an object of shop that has %j is %j', async ([kind, marks, fates]) => {
+  const stored = { 'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } } }
+  expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(fates)
 })
