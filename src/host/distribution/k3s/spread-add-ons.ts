@@ -10,12 +10,12 @@ import { parse, stringify } from 'yaml'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
+import { acceptsPod, type Toleration, tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
 import { majorityOf } from '../../../core/plan/quorum.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, leadsControlPlane, withOwnApi } from '../control-plane.ts'
 import type { KubernetesNode } from '../kubernetes/api.ts'
-import { acceptsPod, type Toleration, tolerationsSchema } from '../kubernetes/nodes/tolerations.ts'
 import {
   type KubernetesObject,
   metadataSchema,
