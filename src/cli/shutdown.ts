@@ -4,7 +4,7 @@ import { joinNames } from '../core/base/join-names.ts'
 import { hasReached, SHUTDOWN_MAX_MS, SHUTDOWN_MIN_MS } from '../core/shutdown/order.ts'
 import type { ShutdownProgress } from '../core/shutdown/stages.ts'
 import type { StatusDocument } from '../core/status/status.ts'
-import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
+import { NoDaemonError } from '../host/api/errors.ts'
 import { type CommandOptions, reasonAndKeyOf, whoAmI, withYesOption } from './framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from './framework/context.ts'
 import { UsageError, VerbError } from './framework/errors.ts'
@@ -64,12 +64,6 @@ async function shutDown(options: Options, context: Context): Promise<void> {
         printed.add(line)
       }
   } catch (error) {
-    if (error instanceof DaemonApiError && error.code === 'MUSTER_E_API_NOT_FOUND')
-      throw new VerbError(
-        'MUSTER_E_OLDER',
-        'the daemon runs an older muster, which cannot shut a cluster down',
-        'update muster and restart it; until then run `poweroff` on the agents, and then on the servers',
-      )
     if (last === null || !(error instanceof NoDaemonError)) throw error
   }
   if (last === null || !hasReached(last.stage, 'servers'))

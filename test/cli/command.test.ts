@@ -150,7 +150,13 @@ describe('muster version', () => {
     const text = `muster ${VERSION} (Node ${process.versions.node})\n`
     expect(await run(['version'])).toEqual({ code: 0, stdout: text, stderr: '' })
     expect(await run(['--version'])).toEqual({ code: 0, stdout: text, stderr: '' })
-    const document = { name: 'muster', version: VERSION, commit: null, node: process.versions.node }
+    const document = {
+      name: 'muster',
+      version: VERSION,
+      commit: null,
+      node: process.versions.node,
+      level: 16,
+    }
     expect(documentOf(await run(['version', '--json']))).toEqual(document)
   })
 

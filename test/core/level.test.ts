@@ -28,6 +28,7 @@ import {
   statusIn,
 } from './cast.ts'
 import { agentsOf, orderOf, running, work } from './k3s-stage.ts'
+import { slotted, upgrade } from './os-stage.ts'
 
 const PREVIOUS = previousCore()
 const RAISE = { verb: 'raise', level: LEVEL } as const
@@ -160,6 +161,34 @@ describe('a cluster of the previous release', () => {
       expect([...leaderOf(stage).state.membership.damagedSince.keys()]).toEqual([server.id])
     }
   })
+})
+
+test('with A/B slots, the level waits for an image’s rollout, and no rollback leads below it', async () => {
+  const stage = await slotted({ count: 3, core: () => PREVIOUS })
+  install(stage, stage.actors)
+  const tellSlots = (fallback: number): void => {
+    for (const [actor, slots] of stage.slots) {
+      slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
+      stage.tell(actor, { kind: 'os', facts: slots.facts })
+    }
+    stage.pass(5_000)
+  }
+  tellSlots(15)
+  upgrade(stage, leaderOf(stage), 'good-1', { canary: 1 })
+  stage.workUntil(() => planOf(stage).act !== null)
+  expect(give(stage, RAISE)).toMatch(/another image/)
+  stage.workUntil(() => planOf(stage).os?.state === 'paused')
+  expect(give(stage, RAISE)).toMatch(/another image waits/)
+  give(stage, { verb: 'rollout', to: 'resume' })
+  stage.workUntil(() => planOf(stage).os?.moved.length === 3)
+  tellSlots(15)
+  for (const actor of stage.actors)
+    expect(statusIn(stage, actor).nodes.map(({ os }) => os.levels?.fallback)).toEqual([15, 15, 15])
+  expect(give(stage, RAISE)).toBe('ok')
+  const back = { verb: 'rollout', to: 'rollback' } as const
+  expect(give(stage, back)).toContain('the previous image of host-0, host-1, host-2 is not known')
+  tellSlots(LEVEL)
+  expect(give(stage, back)).toBe('ok')
 })
 
 describe('the mark of a factory reset', () => {

@@ -184,13 +184,13 @@ it('is taken over one by one and raised; then the previous release harms nothing
 }, async ({ onTestFinished }) => {
   const cluster = await createK3sCluster({
     name: 'raised',
-    hosts: 4,
-    expect: 3,
+    hosts: 3,
+    expect: 2,
     settings: withShop('founded'),
   })
   onTestFinished(() => cluster.lab.destroy())
-  const hosts = cluster.lab.hosts.slice(0, 3)
-  const [one, last, late] = [cluster.host(1), cluster.host(3), cluster.host(4)]
+  const hosts = cluster.lab.hosts.slice(0, 2)
+  const late = cluster.host(3)
   const [before, current] = [bringRelease(cluster.lab, made), await theProgram()]
   const update = async (host: LabHost): Promise<void> => {
     await host.stop()
@@ -200,46 +200,52 @@ it('is taken over one by one and raised; then the previous release harms nothing
   }
   for (const host of [...hosts, late]) host.install(before)
   await startAll(hosts)
-  const genesis = genesisOf(await untilReady(hosts))
-  const reader = (await typed(one, 'operator', 'new', '/run/reader.pem')).trim()
-  await typed(one, 'operator', 'add', reader, '--read-only', '--yes')
+  const view = await untilReady(hosts)
+  const genesis = genesisOf(view)
+  const [server, agent] = ['server', 'agent'].map((role) =>
+    hosts.find(({ index }) => view.get(index)?.self.role === role),
+  )
+  if (server === undefined || agent === undefined) throw new Error('two machines are a server and an agent')
+  const reader = (await typed(server, 'operator', 'new', '/run/reader.pem')).trim()
+  await typed(server, 'operator', 'add', reader, '--read-only', '--yes')
   const startsOfK3s = () => hosts.map((host) => logged(host, 'datastore.started').length)
   const starts = startsOfK3s()
   expect(starts).not.toContain(0)
 
-  await update(one)
-  await typed(one, 'config', 'set', 'failover_after', '45s', '--yes')
-  const settings = await typed(last, 'config', 'print', '--plan')
+  await update(server)
+  await typed(server, 'config', 'set', 'failover_after', '45s', '--yes')
+  const settings = await typed(agent, 'config', 'print', '--plan')
   expect(settings).toContain('failover_after: 45s')
   expect(settings).toContain(`reader:${reader}`)
-  expect((await one.muster(['level', 'raise', '--yes'])).stderr).toContain('node-2 and node-3 is too old')
-  for (const host of hosts.slice(1)) await update(host)
+  expect((await server.muster(['level', 'raise', '--yes'])).stderr).toContain(`${agent.name} is too old`)
+  await update(agent)
   await expectUnderstood(hosts)
-  expect(await typed(one, 'level', 'status')).toContain('has format level 15')
-  expect(await typed(one, 'level', 'raise', '--yes')).toContain('has format level 16')
-  await last.untilStatus('it is raised', (status) => status.cluster.level === 16, PATIENCE_MS)
-  expect(await typed(last, 'config', 'print', '--plan')).toBe(settings)
+  expect(await typed(server, 'level', 'status')).toContain('has format level 15')
+  expect(await typed(server, 'level', 'raise', '--yes')).toContain('has format level 16')
+  await agent.untilStatus('it is raised', (status) => status.cluster.level === 16, PATIENCE_MS)
+  expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
 
   // The older command, as on a laptop, still reads and changes the settings.
-  last.install(before)
-  expect(await typed(last, 'config', 'print', '--plan')).toBe(settings)
-  await typed(last, 'config', 'set', 'failover_after', '50s', '--yes')
-  expect(await typed(one, 'config', 'print', '--plan')).toBe(settings.replace('45s', '50s'))
+  for (const host of hosts) host.install(before)
+  expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
+  await typed(server, 'config', 'set', 'failover_after', '50s', '--yes')
+  server.install(current)
+  expect(await typed(server, 'config', 'print', '--plan')).toBe(settings.replace('45s', '50s'))
   expect(startsOfK3s()).toEqual(starts)
 
-  await last.stop()
-  const { stateDirectory } = last.place
+  await agent.stop()
+  const { stateDirectory } = agent.place
   const stored = () => [readdirSync(stateDirectory), readFileSync(join(stateDirectory, 'state'))]
   const left = stored()
-  const fallen = await last.up({ timeoutMs: PATIENCE_MS })
+  const fallen = await agent.up({ timeoutMs: PATIENCE_MS })
   expect(fallen.exitCode).not.toBe(0)
   expect(fallen.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(left)
-  await untilTold(one, /node-3 .* is silent.*too old for format level 16: boot its newer system/)
-  await update(last)
+  await untilTold(server, /is silent.*too old for format level 16: boot its newer system/)
+  await update(agent)
 
   await late.startDaemon()
-  await untilTold(one, /muster on node-4 is too old for this cluster’s format level 16/)
+  await untilTold(server, /muster on node-3 is too old for this cluster’s format level 16/)
   await untilTold(late, /the cluster has format level 16/)
   expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
   hosts.push(late)

@@ -23,7 +23,7 @@ whole command. On the machine that loaded the bundle, the name is enough.
 Exit codes: 0 fine, 1 no machine has it, or it cannot be written, 2 wrong usage, 3 no daemon answers. With --json {"file"}.
 
 Example:
-  sudo muster bundle fetch muster-0.2.0-linux-x64.tar.gz@sha256:9f86d081…`
+  sudo muster bundle fetch muster-0.3.0-linux-x64.tar.gz@sha256:9f86d081…`
 
 interface Options extends JsonOption, SocketOption {
   readonly output?: string

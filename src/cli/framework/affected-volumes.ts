@@ -8,7 +8,6 @@ import type { Context } from './context.ts'
 export const VOLUMES_UNKNOWN =
   'Kubernetes cannot be asked, so it is not known which volumes this affects. muster does not back them up.'
 
-/** A release before 15 does not know the request. */
 export function nullIfUnanswered(error: unknown): null {
   if (error instanceof DaemonApiError || error instanceof NoDaemonError) return null
   throw error

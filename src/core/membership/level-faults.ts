@@ -24,7 +24,7 @@ export function raiseFault({ state, now }: Step, plan: Plan, level: number): Com
       recordOf(state, id) === undefined ||
       (id !== state.id && (!isReporting(state, id, now) || factsOf(state, id) === undefined)),
   )
-  if (unknown.length === 0) return olderMembersFault(state, plan, level)
+  if (unknown.length === 0) return olderMembersFault(state, plan, level) ?? stagedFault(state, plan)
   return no(
     `it is not known which muster runs on ${namesOf(unknown)}`,
     'bring each machine back, or remove it with `muster node remove NAME`; see `muster status`',
@@ -32,17 +32,21 @@ export function raiseFault({ state, now }: Step, plan: Plan, level: number): Com
   )
 }
 
-const NAMED_MAX = 5
+/** The muster of a staged image was checked against the present level only. */
+function stagedFault(state: NodeState, { os, members }: Plan): CommandAnswer | null {
+  if (os === null || os.isBack || os.state === 'aborted') return null
+  const waiting = members.filter(
+    ({ id }) => !os.moved.includes(id) && factsOf(state, id)?.os?.staged === os.number,
+  )
+  if (waiting.length === 0) return null
+  return no(
+    `another image waits to be booted on ${namesOf(waiting)}`,
+    'let that rollout finish, or end it with `muster rollout abort`',
+    true,
+  )
+}
 
-/** Short enough for a command's answer. */
-const namesOf = (members: readonly Member[]): string =>
-  joinNames([
-    ...members
-      .map(({ name }) => name)
-      .sort()
-      .slice(0, NAMED_MAX),
-    ...(members.length > NAMED_MAX ? [`${members.length - NAMED_MAX} more`] : []),
-  ])
+const namesOf = (members: readonly Member[]): string => joinNames(members.map(({ name }) => name).sort())
 
 /** A rollback must not take machines to a muster that cannot read their state any more. */
 export function olderSlotsFault(state: NodeState, plan: Plan): CommandAnswer | null {

@@ -54,7 +54,7 @@ export const backupAnswerSchema = outcomeOf(
     backup: backupSchema,
     /** The places that did not get it. Earlier releases name none. */
     missing: z.array(z.object({ name: z.string(), why: z.string(), hint: z.string() })).default([]),
-    /** For an opened backup of Kubernetes. Releases before 15 have none. */
+    /** For an opened backup of Kubernetes. */
     takeover: takeoverSchema.optional(),
   }),
 )

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { encode } from '../../../src/core/base/codec.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
+import { LEVEL } from '../../../src/core/base/levels.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
 import { type ActOutcome, type Cause, outcomeStatement } from '../../../src/core/plan/causes.ts'
 import { applyCause, applyCauses } from '../../../src/core/plan/changes.ts'
@@ -59,7 +60,7 @@ function recordOf(stage: Cast, actor: Actor, changes: Partial<NodeRecord> = {}) 
     addresses: [],
     endpoints: [],
     version: 'test',
-    rules: 1,
+    rules: LEVEL,
     ...changes,
   }
   expect(stage.actors).toContain(actor)

@@ -54,7 +54,10 @@ function put(root: string, file: string, text: string): void {
 }
 
 /** @param here what is wrong with the running system */
-async function look(path: string, { tool = null as string | null, here = '' } = {}): Promise<string | null> {
+async function look(
+  path: string,
+  { tool = null as string | null, here = '', level = 15 } = {},
+): Promise<string | null> {
   const real = systemShell({ env: process.env, notes: directory })
   const shell: Shell = {
     ...real,
@@ -65,7 +68,12 @@ async function look(path: string, { tool = null as string | null, here = '' } = 
   }
   const found = await stagedImageFault(
     { stagedRoot: async () => ({ path, tool }) },
-    { shell, point: join(directory, 'point'), log: (_, __, { message }) => void log.push(String(message)) },
+    {
+      shell,
+      level,
+      point: join(directory, 'point'),
+      log: (_, __, { message }) => void log.push(String(message)),
+    },
   )
   expect(readFileSync('/proc/self/mounts', 'utf8')).not.toContain(directory)
   return found?.message ?? null
@@ -88,6 +96,13 @@ it.each<[string, string | null, boolean, RegExp]>([
   ['has a muster that ends', 'echo "no GLIBC_2.38" >&2; exit 1', true, /does not start: .*\(no GLIBC_2.38\)/],
 ])('an image that %s is refused, with the cure', async (_, script, isStarted, why) => {
   expect(await look(rootWith(script, isStarted))).toMatch(why)
+})
+
+it('an image with an older muster is refused once the format level is beyond it', async () => {
+  const saying = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
+  expect(await look(saying('{"version": "0.2.0"}'))).toBeNull()
+  expect(await look(saying('{"version": "0.2.0"}'), { level: 16 })).toMatch(/too old for .* level 16/)
+  expect(await look(saying('{"level": 16}'), { level: 16 })).toBeNull()
 })
 
 describe('an image with a service that names another place than the program’s', () => {
