@@ -1,6 +1,5 @@
 /** `muster level`: shows and raises the cluster's format level. */
 import type { Command as Verb } from 'commander'
-import { joinNames } from '../core/base/join-names.ts'
 import { LEVEL, levelOf } from '../core/base/levels.ts'
 import {
   COMMAND_HELP,
@@ -60,7 +59,7 @@ async function show(options: CommandOptions, context: Context): Promise<void> {
   const lines = [
     `The cluster has format level ${level}; ${next}.`,
     ...(older.length > 0
-      ? [`muster on ${plain(joinNames(older))} is not known to read level ${LEVEL}: update it.`]
+      ? [`muster on ${plain(older.join(', '))} is not known to read level ${LEVEL}: update it.`]
       : []),
     ...olderSlotLines(status, LEVEL),
   ]

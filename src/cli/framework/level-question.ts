@@ -1,5 +1,3 @@
-/** What a person must know before the cluster's format level rises. */
-import { joinNames } from '../../core/base/join-names.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import { plain } from '../terminal/plain.ts'
@@ -24,7 +22,7 @@ export function olderSlotLines(status: StatusDocument, level: number): string[] 
     names.length === 0
       ? []
       : [
-          `The ${slot} of ${plain(joinNames(names))} may have a muster that is too old for level ${level}. ${then}`,
+          `The ${slot} of ${plain(names.join(', '))} may have a muster that is too old for level ${level}. ${then}`,
         ]
   return [
     ...about(
