@@ -12,6 +12,8 @@ import { manifestWarnings } from '../app/manifest-warnings.ts'
 import {
   type CommandOptions,
   confirmAndSend,
+  levelLines,
+  raiseFor,
   reasonAndKeyOf,
   requireAccepted,
   WHY_MAX,
@@ -99,10 +101,15 @@ export async function changeSettings(
   reasonAndKeyOf(options, context)
   if (options.yes !== true) {
     requireTerminalOrYes(context.io)
+    const command = await settingsCommand(current, wanted, options, context)
+    const level = await levelLines(command, options, context)
     await confirm(
-      ['For all machines:', ...lines, ...effects, ...deletions, ...(remark ? [remark] : [])].join('\n'),
+      ['For all machines:', ...lines, ...effects, ...deletions, ...(remark ? [remark] : []), ...level].join(
+        '\n',
+      ),
       context.io,
     )
+    await raiseFor(command, options, context)
   } else for (const line of deletions) context.remark(line)
   await uploadManifests(manifests, options, context)
   await prepare()

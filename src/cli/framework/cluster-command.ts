@@ -69,9 +69,9 @@ export async function confirmAndSend(
   if (isAsked) {
     // A missing daemon or a typing error is reported before the question.
     await requireKnownMachines(command, client)
-    await confirm(question, context.io)
+    await confirm([question, ...(await levelLines(command, options, context))].join('\n'), context.io)
+    await raiseFor(command, options, context)
   }
-  await raiseFor(command, options, context)
   const { ok, message, hint } = await sendCommand(command, options, context)
   if (!ok)
     throw new VerbError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
@@ -143,15 +143,23 @@ export async function checkRaise(
   return raiseLines(status, level)
 }
 
-/** --yes agrees to the command, and not to a step that nobody can take back. */
-async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
+/** The lines for a command's question, if it needs a higher format level. */
+export async function levelLines(
+  command: Command,
+  options: CommandOptions,
+  context: Context,
+): Promise<string[]> {
   const level = await missingLevel(command, context.connect(options))
-  if (level === null) return
-  const lines = await checkRaise(level, options, context)
-  const needs = `this needs format level ${level}, which the cluster does not have yet`
-  if (options.yes === true) throw new VerbError('MUSTER_E_REFUSED', needs, 'run `muster level raise` first')
-  const question = [`This needs format level ${level}.`, ...lines].join('\n')
-  context.remark(plain(await confirmAndSend({ verb: 'raise', level }, question, options, context)))
+  return level === null
+    ? []
+    : [`This needs format level ${level}.`, ...(await checkRaise(level, options, context))]
+}
+
+/** Only after a yes to those lines: --yes agrees to the command, and not to a step that nobody can take back. */
+export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
+  const level = await missingLevel(command, context.connect(options))
+  if (level !== null)
+    context.remark(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
 }
 
 /** With more, the hint does not list them. */
