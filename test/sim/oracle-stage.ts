@@ -62,6 +62,7 @@ export const machineOf = (actor: Actor, durable: Durable | null = actor.disk): M
     awakeSince: 0,
     disk: { durable },
     state: actor.state,
+    core: actor.core,
     clock: () => now,
     mesh: { muted: () => true, toldProblems: [] },
     datastore: { data: null, toldProblems: [] },

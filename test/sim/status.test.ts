@@ -46,6 +46,7 @@ async function story(
     awakeSince: -1,
     disk: { durable: actor.disk },
     state: actor.state,
+    core: actor.core,
     datastore: { muted: () => true, toldProblems: [] },
     mesh: { muted: () => true, toldProblems },
     clock: () => stage.now,
