@@ -114,7 +114,7 @@ export function mutationsAt(place: MutationPlace): Mutation[] {
       if (callee.type !== 'MemberExpression' || callee.computed) return []
       const { property, object } = callee
       if (property.type !== 'Identifier') return []
-      const other = METHODS[property.name]
+      const other = Object.hasOwn(METHODS, property.name) ? METHODS[property.name] : undefined
       if (other !== undefined) return [{ operator: 'method', span: property, text: other }]
       if (!PASSING.has(property.name)) return []
       return [{ operator: 'call dropped', span: node, text: source(object) }]
