@@ -65,6 +65,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
       'api/status-text',
       'daemon',
       'distribution/kubernetes/program/inspect',
+      'downloads/blocks/blocks',
       'downloads/fetch-text',
       'observe/apps/app-report',
       'observe/inquiry/offline-support',
@@ -121,7 +122,7 @@ const FLOORS: readonly (readonly string[])[] = [
   ['rollouts', 'shared-address', 'failover'],
   ['eras'],
   ['status'],
-  ['shutdown'],
+  ['shutdown', 'placement'],
 ]
 
 /** @returns null for what is not of the core; -1 for a folder without a floor */

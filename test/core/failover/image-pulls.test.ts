@@ -4,7 +4,7 @@ import {
   nextPull,
   PULL_POD,
   type TriedPulls,
-} from '../../../src/core/failover/image-pulls.ts'
+} from '../../../src/core/placement/image-pulls.ts'
 import { fullImageName } from '../../../src/core/status/apps/images.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import {

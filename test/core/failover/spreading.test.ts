@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { NOT_SPREADING, spreadApps } from '../../../src/core/failover/spreading.ts'
+import { NOT_SPREADING, spreadApps } from '../../../src/core/placement/spreading.ts'
 import { judgeApps } from '../../../src/core/status/apps/judge.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import {

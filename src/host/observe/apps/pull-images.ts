@@ -1,6 +1,6 @@
-/** Carries out what core/failover/image-pulls.ts decides. */
+/** Carries out what core/placement/image-pulls.ts decides. */
 import { errorText } from '../../../core/base/error-text.ts'
-import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from '../../../core/failover/image-pulls.ts'
+import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from '../../../core/placement/image-pulls.ts'
 import type { MissingImage } from '../../../core/status/apps/images.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { pathOf, type Requests } from '../../distribution/kubernetes/objects.ts'

@@ -1,13 +1,13 @@
 /** The leader spreads the apps and their images, as spreading.ts and image-pulls.ts in core/failover decide. */
 import { errorText } from '../../../core/base/error-text.ts'
-import { nextPull, type TriedPulls } from '../../../core/failover/image-pulls.ts'
+import { nextPull, type TriedPulls } from '../../../core/placement/image-pulls.ts'
 import {
   isCalm,
   isSpreading,
   NOT_SPREADING,
   type SpreadAction,
   spreadApps,
-} from '../../../core/failover/spreading.ts'
+} from '../../../core/placement/spreading.ts'
 import { fullName, type NotSpread, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
