@@ -49,7 +49,7 @@ describe.concurrent('an initialiser', () => {
     )
   }
 
-  itNeeds([], 'whose power is cut before it is done goes on where it was', async (test) => {
+  itNeeds([], 'whose power is cut before it is done founds the datastore of the same epoch', async (test) => {
     const node = await fresh(test)
     node.start().apply('initialise')
     await node.until('it runs', ({ running }) => running)
