@@ -1,0 +1,35 @@
+/** The worst that a power cut can leave of each kind of file. A sweep of true cuts hits these only by chance. */
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { DistributionNode } from './distribution-node.ts'
+import { createMachines, type K3sMachines } from './machines.ts'
+
+let machines: K3sMachines
+let a: DistributionNode
+let clusterId: string | null
+
+beforeAll(async () => {
+  machines = await createMachines('k3s-torn', 1)
+  a = new DistributionNode(machines.at(1))
+  a.start().apply('initialise')
+  await a.untilHealthy()
+  clusterId = a.facts?.clusterId ?? null
+})
+afterAll(() => machines.lab.destroy())
+
+it.each([
+  ['its kubeconfigs and the name of its member', 'server/cred/*.kubeconfig server/db/etcd/name'],
+  [
+    'its program, and all keys and certificates',
+    'data/current/bin/k3s server/tls server/cred agent/*.key agent/*.crt',
+  ],
+])('a server is ready again, with the same CA, after %s were emptied', async (_, files) => {
+  a.apply('stop', { clusterId })
+  await a.until('it has ended', ({ running }) => !running)
+  // A version that muster has checked is synced, and cannot be torn.
+  const tear = `cd /var/lib/rancher/k3s && rm -f data/current/.muster-checked && find ${files} -type f -print -exec truncate -s 0 {} +`
+  expect((await a.machine.host.exec(['sh', '-c', tear])).stdout).toContain('admin.kubeconfig')
+  a.apply('run', { clusterId })
+  await a.untilReady()
+  expect(a.facts?.clusterId).toBe(clusterId)
+  expect(a.events).toContain('datastore.repaired')
+})
