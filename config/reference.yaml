@@ -7,8 +7,8 @@
 # the environment over files; but MUSTER_TOKEN_FILE beside a token in a file is refused.
 #
 # Once there is a cluster, it keeps these settings itself, and editing a machine's file changes none of them: servers,
-# admission, promote, replace_after, failover_after, operators, max_nodes, address, vpn.mode, vpn.cidr, and those of distribution that are
-# not marked "this machine". Change them with `muster config set KEY VALUE`; vpn.mode, vpn.cidr and distribution.kind can
+# admission, promote, replace_after, failover_after, volume_backups, operators, max_nodes, address, vpn.mode, vpn.cidr, and
+# those of distribution that are not marked "this machine". Change them with `muster config set KEY VALUE`; vpn.mode, vpn.cidr and distribution.kind can
 # never change. All other keys belong to the machine, and take effect when muster restarts there.
 #
 # The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
@@ -44,6 +44,10 @@ muster:
   # and DNS run on several machines. Up to 5m; a new cluster gets 6s. never, or not set: Kubernetes alone decides, after some
   # six minutes.
   # failover_after: 6s
+
+  # How often restic backs up the volumes on the machines' disks (docs/volumes.md). From 1m to 168h; a new cluster gets 1h.
+  # never, or not set: only `muster volume save` does.
+  # volume_backups: 1h
 
   # Public keys (of `muster operator new`) whose holders may command the cluster from any machine, agents too.
   # `reader:12D3KooW…` may only look. Up to 16 together.

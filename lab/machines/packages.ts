@@ -4,7 +4,7 @@ import { isAbsolute, join } from 'node:path'
 import { execa } from 'execa'
 import * as z from 'zod'
 
-const PURPOSES = ['lab', 'demo', 'bench', 'boot', 'compose', 'nemesis', 'pods'] as const
+const PURPOSES = ['lab', 'demo', 'bench', 'boot', 'compose', 'nemesis', 'pods', 'databases'] as const
 export type Purpose = (typeof PURPOSES)[number]
 
 export interface DebianPackage {
@@ -46,6 +46,7 @@ function missingPackages(purpose: Purpose): DebianPackage[] {
 const SERVICES: Readonly<Record<string, string>> = {
   'etcd-server': 'etcd',
   prometheus: 'prometheus',
+  'postgresql-15': 'postgresql',
   'docker-registry': 'docker-registry',
 }
 

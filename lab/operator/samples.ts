@@ -143,6 +143,7 @@ export const FOR_VERBS: readonly Row<string>[] = [
   [/^image (serve|stick) <image>/, ['made', `${HOME}/made.out`]],
   [/<(system|image)>/, [`docker://${ORIGIN}/system:1`, `${url('hook')}@sha256:${checksum('hook')}`]],
   [/<(directory|folder)>/, [`${HOME}/folder`]],
+  [/<claim>/, ['default/till']],
   [/<backup>/, [BACKUP]],
   [/<(name|version)>/, ['shop', 'till', 'inline']],
   [/binary/, [path('k3s-next'), path('k3s'), VERSIONS['k3s-next']]],

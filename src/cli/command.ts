@@ -25,6 +25,7 @@ const VERBS: Verbs = {
   image: async () => (await import('./image/image.ts')).addImage,
   bundle: async () => (await import('./bundle/bundle.ts')).addBundle,
   snapshot: async () => (await import('./snapshot/snapshot.ts')).addSnapshot,
+  volume: async () => (await import('./volume/volume.ts')).addVolume,
   operator: async () => (await import('./operator/operator.ts')).addOperator,
   kubeconfig: async () => (await import('./kubeconfig.ts')).addKubeconfig,
   context: async () => (await import('./sites/context.ts')).addContext,

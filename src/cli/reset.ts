@@ -1,4 +1,5 @@
 /** `muster reset`: moves the state aside, never deletes it (rule 8). */
+
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
@@ -24,6 +25,7 @@ import {
 import { UsageError, VerbError } from './framework/errors.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
+import { offerMove } from './volume/offer-move.ts'
 
 interface Options extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string
@@ -121,6 +123,7 @@ async function resetByDaemon(
   context: Context,
 ): Promise<string> {
   const { self, cluster } = status
+  if (!yes && self.role === 'server') await offerMove(client, self.name, context)
   // A machine that waits to join may have the name of a member.
   const volumes =
     self.role === 'pending'

@@ -32,7 +32,7 @@ describe('muster node reset', () => {
   it('names the volumes and asks, and after a no has prepared nothing', async () => {
     const { code, stderr } = await reset(['rack-2'], 'n\n')
     expect(stderr).toMatch(
-      /ALL ITS DATA IS ERASED.*They are erased with it:\n {2}shop\/till: \/data\/till\nContinue/s,
+      /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nContinue/s,
     )
     expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
   })

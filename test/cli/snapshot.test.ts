@@ -135,7 +135,7 @@ describe('snapshot', () => {
       }
     })
     expect(await asked()).toMatch(
-      /keep what they have now:\n {2}shop\/till on rack-2: \/v\/1\n.*newer than the backup.*\n {2}shop\/later on rack-3: \/v\/2\n.*without its data/,
+      /keep the data that they have now.*\n {2}shop\/till on rack-2: \/v\/1 .*\n.*newer than the backup.*\n {2}shop\/later on rack-3: \/v\/2 .*\n.*without its data/,
     )
   })
 

@@ -34,10 +34,12 @@ it.each([
   [['node', 'replace', 'rack-1', 'rack-4'], 'only if it has the old disk'],
   [['reset'], 'until it has joined again'],
 ])('%j names that machine’s volumes before it asks', async (words, fate) => {
-  has(volume('till', 'rack-1'), volume('stock', 'rack-2'))
+  has({ ...volume('till', 'rack-1'), backupAgeMs: 720_000 }, volume('stock', 'rack-2'))
   const question = await asked(...words)
   expect(question).toContain(fate)
-  expect(question).toMatch(/Only rack-1 has these volumes.*:\n {2}shop\/till: \/storage\/till\nContinue\?/)
+  expect(question).toMatch(
+    /Only rack-1 has these volumes.*:\n {2}shop\/till: \/storage\/till \(backup 12 min old\)\nContinue\?/,
+  )
   expect(lab().daemon.orders).toEqual([])
 })
 
@@ -50,7 +52,7 @@ it('a script finds them on stderr, and only the first twenty', async () => {
   has(...Array.from({ length: 25 }, (_, n) => volume(`db-${n}`, 'rack-2')))
   const { code, stdout, stderr } = await run(at('node', 'remove', 'rack-2', '--yes'))
   expect([code, stdout]).toEqual([0, 'done\n'])
-  expect(stderr).toMatch(/shop\/db-19: \/storage\/db-19\n *and 5 more/)
+  expect(stderr).toMatch(/shop\/db-19: \/storage\/db-19 \(no backup\)\n *and 5 more/)
 })
 
 it('where Kubernetes cannot be asked the question says so, and the verb works', async () => {

@@ -4,6 +4,14 @@
  */
 export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   // Other tests take these from the pages, too.
+  'it needs pods with volumes, and a bucket: test/k3s/volumes-with-app.test.ts': [
+    'muster volume ',
+    'muster config set volume_backups',
+    'muster snapshot restore s3://',
+    'kubectl -n kube-system get secret muster-volume-backups',
+    'export RESTIC_',
+    'restic ',
+  ],
   '.ci/run types it': ['npm test'],
   'test/lab/demo-modes.slow.test.ts plays it': ['npm run demo'],
   'test/lab/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
@@ -57,14 +65,6 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   // No test runs these.
   'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
     'docker ',
-  ],
-  'the doubles run no pods; test/lab/volume-backup.slow.test.ts plays what restic does in them': [
-    'muster app apply volume-backup.yaml',
-    'kubectl -n volume-backup',
-    'kubectl scale deployment till',
-    'volume=$(kubectl',
-    'path=$(kubectl',
-    'pod=$(kubectl',
   ],
   'it binds a volume to another machine, which the doubles do not do': [
     'kubectl patch pv',

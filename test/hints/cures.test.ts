@@ -31,6 +31,14 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'server.no-spare',
     'state.other-machine',
   ],
+  'test/core/volumes/decisions.test.ts': ['volume.late.NAME', 'volume.unfit.NAME', 'volume.unscheduled'],
+  'test/k3s/volumes.test.ts': [
+    'volume.annotation.NAME',
+    'volume.damaged.NAME',
+    'volume.failed.NAME',
+    'volume.not-copied.NAME',
+    'volume.not-restored.NAME',
+  ],
   'test/host/distribution/backups/backups.test.ts': ['backup.not-copied.NAME'],
   'test/host/distribution/etcd/contract.ts': [
     'datastore.address-missing',

@@ -122,7 +122,7 @@ const FLOORS: readonly (readonly string[])[] = [
   ['rollouts', 'shared-address', 'failover'],
   ['eras'],
   ['status'],
-  ['shutdown', 'placement'],
+  ['shutdown', 'placement', 'volumes'],
 ]
 
 /** @returns null for what is not of the core; -1 for a folder without a floor */
@@ -163,6 +163,7 @@ const LAYERS = [
   'distribution',
   'os',
   'observe',
+  'volumes',
   'shutdown',
   'api',
   'daemon',

@@ -29,7 +29,7 @@ import { changesBetween, type SettingChange, settingChangeLines } from './settin
 const HELP = `${COMMAND_HELP}
 Keys that the files leave out go back to their defaults. You are asked about these separately; --keep keeps them, and with
 --yes alone they are reset and listed. A list is one key: if a file has it, it replaces the cluster's. The keys of operators
-and readers stay, the manifests and failover_after, and so do distribution.version and distribution.download, unless you add
+and readers stay, the manifests, failover_after and volume_backups, and so do distribution.version and distribution.download, unless you add
 --allow-downgrade. To change a single setting, use \`muster config set KEY VALUE\`.
 
 With --dry-run --json {"changes": [{"key", "from", "to", "isDefault"}], "settings": [{"key", "from", "to"}]}: the

@@ -5,8 +5,7 @@ import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
 import type { Context } from './context.ts'
 
-export const VOLUMES_UNKNOWN =
-  'Kubernetes cannot be asked, so it is not known which volumes this affects. muster does not back them up.'
+export const VOLUMES_UNKNOWN = 'Kubernetes cannot be asked, so it is not known which volumes this affects.'
 
 export function nullIfUnanswered(error: unknown): null {
   if (error instanceof DaemonApiError || error instanceof NoDaemonError) return null

@@ -1,8 +1,10 @@
 /** A command about the cluster, for its verb and its button of `muster page`. */
+
 import type { Command as Verb } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
 import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
+import { offerMove } from '../volume/offer-move.ts'
 import { nullIfUnanswered, remarkVolumes, volumeLines } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
@@ -50,6 +52,7 @@ export async function departingVolumes(
   [word = '']: readonly string[],
   options: SocketOption,
   context: Context,
+  offersMove = false,
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
@@ -58,6 +61,7 @@ export async function departingVolumes(
   const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
   const [machine, ...others] = machinesNamed(word, members)
   if (status === null || machine === undefined || others.length > 0) return []
+  if (offersMove) await offerMove(client, machine.name, context)
   return await volumeLines(client, status, (volumes) => departureLines(volumes, machine.name, departure))
 }
 
@@ -75,8 +79,12 @@ export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, con
     const question =
       spec.question?.(...command.args) ??
       (isAsked ? await warningOf(spec.warning, command.args, options, context) : null)
+    // A machine that is revoked is not to be trusted, and must go at once.
+    const offersMove = isAsked && verb !== 'revoke'
     const volumes =
-      isAsked || options.yes ? await departingVolumes(spec.departure, command.args, options, context) : []
+      isAsked || options.yes
+        ? await departingVolumes(spec.departure, command.args, options, context, offersMove)
+        : []
     if (!isAsked) remarkVolumes(volumes, context)
     const whole = question === null ? null : [question, ...volumes].join('\n')
     await confirmSendPrint(spec.command(command.args, given), whole, options, context)

@@ -1,4 +1,5 @@
 /** `muster node reset`: has the machine prepare, then removes it. host/os/factory-reset does the rest there. */
+
 import { randomBytes } from 'node:crypto'
 import type { Command as Verb } from 'commander'
 import { has } from '../../core/base/levels.ts'
@@ -22,6 +23,7 @@ import { VerbError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
+import { offerMove } from '../volume/offer-move.ts'
 
 const HELP = `
 The machine leaves the cluster as with \`muster node remove\`: a server only while the others are a healthy majority. Then it
@@ -58,6 +60,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
       'make another machine a server first, with `muster node promote NAME`; or, to end the cluster, choose the reset in each machine’s boot menu',
     )
   const { way } = await prepare(machine, null, client)
+  if (options.yes !== true) await offerMove(client, name, context)
   const volumes = await volumeLines(client, status, (all) => {
     const lines = departureLines(all, name, 'erase')
     return lines.length > 0 ? lines : ['Kubernetes knows no volume that only this machine has.']

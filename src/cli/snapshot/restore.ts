@@ -41,7 +41,8 @@ the backup's is refused.
 
 After the loss of all machines, form a cluster of new ones, and restore there, from a file or the bucket. Machines, their
 roles and addresses stay those of the new cluster. If that has another token, give the old one with --token-file. A token of
-\`muster token pin\` or \`rotate\` forms no cluster: make a new one.
+\`muster token pin\` or \`rotate\` forms no cluster: make a new one. Volumes then come back from the folder or the
+bucket, each before its app starts.
 ${COMMAND_HELP}
 
 Examples:

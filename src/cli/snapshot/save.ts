@@ -29,9 +29,7 @@ export function addSnapshotSave(snapshot: Command, context: Context): void {
   withSocket(withJson(snapshot.command('save')))
     .argument('[name]', 'its name (default: the network’s name and the time)')
     .summary('back up the datastore now')
-    .description(
-      'Makes a backup of the datastore. It does not contain the data of volumes: see docs/volumes.md.',
-    )
+    .description('Makes a backup of the datastore. The data of volumes has its own: see `muster volume`.')
     .addHelpText('after', HELP)
     .action((name: string | undefined, options: JsonOption & SocketOption) =>
       save(name ?? null, options, context),

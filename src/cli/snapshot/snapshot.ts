@@ -7,7 +7,7 @@ import { addSnapshotSave } from './save.ts'
 
 const HELP = `
 A backup is a snapshot of the datastore with the manifests and everything else that a restore needs, encrypted with the
-network's token. It has no volumes. Every server has a copy.
+network's token. Every server has a copy. Volumes have backups of their own: see \`muster volume\`.
 
 The schedule, a folder and a bucket are set in the configuration: config/reference.yaml, backups.`
 

@@ -186,7 +186,7 @@ export function healthLines(
   const untold = isUntold ? [['apps up', warn('cannot tell: Kubernetes has not answered yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
   const { unanswered = [], risks = [] } = health.remarks ?? {}
-  const known = factsOf(status, health, now).filter(([label]) => label !== 'machines alive')
+  const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
   return [
     ...untold,
     ...known,

@@ -1,4 +1,5 @@
 /** Questions before what cannot be undone. */
+import { Readable } from 'node:stream'
 import { UsageError, VerbError } from '../framework/errors.ts'
 import type { Io } from './io.ts'
 import { plain } from './plain.ts'
@@ -18,6 +19,15 @@ export const isYes = (answer: string): boolean => /^y(es)?$/i.test(answer)
 
 export const declined = (): VerbError =>
   new VerbError('MUSTER_E_DECLINED', 'nothing was changed', 'answer y, or add --yes')
+
+/** For a question that another follows. `ask` closes the input, as leaving a stream's own iterator does. */
+export function askFirst(question: string, io: Io): Promise<string> {
+  const { stdin } = io
+  return ask(question, {
+    ...io,
+    stdin: stdin instanceof Readable ? stdin.iterator({ destroyOnReturn: false }) : stdin,
+  })
+}
 
 export async function ask(question: string, { stdin, stderr }: Io): Promise<string> {
   const lines = question.split('\n').map((line) => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`)

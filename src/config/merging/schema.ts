@@ -152,6 +152,9 @@ function makeKeys() {
     promote: oneOf(['founders', 'any'], 'founders or any'),
     replace_after: duration(REPLACE_AFTER_MAX_MS, '720h', 'never'),
     failover_after: duration(FAILOVER_AFTER_MAX_MS, '5m', 'never'),
+    volume_backups: duration(7 * 86_400_000, '168h', 'never').refine((ms) => ms === 0 || ms >= 60_000, {
+      error: 'must be at least a minute, or never',
+    }),
     operators: z
       .array(checked('a public key', operatorFault).transform(nodeId), wants('a list of public keys'))
       .max(16, 'has more than 16 items'),

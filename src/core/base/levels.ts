@@ -18,6 +18,7 @@ export const FIRST_LEVEL = 15
 export const SINCE = {
   'settings.failoverAfterMs': 16,
   'settings.readers': 16,
+  'settings.volumeBackupsMs': 16,
   'settings.etcdHeartbeatMs': 16,
   'settings.k3s.etcdHeartbeatMs': 16,
 

@@ -290,6 +290,16 @@ export const PROBLEMS = {
   'token.former-there': 'Another machine still has an old token, so this one rejects it.',
   'token.refused': 'Other machines reject this one, because it has an old token or was revoked.',
 
+  'volume.annotation.NAME': 'An annotation about backups on the claim NAME cannot be read.',
+  'volume.damaged.NAME': 'Backups of the volume NAME cannot be read back.',
+  'volume.failed.NAME': 'The last attempt to back up the volume NAME failed.',
+  'volume.late.NAME': 'A backup of the volume NAME is overdue.',
+  'volume.not-copied.NAME': 'The folder or the bucket lacks the newest backup of the volume NAME.',
+  'volume.not-restored.NAME':
+    'The datastore was restored on new machines, and the data of the volume NAME is not back yet.',
+  'volume.unfit.NAME': 'No consistent copy of the volume NAME can be made, so it gets live ones.',
+  'volume.unscheduled': 'The cluster is older than muster’s backups of volumes, and has none scheduled.',
+
   'watchdog.none': 'This machine has no watchdog in hardware, so a frozen kernel stays frozen.',
   'watchdog.off': 'This machine has a watchdog, and nothing uses it.',
 } as const satisfies Readonly<Record<string, `${string}.`>>

@@ -6,7 +6,7 @@
 import type { K3sArguments, KubernetesSettings } from '../kubernetes/settings.ts'
 import type { ClusterSettings } from './settings.ts'
 import { writtenKeys } from './settings.ts'
-import { FAILOVER_AFTER_MS } from './timing.ts'
+import { FAILOVER_AFTER_MS, VOLUME_BACKUPS_MS } from './timing.ts'
 import { withoutUndefined } from './without-undefined.ts'
 
 type Role = 'server' | 'agent'
@@ -61,6 +61,13 @@ const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
     leftOut: 'stays',
     written: ({ failoverAfterMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
     ofNewCluster: ({ k3s }) => (k3s === null ? undefined : FAILOVER_AFTER_MS),
+  },
+  volumeBackupsMs: {
+    keys: ['volume_backups'],
+    isAsRead: true,
+    leftOut: 'stays',
+    written: ({ volumeBackupsMs: ms }) => (ms === undefined ? ms : durationOrNever(ms)),
+    ofNewCluster: ({ k3s }) => (k3s === null ? undefined : VOLUME_BACKUPS_MS),
   },
   // Addresses were given, and the datastore was made for this distribution.
   vpnMode: { keys: ['vpn.mode'], isFixed: true, leftOut: 'stays' },

@@ -263,6 +263,9 @@ export const CONTENT_TURN_MS = 4_000
 /** Without progress; above a server's slow first byte. */
 export const CONTENT_STALL_MS = 15_000
 
+/** `volume_backups` of new clusters. A lost machine costs this much data, and each backup pauses the app. */
+export const VOLUME_BACKUPS_MS = 3_600_000
+
 /** `failover_after` of new clusters. By then a connected machine has missed two heartbeats, or an agent one. */
 export const FAILOVER_AFTER_MS = 6_000
 /** After some six minutes Kubernetes moves the pods by itself. */

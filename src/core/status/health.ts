@@ -59,6 +59,13 @@ export const appRemarksSchema = z.object({
   risks: linesSchema,
   /** How many volumes there are. */
   volumes: z.number(),
+  /** How many of them have a backup, and those whose backups are the oldest. Absent if none has. */
+  saved: z
+    .object({
+      count: z.number(),
+      oldest: z.array(z.object({ claim: z.string().max(512), at: z.number() })).max(16),
+    })
+    .optional(),
 })
 export type AppRemarks = Inferred<typeof appRemarksSchema>
 

@@ -92,7 +92,10 @@ const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
 
 /** Seen by every member. */
 const OF_ALL =
-  /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+)$/
+  /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|volume\.(?:late|damaged|unfit)\..+)$/
+
+/** These are no errors, since the cluster works, but people must hear of them before they need the backup. */
+const DATA_AT_RISK = /^volume\.(?:late|damaged|unfit)\./
 
 export interface NoticeUpdate {
   readonly told: ToldNotices
@@ -348,7 +351,9 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
             ),
           },
         ]
-  const errors = problems.filter(({ code, severity }) => severity === 'error' && !TOLD_OTHERWISE.has(code))
+  const errors = problems.filter(
+    ({ code, severity }) => (severity === 'error' && !TOLD_OTHERWISE.has(code)) || DATA_AT_RISK.test(code),
+  )
   return [
     ...lost,
     ...silentMachines(status, isOlder),

@@ -11,7 +11,7 @@ const A_COMMAND = 'a command'
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
 export function publicStatus(status: StatusDocument): StatusDocument {
-  const problems = status.problems.map(withoutManifest)
+  const problems = status.problems.map(withoutManifest).map(withoutFiles)
   const shown = { ...status, problems, rollout: withoutWords(status.rollout) }
   return mapTexts(shown, (text) => text.replace(OUTPUT, '$1'))
 }
@@ -20,6 +20,12 @@ export function publicStatus(status: StatusDocument): StatusDocument {
 const withoutManifest = (problem: StatusProblem): StatusProblem =>
   problem.code.startsWith('app.refused.')
     ? { ...problem, message: 'Kubernetes refuses a manifest: `muster status` says why' }
+    : problem
+
+/** cp and restic name the files of an app that they fail on. */
+const withoutFiles = (problem: StatusProblem): StatusProblem =>
+  /^volume\.[\w-]+\./.test(problem.code)
+    ? { ...problem, message: 'a volume needs attention: `muster status` says why' }
     : problem
 
 const withoutWords = (rollout: StatusRollout | null): StatusRollout | null =>

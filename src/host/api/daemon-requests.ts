@@ -1,4 +1,5 @@
 /** API requests that take more than one call to a part of the daemon. */
+
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
@@ -10,6 +11,7 @@ import type { OsUpdater } from '../os/os-updater.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
+import { faultOf } from '../volumes/errors.ts'
 import type { AnswerOf } from './routes.ts'
 import type { ImageAnswer, ImageRequest, TakenFile } from './view.ts'
 
@@ -74,6 +76,13 @@ export async function withRefusal<Fields extends object>(
     return { ok: false, message: error.message, hint: error.hint }
   }
 }
+
+/** Kubernetes, restic and other machines take part, and a person should read whatever they say. */
+export const volumeAnswer = <Fields extends object>(work: Promise<Fields>) =>
+  work.then(
+    (fields) => ({ ok: true as const, ...fields }),
+    (error: unknown) => ({ ok: false as const, ...faultOf(error) }),
+  )
 
 /** Not for signed commands: the signature covers only what the operator said. */
 export function withDowntime(command: Command, { operator }: CommandIssuer, accepts: boolean): Command {

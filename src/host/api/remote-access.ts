@@ -51,7 +51,14 @@ export const PERMISSIONS = {
     'read and upload what a command needs: all settings, images, manifests, which servers survived',
     ['yes', 'yes', 'yes', 'no', 'no', 'no'],
   ),
-  datastore: may('get the kubeconfig, make and list backups', ['yes', 'no', 'yes', 'no', 'no', 'no']),
+  datastore: may('get the kubeconfig, make and list backups, restore and move volumes', [
+    'yes',
+    'no',
+    'yes',
+    'no',
+    'no',
+    'no',
+  ]),
   power: may('power off the cluster', ['yes', 'no', 'yes', 'no', 'no', 'no']),
   token: may('get the token, and with it let a machine join as an agent', [
     'yes',

@@ -4,6 +4,7 @@
  *
  * An answer with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
  */
+
 import * as z from 'zod'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
 import { FIRST_LEVEL } from '../../core/base/levels.ts'
@@ -18,6 +19,8 @@ import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { healthSchema } from '../../core/status/health.ts'
 import { noticeSchema } from '../../core/status/notices.ts'
 import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
+import { backupsSchema, listingSchema, plannedSchema, requestSchema } from '../../core/volumes/listing.ts'
+import { claimSchema } from '../../core/volumes/record.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
 import { outcomeOf } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
@@ -248,6 +251,25 @@ export const ROUTES = {
     timeoutMs: BACKUP_MS,
     needsServer: true,
     isFirstStep: true,
+  }),
+  /** Lists the volumes with their newest backups. `brief` leaves out the pods' hostPaths. */
+  localVolumes: get('/v1/volumes/local', 'read', {
+    request: z.object({ brief: z.literal('1').optional().catch(undefined) }),
+    answer: outcomeOf(listingSchema),
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  volumeBackups: get('/v1/volumes/backups', 'datastore', {
+    request: z.object({ claim: claimSchema }),
+    answer: outcomeOf(backupsSchema),
+    timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  /** Begins to save, restore or move a volume. `localVolumes` tells how that goes on. */
+  orderVolume: post('/v1/volumes/orders', 'datastore', {
+    request: requestSchema,
+    answer: outcomeOf(plannedSchema),
+    needsServer: true,
   }),
   /** `token` is null before the first rotation: it is still the configured one. */
   networkToken: get('/v1/token', 'token', {

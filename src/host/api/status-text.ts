@@ -2,7 +2,7 @@
 
 import { compareText } from '../../core/base/ids.ts'
 import { stageWord } from '../../core/plan/plan.ts'
-import { appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
+import { type AppRemarks, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 
 /** Rounded down: `0.4 s`, `42 s`, `7 min`, `3 h 12 min`, `5 days`. */
@@ -21,12 +21,14 @@ export function factsOf(
   { nodes, distribution }: StatusDocument,
   health: ClusterHealth | null,
   now: Date,
+  mayName = false,
 ): (readonly [label: string, fact: string])[] {
   const members = nodes.filter(({ role }) => role !== 'pending')
   const apps = (health && appsBy(health)?.people) ?? []
   // Whoever runs an external datastore backs it up.
   const backup = distribution.members.length === 0 ? null : (health?.backup ?? null)
-  const volumes = health?.remarks?.volumes ?? 0
+  const saved = health?.remarks?.saved
+  const volumes = Math.max(0, (health?.remarks?.volumes ?? 0) - (saved?.count ?? 0))
   return [
     ...(members.length === 0
       ? []
@@ -41,10 +43,22 @@ export function factsOf(
         ]),
     ...(apps.length === 0 ? [] : [['apps up', outOf(apps.filter(isUp), apps)] as const]),
     ...(backup === null ? [] : [['last backup', backupText(backup, now)] as const]),
+    ...(saved === undefined ? [] : [savedFact(saved, now, mayName)]),
     ...(volumes === 0
       ? []
       : [['not in the backup', `${volumes} volume${volumes === 1 ? '' : 's'}`] as const]),
   ]
+}
+
+function savedFact(
+  { count, oldest }: NonNullable<AppRemarks['saved']>,
+  now: Date,
+  mayName: boolean,
+): readonly [string, string] {
+  const ago = (at: number): string => `${durationText(roughly(now.getTime() - at))} ago`
+  if (!mayName) return ['oldest backup of a volume', ago(oldest[0]?.at ?? 0)]
+  const rest = count > oldest.length ? [`${count - oldest.length} more since`] : []
+  return ['volumes saved', [...oldest.map(({ claim, at }) => `${claim} ${ago(at)}`), ...rest].join(', ')]
 }
 
 const outOf = (some: readonly unknown[], all: readonly unknown[]): string => `${some.length} of ${all.length}`

@@ -6,6 +6,7 @@ import {
   resetMachine,
   storedFile,
   uploadedBytes,
+  volumeAnswer,
   withRefusal,
 } from '../api/daemon-requests.ts'
 import { startPageServer } from '../api/page/page-server.ts'
@@ -70,6 +71,7 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
           status: driver.status(),
           traffic: await mesh.traffic(),
           outages: inquiry.outages(),
+          volumes: parts.volumes.ages(),
         },
         bugs.note,
       ),
@@ -98,6 +100,9 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
       return taken.ok ? await spreadManifest({ name, sha256: taken.sha256 }, servers) : taken
     },
     backups,
+    localVolumes: ({ brief }) => volumeAnswer(parts.volumes.list(brief === '1')),
+    volumeBackups: ({ claim }, signal) => volumeAnswer(parts.volumes.backups(claim, signal)),
+    orderVolume: (request, signal) => volumeAnswer(parts.volumes.order(request, signal)),
     testEvent: inquiry.testEvent,
     inquire: inquiry.ask,
     beginErrand: driver.beginErrand,

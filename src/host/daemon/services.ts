@@ -1,4 +1,5 @@
 /** What a node does besides the core's orders. */
+
 import { manifestObjects, settingsAsFiles } from '../../config.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
@@ -23,6 +24,7 @@ import { PowerRequests } from '../shutdown/power-requests.ts'
 import { keepShutdown, uptimeNow } from '../shutdown/record-file.ts'
 import { Shutdown } from '../shutdown/shutdown.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
+import { Volumes } from '../volumes/volumes.ts'
 import type { DaemonContext } from './context.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts, startResetPart } from './parts.ts'
 
@@ -37,6 +39,7 @@ export interface Services
   readonly inquiry: Inquiry
   readonly shutdown: Shutdown
   readonly power: PowerRequests
+  readonly volumes: Volumes
 }
 
 export function startServices(base: DaemonContext, parts: Served): Services {
@@ -100,6 +103,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     log: log.write,
   })
   opened.defer(() => spreadingApps.stop())
+  const volumes = startVolumes(base, parts)
 
   const inquiry: Inquiry = startInquiry({
     answerPower: (question, from) => power.answerInquiry(question, from),
@@ -123,6 +127,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
       ...own,
       directory: config.stateDirectory,
       backups,
+      volumeAges: () => volumes.ages(),
       settings: () => core.planned()?.settings.k3s ?? null,
     }),
   })
@@ -136,10 +141,29 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     inquiry,
     shutdown,
     power,
+    volumes,
     apps: apps.list,
     applyAgain: apps.applyAgain,
     hasLeftovers: apps.hasLeftovers,
   }
+}
+
+function startVolumes(base: DaemonContext, { distribution, backups }: Served): Volumes {
+  const { config } = base
+  const volumes = new Volumes({
+    ...controlPlaneOf(base, distribution),
+    self: base.identity.id,
+    stateDirectory: config.stateDirectory,
+    settings: config.backups,
+    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+    datastore: backups,
+    everyMs: () => base.core.settings().volumeBackupsMs ?? null,
+    log: base.log.write,
+  })
+  base.opened.defer(() => volumes.stop())
+  base.problems.push(() => volumes.problems())
+  base.network.onOpen(({ streams }) => volumes.join(streams))
+  return volumes
 }
 
 function startShutdown(base: DaemonContext, parts: Served, call: PowerRequests['shutdown']): Shutdown {

@@ -226,6 +226,10 @@ export class FakeDaemon implements DaemonView {
   /** The webhook's answer to a test event. */
   receiver: CommandAnswer = { ok: true, message: 'ntfy.sh answers with 200', hint: null, later: false }
 
+  localVolumes: DaemonView['localVolumes'] = () => NO_VOLUMES
+  volumeBackups: DaemonView['volumeBackups'] = () => NO_VOLUMES
+  orderVolume: DaemonView['orderVolume'] = () => NO_VOLUMES
+
   async testEvent(): Promise<CommandAnswer> {
     return this.receiver
   }
@@ -375,3 +379,9 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.answer)
   }
 }
+
+const NO_VOLUMES = {
+  ok: false,
+  message: 'this machine does not run the Kubernetes API',
+  hint: 'ask a server',
+} as const

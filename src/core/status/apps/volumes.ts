@@ -1,6 +1,8 @@
 /** Kubernetes' volumes, and what commands do to them, for the person who is about to confirm one. */
+
 import * as z from 'zod'
 import type { Inferred } from '../../base/inferred.ts'
+import type { AppRemarks } from '../health.ts'
 
 export const volumeSchema = z.object({
   name: z.string().max(253),
@@ -11,26 +13,45 @@ export const volumeSchema = z.object({
   path: z.string().max(4_096).nullable(),
   /** In milliseconds since 1970. */
   createdAt: z.number(),
+  /** Absent if it has no backup. */
+  backupAgeMs: z.number().optional(),
 })
 export type Volume = Inferred<typeof volumeSchema>
 
 export const VOLUMES_MAX = 10_000
 const LISTED_MAX = 20
 
+export interface VolumeAge {
+  readonly claim: string
+  /** Of its newest backup; null before the first. */
+  readonly at: number | null
+  readonly isLate: boolean
+}
+
+/** The status names so many. */
+const OLDEST_MAX = 8
+
+export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppRemarks, 'saved'> {
+  const saved = ages
+    .flatMap(({ claim, at }) => (at === null ? [] : { claim, at }))
+    .sort((a, b) => a.at - b.at)
+  return saved.length === 0 ? {} : { saved: { count: saved.length, oldest: saved.slice(0, OLDEST_MAX) } }
+}
+
 export type Departure = 'remove' | 'replace' | 'reset' | 'erase'
 
 const FATES: Readonly<Record<Departure, string>> = {
-  remove: 'Their apps are down until you restore them on another machine (docs/volumes.md)',
-  replace: 'Their apps expect them on the new machine, which has them only if it has the old disk',
-  reset: 'Their apps are down until it has joined again under this name',
-  erase: 'They are erased with it',
+  remove: 'their apps are down until you restore them on another machine, with `muster volume restore`',
+  replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
+  reset: 'their apps are down until it has joined again under this name',
+  erase: 'they are erased with it',
 }
 
 /** Returns no lines if the machine has no volumes. */
 export function departureLines(volumes: readonly Volume[], machine: string, how: Departure): string[] {
   const own = volumes.filter((volume) => volume.machine === machine)
   return listed(
-    `Only ${machine} has these volumes, which muster does not back up. ${FATES[how]}:`,
+    `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${FATES[how]}:`,
     own,
     false,
   )
@@ -40,21 +61,31 @@ export function restoreLines(volumes: readonly Volume[], backupAt: number): stri
   const older = volumes.filter(({ createdAt }) => createdAt <= backupAt)
   const newer = volumes.filter(({ createdAt }) => createdAt > backupAt)
   return [
-    ...listed('The backup has no data of volumes. These keep what they have now:', older, true),
+    ...listed(
+      'These volumes keep the data that they have now, until you run `muster volume restore`:',
+      older,
+      true,
+    ),
     ...listed(
       'These volumes are newer than the backup. Their data stays, but no app will have it:',
       newer,
       true,
     ),
-    'A volume that was deleted since the backup comes back without its data.',
+    'A volume that was deleted since the backup comes back without its data. On new machines, muster restores each volume that has a backup.',
   ]
+}
+
+function backupText(ageMs: number | undefined): string {
+  if (ageMs === undefined) return 'no backup'
+  const minutes = Math.ceil(ageMs / 60_000)
+  return `backup ${minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} h`} old`
 }
 
 function listed(heading: string, volumes: readonly Volume[], withMachine: boolean): string[] {
   if (volumes.length === 0) return []
-  const lines = volumes.slice(0, LISTED_MAX).map(({ name, claim, machine, path }) => {
+  const lines = volumes.slice(0, LISTED_MAX).map(({ name, claim, machine, path, backupAgeMs }) => {
     const on = withMachine && machine !== null ? ` on ${machine}` : ''
-    return `  ${claim ?? name}${on}${path === null ? '' : `: ${path}`}`
+    return `  ${claim ?? name}${on}${path === null ? '' : `: ${path}`} (${backupText(backupAgeMs)})`
   })
   const rest = volumes.length - lines.length
   return [heading, ...lines, ...(rest === 0 ? [] : [`  and ${rest} more: see \`kubectl get pv\``])]

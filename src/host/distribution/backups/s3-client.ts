@@ -104,7 +104,13 @@ export function openBucket(options: BucketOptions): BucketClient {
   )
   return {
     async list(Prefix, after) {
-      const asked = { Bucket, Prefix, ...(after === null ? {} : { ContinuationToken: after }) }
+      // The backups of volumes, further down, may be many thousands of objects.
+      const asked = {
+        Bucket,
+        Prefix,
+        Delimiter: '/',
+        ...(after === null ? {} : { ContinuationToken: after }),
+      }
       const page = await client.send(new ListObjectsV2Command(asked), { abortSignal })
       if (options.isByHost && page.IsTruncated === undefined) return null
       const objects = (page.Contents ?? []).map(({ Key = '', Size = 0, LastModified, ETag = '' }) => ({

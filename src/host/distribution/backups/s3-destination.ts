@@ -60,6 +60,14 @@ export class S3Destination implements BackupDestination {
     return address.startsWith(`${this.name}/`) && BACKUP_NAME.test(name) ? name : null
   }
 
+  /** Tells restic which reading of the address is the right one, and whether this object is below the prefix. */
+  locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
+    return this.#in(async (bucket) => {
+      const found = await bucket.list(`${this.#at.prefix}${key}`, null)
+      return { ...this.#at, isThere: (found?.objects.length ?? 0) > 0 }
+    })
+  }
+
   list(): Promise<StoredBackup[]> {
     return this.#in(async (bucket) => {
       const objects = await this.#objects(bucket)

@@ -5,7 +5,7 @@ import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
-import type { Volume } from '../../../core/status/apps/volumes.ts'
+import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
 import { isSilentMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppRemarks } from '../../../core/status/health.ts'
 import type { Backups } from '../../distribution/backups/backups.ts'
@@ -29,6 +29,7 @@ export interface LocalHealth {
 export interface LocalHealthOptions extends LocalControlPlane {
   readonly directory: string
   readonly backups: Pick<Backups, 'newest'>
+  volumeAges?(): readonly VolumeAge[]
   settings(): KubernetesSettings | null
 }
 
@@ -37,7 +38,13 @@ const KEPT_MIN_MS = 2_000
 /** It is kept this many times as long as it took, so a large cluster is read less often. */
 const KEPT_TIMES = 5
 
-export function localHealth({ directory, backups, settings, ...own }: LocalHealthOptions): LocalHealth {
+export function localHealth({
+  directory,
+  backups,
+  settings,
+  volumeAges,
+  ...own
+}: LocalHealthOptions): LocalHealth {
   let kept: { readonly read: Promise<Workloads>; until: number } | null = null
 
   const readAll = (): Promise<Workloads> => {
@@ -70,9 +77,16 @@ export function localHealth({ directory, backups, settings, ...own }: LocalHealt
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
         risks: risksOf(index),
         volumes: index.read.placement?.volumes.length ?? 0,
+        ...savedVolumesOf(volumeAges?.() ?? []),
       }
     },
-    volumes: () => withApi(own, readVolumes),
+    async volumes() {
+      const saved = new Map(volumeAges?.().map(({ claim, at }) => [claim, at]))
+      return (await withApi(own, readVolumes)).map((volume) => {
+        const at = saved.get(volume.claim ?? '') ?? null
+        return at === null ? volume : { ...volume, backupAgeMs: Date.now() - at }
+      })
+    },
   }
 }
 

@@ -22,7 +22,12 @@ const PAGE_ITEMS = 250
 const PAGES_MAX = 600
 
 /** A kind that this Kubernetes does not serve has no objects. */
-async function listAll<T>(api: Requests, path: string, item: z.ZodType<T>, selector = {}): Promise<T[]> {
+export async function listAll<T>(
+  api: Requests,
+  path: string,
+  item: z.ZodType<T>,
+  selector = {},
+): Promise<T[]> {
   const schema = z.object({
     metadata: z.object({ continue: z.string().nullish() }).nullish(),
     items: z.array(item).nullish(),

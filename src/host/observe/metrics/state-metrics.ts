@@ -2,8 +2,10 @@
  * Prometheus metrics from status and mesh. `node` is the machine that a metric is about, Prometheus' own
  * `instance` the one that was scraped.
  */
+
 import { Counter, Gauge, type Registry } from 'prom-client'
 import type { Outage } from '../../../core/status/apps/outages.ts'
+import type { VolumeAge } from '../../../core/status/apps/volumes.ts'
 import { rolloutKind, type StatusDocument, type StatusRollout } from '../../../core/status/status.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
 
@@ -12,6 +14,7 @@ export interface StateMetrics {
   readonly status: StatusDocument
   readonly traffic: readonly PeerTraffic[]
   readonly outages?: readonly Outage[]
+  readonly volumes?: readonly VolumeAge[]
 }
 
 const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
@@ -29,6 +32,7 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
   rollouts: (registry, { status }) => exposeRollouts(registry, status),
   nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
   apps: exposeOutages,
+  volumes: exposeVolumes,
 }
 
 /** Only servers follow the apps. Their names are not for whoever reaches the metrics. */
@@ -36,6 +40,24 @@ function exposeOutages(registry: Registry, { status, outages = [] }: StateMetric
   if (status.self.role !== 'server') return
   const open = outages.filter(({ up, isRisk }) => up === null && !isRisk)
   gauge(registry, 'muster_app_outages', 'Events app.down that have not ended', open.length)
+}
+
+function exposeVolumes(registry: Registry, { volumes = [] }: StateMetrics): void {
+  if (volumes.length === 0) return
+  gauge(
+    registry,
+    'muster_volumes_late',
+    'Volumes whose backup is overdue',
+    volumes.filter(({ isLate }) => isLate).length,
+  )
+  const times = volumes.flatMap(({ at }) => at ?? [])
+  if (times.length > 0)
+    gauge(
+      registry,
+      'muster_volume_backup_timestamp_seconds',
+      'The oldest of the volumes’ newest backups',
+      Math.min(...times) / 1_000,
+    )
 }
 
 function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {

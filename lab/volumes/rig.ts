@@ -1,0 +1,106 @@
+/**
+ * A volume on a file system of its own, with the holder, a repository and the real restic, but no cluster. Its pods
+ * are what the kernel sees of real ones: processes in a pod's cgroup, with the volume in a mount namespace.
+ */
+import { spawn } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import type { Method } from '../../src/core/volumes/policy.ts'
+import { Holder } from '../../src/host/volumes/holder/holder.ts'
+import { freezerRoot } from '../../src/host/volumes/holder/writers.ts'
+import { lend } from '../../src/host/volumes/keeper/lend.ts'
+import { directoryStore } from '../../src/host/volumes/keeper/stores.ts'
+import { until } from '../machines/until.ts'
+
+export const PACE = { signal: new AbortController().signal, isUrgent: true }
+export const TERMS = { host: '127.0.0.1', mayAppend: true, signal: PACE.signal, onBytes: () => undefined }
+
+const IN_POD = 'echo 0 > "$1/cgroup.procs" && mount --bind "$2" "$3" && cd "$3" && exec sh -c "$4"'
+
+export type Rig = Awaited<ReturnType<typeof createRig>>
+
+export async function createRig({ size = '2G', type = 'ext4', hierarchy = freezerRoot() } = {}) {
+  await using undo = new AsyncDisposableStack()
+  const scratch = mkdtempSync(join(tmpdir(), 'muster-volume-'))
+  undo.defer(() => rmSync(scratch, { recursive: true }))
+  const sh = async (script: string, cwd = scratch): Promise<string> =>
+    (await execa('bash', ['-ec', script], { cwd })).stdout
+  await sh('chmod 755 .; mkdir -m 777 data run')
+  for (const name of ['disk', 'server']) {
+    await sh(
+      `truncate -s ${size} ${name}.img; mkfs.${type} -q ${name}.img; mkdir ${name}; mount -o loop ${name}.img ${name}`,
+    )
+    undo.defer(async () => void (await sh(`umount --lazy ${name}`)))
+  }
+  const path = join(scratch, 'disk', 'till')
+  const cgroups = join(hierarchy, `muster-test-${randomUUID()}`)
+  for (const directory of [path, cgroups]) mkdirSync(directory)
+  undo.defer(() => rmdirSync(cgroups))
+  const holder = new Holder(join(scratch, 'state'), cgroups)
+  const repository = await directoryStore('server', join(scratch, 'server'), () => 'server').findOrCreate(
+    'key',
+    'shop/till',
+    PACE,
+  )
+  const made = undo.move()
+
+  async function fetch(snapshot: string, to: string): Promise<string> {
+    const order = randomUUID()
+    await holder.handlers.clear({ path: to, bytes: 0 }, PACE.signal)
+    await lend(repository, { ...TERMS, mayAppend: false }, (lent, signal) =>
+      holder.handlers.fetch({ path: to, repository: lent, snapshot, order }, signal),
+    )
+    return order
+  }
+
+  return {
+    scratch,
+    path,
+    cgroups,
+    holder,
+    repository,
+    sh,
+    fetch,
+    [Symbol.asyncDispose]: () => made.disposeAsync(),
+
+    /** Runs a script in the volume. `../run` is a directory outside of it. @returns the pod's cgroup */
+    pod(script: string): string {
+      const group = join(cgroups, `pod${randomUUID()}`)
+      mkdirSync(group)
+      spawn(
+        'unshare',
+        ['--mount', '--ipc', 'sh', '-c', IN_POD, 'pod', group, path, join(scratch, 'data'), script],
+        { stdio: 'ignore' },
+      )
+      made.defer(async () => {
+        await until('the pod has ended', async () => {
+          for (const pid of readFileSync(join(group, 'cgroup.procs'), 'utf8').match(/\d+/g) ?? [])
+            process.kill(Number(pid), 'SIGKILL')
+          rmdirSync(group)
+          return !existsSync(group)
+        })
+      })
+      return group
+    },
+
+    /** By default with a pause that the busiest computer keeps. */
+    async save(method: Method = { kind: 'paused', pauseMs: 60_000 }) {
+      const about = { at: Date.now(), machine: 'rack-1', volume: 'pvc-1', cluster: 'shop-12' }
+      const { given, snapshot } = await lend(repository, TERMS, (lent, signal) =>
+        holder.handlers.save({ path, repository: lent, method, about, isUrgent: true }, signal),
+      )
+      return { ...given, snapshot: snapshot ?? '' }
+    },
+
+    /** Beside the volume, in place of the one restored before. */
+    async restore(snapshot: string): Promise<string> {
+      const to = join(scratch, 'disk', 'restored')
+      await sh('rm -rf disk/restored')
+      await holder.handlers.swap({ path: to, order: await fetch(snapshot, to) }, PACE.signal)
+      return to
+    },
+  }
+}

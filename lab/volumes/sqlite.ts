@@ -1,0 +1,17 @@
+/** A busy SQLite, as scripts for a volume's directory. Each transaction adds a numbered sale, and changes pages all over. */
+
+export const sqliteOf = (megabytes: number): string => `sqlite3 till.db "
+  create table stock(id integer primary key, n, filler); create index by_n on stock(n);
+  create table sales(id integer primary key, at);
+  insert into stock select value, 0, randomblob(990) from generate_series(1, ${1_000 * megabytes})"`
+
+const SALE = `begin; insert into sales(at) values (julianday() * 86400000);
+  update stock set n = n + 1 where id = (select 1 + abs(random()) % max(id) from stock); commit;`
+
+/** Up to a hundred a second. */
+export const sqliteWriter = (journal: 'wal' | 'delete'): string =>
+  `{ echo 'pragma journal_mode = ${journal};'; while sleep 0.05; do echo '${SALE.repeat(5)}'; done; } | sqlite3 -cmd '.timeout 60000' till.db`
+
+/** Prints `ok`, 1 if no transaction is there in part, and the number of sales. */
+export const SQLITE_CHECK = `sqlite3 -cmd '.timeout 60000' -newline ' ' till.db "pragma integrity_check;
+  select count(*) = (select sum(n) from stock) from sales; select count(*) from sales"`

@@ -1,0 +1,65 @@
+/** What a server does next about a volume, and where volumes and their backups go. */
+import { awaitsRecovery, isAlive, type LocalVolume, type Machine, type Order, type Site } from './record.ts'
+
+export type Job = 'back up' | 'retire' | 'recover' | 'carry out' | 'finish' | 'undo'
+
+/** A server that works on an order says so every few seconds. */
+const ORDER_SILENCE_MS = 120_000
+/** Each attempt may pause the app. */
+const RETRY_MS = 5 * 60_000
+/** An app waits for it. */
+const RECOVERY_RETRY_MS = 15_000
+
+/** For a volume on which this server is not working already. */
+export function nextJob(volume: LocalVolume, site: Site): Job | null {
+  const { record, machine, policy } = volume
+  if (record?.order) return jobOfOrder(record.order, site)
+  // A time in the future, from a clock that was wrong, must not put anything off.
+  const restedMs = Math.abs(site.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
+  if (awaitsRecovery(volume, site)) return site.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
+  if (keeperOf(volume, site)?.id !== site.self) return null
+  if (site.everyMs && policy.method !== null && isAlive(site, machine)) {
+    const isKept = site.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
+    const restMs = isKept && record?.fault === null ? site.everyMs : Math.min(site.everyMs, RETRY_MS)
+    if (restedMs >= restMs) return 'back up'
+  }
+  return record?.left.some((name) => isAlive(site, name)) ? 'retire' : null
+}
+
+function jobOfOrder({ by, at, step }: Order, { self, machines, now }: Site): Job | null {
+  const isFresh = Math.abs(now - at) < ORDER_SILENCE_MS
+  if (by !== self && isFresh && machines.some(({ id, alive }) => id === by && alive)) return null
+  if (step === 'swap' || step === 'bind') return 'finish'
+  // An old order may have come back with a backup of the datastore, and nobody wants it now.
+  return step === 'ordered' && by === self && isFresh ? 'carry out' : 'undo'
+}
+
+/**
+ * The server that gets the next backup: the one that has the last, or else the next by name after the volume's
+ * machine, which spreads the backups as the volumes are spread. That machine itself is the last resort.
+ */
+export function keeperOf({ machine, record }: LocalVolume, { machines }: Site): Machine | null {
+  const servers = machines.filter(({ isServer, alive, isReady }) => isServer && alive && isReady)
+  const others = servers.filter(({ name }) => name !== machine)
+  const usual = others.find(({ id }) => id === record?.keeper)
+  return usual ?? others.find(({ name }) => name > machine) ?? others[0] ?? servers[0] ?? null
+}
+
+/**
+ * Where a volume goes if nobody says. Volumes of one machine stay together, since a pod may need several,
+ * and those of different machines stay apart as far as possible, since they may be replicas.
+ */
+export function homeFor(
+  volume: LocalVolume,
+  all: readonly LocalVolume[],
+  takingPods: readonly string[],
+): string | null {
+  const usable = takingPods.filter((name) => name !== volume.machine)
+  const homeOf = ({ record, machine }: LocalVolume): string => record?.order?.to ?? machine
+  const ofNeighbour = all
+    .filter(({ record, machine }) => machine === volume.machine || record?.cameFrom === volume.machine)
+    .map(homeOf)
+    .find((name) => usable.includes(name))
+  const load = (name: string): number => all.filter((other) => homeOf(other) === name).length
+  return ofNeighbour ?? usable.toSorted((a, b) => load(a) - load(b))[0] ?? null
+}

@@ -1,0 +1,52 @@
+/** Lists a directory with all below it. Paths are relative, and in Latin-1: one character for each byte. */
+import { setImmediate as breathe } from 'node:timers/promises'
+import { Misfit } from '../errors.ts'
+import { type Pace, runTool } from '../tools.ts'
+
+export interface Entry {
+  /** As find names it: `f` for a file, `d` for a directory. */
+  readonly type: string
+  readonly inode: string
+  readonly links: number
+  /** What it takes on the disk, which is less than its size if it has holes. */
+  readonly diskBytes: number
+  readonly size: number
+  readonly changedAt: number
+  /** Inode, size and ctime, which no program can set back. */
+  readonly stamp: string
+}
+export type Tree = ReadonlyMap<string, Entry>
+
+/** Listing more takes several seconds, and hundreds of megabytes. */
+const ENTRIES_MAX = 500_000
+/** The daemon's heartbeats go out in between. */
+const ENTRIES_AT_ONCE = 10_000
+
+export async function readTree(directory: string, pace: Pace): Promise<Tree> {
+  const args = ['.', '-xdev', '-mindepth', '1', '-printf', '%y %i %n %b %s %C@\\0%P\\0']
+  const fields = (await runTool('find', args, { ...pace, cwd: directory, isLive: true }))
+    .toString('latin1')
+    .split('\0')
+  if (fields.length > 2 * ENTRIES_MAX) throw new Misfit(`it has more than ${ENTRIES_MAX} files`)
+  const tree = new Map<string, Entry>()
+  for (let at = 0; at + 1 < fields.length; at += 2) {
+    const [type = '', inode = '', links, blocks, size, changed] = fields[at]?.split(' ') ?? []
+    tree.set(fields[at + 1] ?? '', {
+      type,
+      inode,
+      links: Number(links),
+      diskBytes: 512 * Number(blocks),
+      size: Number(size),
+      changedAt: 1_000 * Number(changed),
+      stamp: `${inode} ${size} ${changed}`,
+    })
+    if (tree.size % ENTRIES_AT_ONCE === 0) await breathe()
+  }
+  return tree
+}
+
+export const isSameTree = (a: Tree, b: Tree): boolean =>
+  a.size === b.size && a.entries().every(([path, { stamp }]) => b.get(path)?.stamp === stamp)
+
+export const pathIn = (directory: string, path: string): Buffer =>
+  Buffer.concat([Buffer.from(`${directory}/`), Buffer.from(path, 'latin1')])

@@ -1,0 +1,240 @@
+/**
+ * The story of docs/volumes.md on the real k3s with local-path: SQLite in a Deployment and PostgreSQL in a StatefulSet,
+ * both writing all the time. The bucket is SeaweedFS, from WEED_BIN. Each test builds on those before it.
+ */
+import { readFileSync } from 'node:fs'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { stringify } from 'yaml'
+import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { installMissing } from '../../lab/machines/packages.ts'
+import { fileIn } from '../../lab/machines/real-program.ts'
+import { postgresCheck, postgresRows, postgresWriter } from '../../lab/volumes/postgres.ts'
+import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.ts'
+import { type Cluster, createCluster, startAll } from '../lab/cluster.ts'
+import { leaveOut } from '../left-out.ts'
+import { serversOf } from './clusters.ts'
+import { PATIENCE_MS } from './machines.ts'
+import { describeNeeds, testedK3s } from './tested-program.ts'
+import { listedOn, SOON, succeeds } from './volume-checks.ts'
+
+const WEED = fileIn(process.env, 'WEED_BIN')
+const BUCKET = 'http://10.77.0.5:8333/backups/shop-12'
+const KEYS = 'export AWS_ACCESS_KEY_ID=shop\nexport AWS_SECRET_ACCESS_KEY=a-secret-of-the-lab\n'
+const BACKUPS = testedK3s.has.includes('night') ? 30 : 1
+const MANUAL = readFileSync(new URL('../../docs/volumes.md', import.meta.url), 'utf8')
+
+const CLAIM = { accessModes: ['ReadWriteOnce'], resources: { requests: { storage: '2Gi' } } }
+/** The pods take their programs from the machine. */
+const BORROWED = ['/usr', '/lib', '/lib64', '/bin', '/etc/passwd']
+const workload = (kind: string, name: string, script: string, volumes: object[], more: object) => ({
+  apiVersion: 'apps/v1',
+  kind,
+  metadata: { name, namespace: 'default' },
+  spec: {
+    ...more,
+    selector: { matchLabels: { app: name } },
+    template: {
+      metadata: { labels: { app: name } },
+      spec: {
+        terminationGracePeriodSeconds: 1,
+        volumes: [...volumes, ...BORROWED.map((path, i) => ({ name: `m${i}`, hostPath: { path } }))],
+        containers: [
+          {
+            name,
+            image: /image: (\S+)/.exec(EXAMPLE_APP)?.[1],
+            workingDir: '/data',
+            command: ['sh', '-ec', script],
+            volumeMounts: [
+              { name: 'data', mountPath: '/data' },
+              ...BORROWED.map((mountPath, i) => ({ name: `m${i}`, mountPath, readOnly: true })),
+            ],
+          },
+        ],
+      },
+    },
+  },
+})
+/** A busy computer must not decide the test. The benchmark has the pause. */
+const annotations = { 'muster.dev/backup-pause': '30s' }
+const SHOP = [
+  {
+    apiVersion: 'v1',
+    kind: 'PersistentVolumeClaim',
+    metadata: { name: 'till', namespace: 'default', annotations },
+    spec: CLAIM,
+  },
+  workload(
+    'Deployment',
+    'till',
+    `[ -s till.db ] || ${sqliteOf(20)}; ${sqliteWriter('wal')}`,
+    [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }],
+    {},
+  ),
+  workload('StatefulSet', 'books', postgresWriter('/dev/shm'), [], {
+    volumeClaimTemplates: [{ metadata: { name: 'data', annotations }, spec: CLAIM }],
+  }),
+]
+const TILL = { claim: 'default/till', pod: 'deploy/till', rows: SQLITE_CHECK, check: SQLITE_CHECK }
+const BOOKS = {
+  claim: 'default/data-books-0',
+  pod: 'books-0',
+  rows: postgresRows('/dev/shm'),
+  check: postgresCheck('/run/postgres'),
+}
+const APPS = [TILL, BOOKS]
+
+const soundRows = (said: string): number =>
+  Number(/^(?:ok 1 |t\|)([1-9]\d*)$/.exec(said)?.[1] ?? expect.fail(said))
+
+const NAME = 'databases on local volumes'
+if (WEED === null) leaveOut(NAME, 'WEED_BIN')
+else describeNeeds(['containerd', 'images'], NAME, story)
+
+function story(): void {
+  let cluster: Cluster
+  let server: LabHost
+  let agent: LabHost
+
+  async function form(hosts: readonly LabHost[]): Promise<void> {
+    await startAll(hosts.filter(({ running }) => !running))
+    server = (await serversOf(cluster, hosts))[0]?.host ?? expect.fail('one is a server')
+    agent = hosts.find((host) => host !== server) ?? expect.fail('one is an agent')
+  }
+  const sh = (host: LabHost, script: string) =>
+    succeeds(host.exec(['sh', '-ec', script], { timeoutMs: PATIENCE_MS }))
+  const kubectl = (...words: string[]) =>
+    succeeds(server.exec([testedK3s.binary ?? '', 'kubectl', ...words], { timeoutMs: PATIENCE_MS }))
+  async function tries(line: string) {
+    const done = await server.muster(line.split(' '), { timeoutMs: PATIENCE_MS })
+    process.stderr.write(`$ muster ${line}\n${done.stderr}\n${done.stdout}\n`)
+    return done
+  }
+  const muster = (line: string) => succeeds(tries(line))
+  /** The manual's line that begins so. */
+  const written = (start: string): string =>
+    new RegExp(`^muster (${start}.*?)( +#.*)?$`, 'm').exec(MANUAL)?.[1] ?? expect.fail(start)
+  const inPod = ({ pod }: typeof TILL, script: string) => kubectl('exec', pod, '--', 'sh', '-ec', script)
+  const untilAnswers = (app: typeof TILL) =>
+    expect.poll(() => inPod(app, app.rows).then(soundRows), SOON).toBeGreaterThan(0)
+  /** The time of a numbered row. An app that had lost that row would write its number again, but later. */
+  async function lastSale() {
+    const sale = (id: string) =>
+      inPod(TILL, `sqlite3 -cmd '.timeout 60000' till.db 'select * from sales where id = ${id}'`)
+    const last = await sale('(select max(id) from sales)')
+    return { untilBack: () => expect.poll(() => sale(last.split('|')[0] ?? ''), SOON).toBe(last) }
+  }
+
+  beforeAll(async () => {
+    await installMissing('databases', console.log)
+    cluster = await createCluster({
+      name: 'k3s-volume-apps',
+      hosts: 4,
+      expect: 2,
+      distribution: 'k3s',
+      ownDirectories: ['/etc', '/var/lib', '/var/log'],
+      more: { backups: { s3: BUCKET, s3_credentials_file: `${SHARED_PATH}/keys` } },
+      settings: { bin: testedK3s.binary, args: [...WITH_ADD_ONS, '--disable=traefik,servicelb,coredns'] },
+    })
+    cluster.lab.share('keys', KEYS)
+    await supplyAddOns(cluster.lab, testedK3s.images ?? '')
+    const provider = await cluster.lab.addHost()
+    const flags = `-dir=${DISK_PATH} -ip=${provider.address} -master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=64`
+    provider.spawn(['sh', '-c', `${KEYS}exec ${WEED} server -s3 ${flags} >${DISK_PATH}/weed.log 2>&1`])
+    await form(cluster.lab.hosts.slice(0, 2))
+    await sh(
+      provider,
+      `mkdir -m 777 /run/postgres; echo s3.bucket.create -name backups | ${WEED} shell -master=${provider.address}:9333`,
+    )
+    await kubectl('cordon', server.name)
+    await muster(
+      `app apply ${cluster.lab.share('shop.yaml', SHOP.map((one) => stringify(one)).join('---\n'))} --yes`,
+    )
+  })
+  afterAll(() => cluster?.lab.destroy())
+
+  it('are saved to the bucket by themselves, and what plain restic gets from there passes their checks', async () => {
+    for (const app of APPS) await untilAnswers(app)
+    await kubectl('uncordon', server.name)
+    await cluster.lab.sync(agent)
+    for (const { claim } of APPS)
+      await expect
+        .poll(() => listedOn(server, claim), SOON)
+        .toMatchObject({ places: [server.name, 's3://backups/shop-12'] })
+    expect(await muster(written('volume list'))).toMatch(/default\/till .* ago/)
+    const key = await sh(server, `${testedK3s.binary} ${/^kubectl .*muster-volume-backups.*$/m.exec(MANUAL)}`)
+    const plainly = /^export RESTIC_REPOSITORY[^`]*/m.exec(MANUAL)?.[0].replace(/https:\S+shop-12/, BUCKET)
+    for (let round = 0; round < BACKUPS; round++)
+      for (const app of APPS) {
+        const before = soundRows(await inPod(app, app.rows))
+        expect(await muster(`volume save ${app.claim}`)).toContain('consistent, paused for')
+        const script = `${KEYS}export RESTIC_CACHE_DIR=/run/restic; key=${key} claim=${app.claim}
+          cd /run; rm -rf restored; { ${plainly} } >&2; chmod 755 restored; cd restored/*; ${app.check}`
+        expect(soundRows(await sh(cluster.host(5), script))).toBeGreaterThanOrEqual(before)
+      }
+  })
+
+  it('come back on another machine when the power of theirs goes during a backup', async () => {
+    const sale = await lastSale()
+    await muster('volume save till')
+    const saving = tries('volume save till')
+    await sh(agent, 'until pgrep -x restic; do sleep 0.05; done')
+    await cluster.lab.powerOff(agent)
+    await saving
+    await expect.poll(() => listedOn(server, TILL.claim), SOON).toMatchObject({ isAlive: false })
+    await muster(`${written('volume restore')} --yes`)
+    await muster(`volume restore ${BOOKS.claim} --yes`)
+    await sale.untilBack()
+    for (const app of APPS) await untilAnswers(app)
+    await cluster.lab.powerOn(agent)
+    await form([server, agent])
+  })
+
+  it('lose nothing when they move', async () => {
+    const sale = await lastSale()
+    await muster(`${written('volume move').replace('rack-2', agent.name)} --yes`)
+    await sale.untilBack()
+    expect(await kubectl('get', 'pods', '-l', 'app=till', '-o', 'wide')).toContain(agent.name)
+  })
+
+  it('make a dump if an annotation says so', async () => {
+    const annotate = (rest: string) =>
+      kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
+    await annotate('=seq 100000 >&2; exit 7')
+    expect((await tries('volume save till')).stderr).toMatch(/exit code:? 7/)
+    await annotate(`=sqlite3 /data/till.db '.dump sales' > /data/dump.sql`)
+    expect(await muster('volume save till')).toContain('with a dump')
+    await annotate('-')
+    await inPod(TILL, 'rm dump.sql')
+    await muster('volume restore till --yes')
+    await expect.poll(() => inPod(TILL, 'tail -n 1 dump.sql'), SOON).toBe('COMMIT;')
+  })
+
+  it('are back after a fire, from the token and the bucket, on machines with other names', async () => {
+    await muster('snapshot save last')
+    const sale = await lastSale()
+    await inPod(BOOKS, 'echo before > fire')
+    for (const { claim } of APPS) await muster(`volume save ${claim}`)
+    await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
+    await form(cluster.lab.hosts.slice(2, 4))
+    await muster(`${written('snapshot restore').replace('NAME', 'last')} --yes`)
+    await muster('status --wait ready --timeout 15m')
+    await sale.untilBack()
+    for (const app of APPS) await untilAnswers(app)
+    expect(await inPod(BOOKS, 'cat fire')).toBe('before')
+    expect(await muster('status')).toContain('volumes saved')
+  })
+
+  it('answer again after a restore of 1 GB', async () => {
+    await muster('config set volume_backups 15m --yes')
+    const sum = await inPod(TILL, 'head -c 1000000000 /dev/urandom > photos; cksum photos')
+    await muster('volume save till')
+    await inPod(TILL, 'rm photos')
+    const began = performance.now()
+    await muster('volume restore till --yes')
+    await untilAnswers(TILL)
+    process.stderr.write(`from the command to an answer: ${Math.round(performance.now() - began)} ms\n`)
+    expect(await inPod(TILL, 'cksum photos')).toBe(sum)
+  })
+}

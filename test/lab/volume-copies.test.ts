@@ -1,0 +1,170 @@
+/** One machine's part of backups of volumes, with the real restic, file system and freezer. */
+import { createHash } from 'node:crypto'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { describe, expect, it } from 'vitest'
+import { createRig, PACE, type Rig, TERMS } from '../../lab/volumes/rig.ts'
+import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.ts'
+import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
+import { freezerRoot, writersOf } from '../../src/host/volumes/holder/writers.ts'
+import { lend } from '../../src/host/volumes/keeper/lend.ts'
+import { listSnapshots } from '../../src/host/volumes/restic.ts'
+
+const soon = { timeout: 120_000, interval: 100 }
+const started = (rig: Rig) => expect.poll(() => writersOf(rig.path, rig.cgroups), soon).toHaveLength(1)
+/** Only then does the mirror trust their stamps. */
+const settled = (rig: Rig) =>
+  expect
+    .poll(() => rig.sh('find . -newerct "4 seconds ago"', rig.path), { ...soon, interval: 1_000 })
+    .toBe('')
+const DESCRIBE = `{ find . -printf '%p %y %m %U %G %l\\n' -type f -printf '%p %n %T@\\n' -exec md5sum {} +; } | sort | cat -v`
+
+describe('a backup', () => {
+  it.each(['ext4', 'btrfs'])(
+    'on %s has every change since the last, with owners, modes, links and odd names',
+    async (type) => {
+      await using rig = await createRig({ type })
+      await rig.sh(
+        `chown 70:71 .; chmod 2750 .; mkdir -p a/b gone was-dir; echo 1 | tee a/b/same gone/x was-file quiet linked ./-rf $'caf\\xe9\\nx'
+      ln linked a/link; ln -s ${rig.scratch}/run was-link; mkfifo pipe; head -c 9M /dev/urandom > a/large`,
+        rig.path,
+      )
+      await settled(rig)
+      await rig.save()
+      const ofMirror = () => rig.sh('stat -c "%i %z" disk/.muster/till/mirror/of/till/a/b/same')
+      const unchanged = await ofMirror()
+      await rig.sh(
+        `rm -r gone was-*; mkdir was-file was-link; echo 2 | tee was-dir was-link/x linked ./-rf $'caf\\xe9\\nx'; chmod 700 a
+      touch -r quiet ../time; echo 2 > quiet; touch -r ../time quiet
+      echo 2 | dd of=a/large bs=1M seek=5 conv=notrunc; truncate -s -1000 a/large; chown 72 a/large`,
+        rig.path,
+      )
+      const { kind, misfit, snapshot } = await rig.save()
+      expect([kind, misfit]).toEqual(['consistent', null])
+      expect(await rig.sh(DESCRIBE, await rig.restore(snapshot))).toBe(await rig.sh(DESCRIBE, rig.path))
+      expect([await ofMirror(), await rig.sh('ls run')]).toEqual([unchanged, ''])
+    },
+  )
+
+  it('of a busy SQLite passes its check', async () => {
+    await using rig = await createRig()
+    await rig.sh(sqliteOf(8), rig.path)
+    rig.pod(sqliteWriter('wal'))
+    await expect.poll(() => rig.sh(SQLITE_CHECK, rig.path), soon).toMatch(/^ok 1 [1-9]/)
+    const { misfit, pausedMs, snapshot } = await rig.save()
+    expect([misfit, pausedMs > 0]).toEqual([null, true])
+    expect(await rig.sh(SQLITE_CHECK, await rig.restore(snapshot))).toMatch(/^ok 1 [1-9]/)
+  })
+
+  it('has what was written through memory, which changes no time stamp', async () => {
+    await using rig = await createRig()
+    await rig.sh('echo -n 0 > disk/till/mapped; mkfifo run/input')
+    rig.pod(`python3 -c "
+import mmap
+file = open('mapped', 'r+b'); memory = mmap.mmap(file.fileno(), 1)
+while True: memory[:] = open('../run/input', 'rb').read() or memory[:]"`)
+    const write = async (digit: string): Promise<void> => {
+      await rig.sh(`echo -n ${digit} > run/input`)
+      await expect.poll(() => rig.sh('cat disk/till/mapped'), soon).toBe(digit)
+    }
+    await write('1')
+    await settled(rig)
+    await rig.save()
+    await write('2')
+    expect(await rig.sh('cat mapped', await rig.restore((await rig.save()).snapshot))).toBe('2')
+  })
+
+  it('is called unfit if the pause is too short or the disk too full, and leaves the disks their reserve', async () => {
+    await using rig = await createRig({ size: '64M' })
+    rig.pod('sleep infinity')
+    await started(rig)
+    expect(await rig.save({ kind: 'paused', pauseMs: 1 })).toMatchObject({
+      kind: 'unfit',
+      misfit: expect.stringContaining('pause of 1ms'),
+    })
+    await rig.sh('head -c 25M /dev/urandom > large', rig.path)
+    expect(await rig.save()).toMatchObject({ kind: 'unfit', misfit: expect.stringContaining('no room') })
+    expect(await rig.sh('ls disk/.muster/till')).toBe('known')
+    await rig.sh('head -c 25M /dev/urandom > large', rig.path)
+    await expect(rig.save()).rejects.toThrow(/server.* lacks \d+ MiB/)
+    expect((await listSnapshots(rig.repository, PACE)).map(({ kind }) => kind)).toEqual(['unfit', 'unfit'])
+  })
+
+  it('gives the room of its mirror back when others need it', async () => {
+    await using rig = await createRig({ size: '64M' })
+    await rig.save()
+    await rig.holder.sweep()
+    expect(await rig.sh('ls disk/.muster/till; fallocate -l 46M disk/other')).toBe('known\nmirror')
+    await rig.holder.sweep()
+    expect(await rig.sh('ls disk/.muster/till')).toBe('known')
+  })
+})
+
+const unified = parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')).filter(
+  ({ type, point }) => type === 'cgroup2' && point.startsWith('/sys/'),
+)
+it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
+  'pods in %s go on if muster hangs or is killed during the pause',
+  async (hierarchy) => {
+    await using rig = await createRig({ size: '64M', hierarchy })
+    const pod = rig.pod('while sleep 0.1; do touch alive; done')
+    await started(rig)
+    for (const [signal, limitMs] of [
+      ['SIGSTOP', 5_000],
+      ['SIGKILL', 600_000],
+    ]) {
+      const script = `const { whilePaused } = await import('./src/host/volumes/holder/pause.ts'), fs = await import('node:fs')
+      await whilePaused(['${pod}'], ${limitMs}, '${rig.scratch}/note', async () => {
+        fs.rmSync('${rig.path}/alive', { force: true }); fs.writeFileSync('${rig.path}/${signal}', ''); process.kill(process.pid, '${signal}') })`
+      const muster = execa(process.execPath, ['--input-type=module', '-e', script], { reject: false })
+      for (const file of [signal, 'alive'])
+        await expect.poll(() => existsSync(`${rig.path}/${file}`), soon).toBe(true)
+      muster.kill('SIGKILL')
+    }
+  },
+)
+
+it('a restore moves the present data aside, goes on after a cut between its renames, and takes nothing from a pod', async () => {
+  await using rig = await createRig()
+  const { path } = rig
+  const swap = (order: string) => rig.holder.handlers.swap({ path, order }, PACE.signal)
+  await rig.sh('echo old > books', path)
+  const { snapshot } = await rig.save()
+  await rig.sh('echo new > books', path)
+  const first = await rig.fetch(snapshot, path)
+  const aside = await swap(first)
+  expect([await swap(first), await rig.sh(`cat books ${aside}/books`, path)]).toEqual([null, 'old\nnew'])
+
+  const second = await rig.fetch(snapshot, path)
+  await rig.sh('mv disk/till disk/cut')
+  await swap(second)
+  expect(await rig.sh('cat books', path)).toBe('old')
+
+  rig.pod('sleep infinity')
+  await started(rig)
+  await expect(swap(await rig.fetch(snapshot, path))).rejects.toThrow('a pod still uses')
+})
+
+it('a machine that borrows a repository can delete and overwrite nothing, and a run that fails leaves no backup', async () => {
+  await using rig = await createRig({ size: '64M' })
+  writeFileSync(join(rig.path, 'books'), '1')
+  const { snapshot } = await rig.save()
+  const run = lend(rig.repository, TERMS, async ({ address }) => {
+    const { origin, password } = new URL(address.replace('rest:', ''))
+    const ask = async (method: string, path: string, secret = password) => {
+      const headers = { authorization: `Basic ${btoa(`muster:${secret}`)}` }
+      return (await fetch(`${origin}/${path}`, { method, headers, body: method === 'POST' ? 'x' : null }))
+        .status
+    }
+    expect(await ask('GET', 'config', 'wrong')).toBe(401)
+    expect(await ask('GET', '..%2Fother/config')).toBe(404)
+    expect(await ask('DELETE', `snapshots/${snapshot}`)).toBe(403)
+    expect(await ask('POST', 'config')).toBe(403)
+    expect(await ask('POST', `snapshots/${snapshot}`)).toBe(400)
+    expect(await ask('POST', `snapshots/${createHash('sha256').update('x').digest('hex')}`)).toBe(200)
+    throw new Error('the run fails')
+  })
+  await expect(run).rejects.toThrow('the run fails')
+  expect(readdirSync(join(rig.repository.address, 'snapshots'))).toEqual([snapshot])
+})
