@@ -18,16 +18,28 @@ export function allSites(): MutationSite[] {
     .flatMap((file) => sitesIn(file, readFileSync(`${CORE}${file}`, 'utf8')))
 }
 
-export function sitesIn(file: string, text: string): MutationSite[] {
+/** Visits all of a file's syntax tree but its types, parents first. */
+export function walk(file: string, text: string, take: (node: Node, parent: Node | null) => void): void {
   const { program, errors } = parseSync(file, text)
   const [error] = errors
   if (error !== undefined) throw new Error(`${file}: ${error.message}`)
+  const visit = (node: Node, parent: Node | null): void => {
+    if (isType(node)) return
+    take(node, parent)
+    for (const key of visitorKeys[node.type] ?? []) {
+      const child: unknown = Reflect.get(node, key)
+      for (const one of Array.isArray(child) ? child : [child]) if (isNode(one)) visit(one, node)
+    }
+  }
+  visit(program, null)
+}
+
+export function sitesIn(file: string, text: string): MutationSite[] {
   const lines = text.split('\n')
   const starts = [0]
   for (const line of lines) starts.push((starts.at(-1) ?? 0) + line.length + 1)
   const sites: MutationSite[] = []
-  const visit = (node: Node, parent: Node | null): void => {
-    if (isType(node)) return
+  walk(file, text, (node, parent) => {
     for (const { operator, span, text: to } of mutationsAt({
       node,
       parent,
@@ -40,12 +52,7 @@ export function sitesIn(file: string, text: string): MutationSite[] {
       const change = `${operator}: ${was === '' ? '' : `${was} → `}${oneLine(to)}`
       sites.push({ file, start, end, to, operator, line, at, change })
     }
-    for (const key of visitorKeys[node.type] ?? []) {
-      const child: unknown = Reflect.get(node, key)
-      for (const one of Array.isArray(child) ? child : [child]) if (isNode(one)) visit(one, node)
-    }
-  }
-  visit(program, null)
+  })
   return sites
 }
 
@@ -68,4 +75,4 @@ export function drawSites(sites: readonly MutationSite[], seed: number): Mutatio
 const isNode = (value: unknown): value is Node =>
   typeof value === 'object' && value !== null && 'type' in value && typeof value.type === 'string'
 
-const oneLine = (text: string): string => text.replaceAll(/\s+/g, ' ').trim()
+export const oneLine = (text: string): string => text.replaceAll(/\s+/g, ' ').trim()

@@ -1,7 +1,11 @@
-import { expect, test } from 'vitest'
+import { describe, expect, test } from 'vitest'
+import { isInRecovery } from '../../src/core/consensus/heartbeats.ts'
+import { isAboutRecovery, meetsRecovery, onlyReports } from '../../src/core/in-recovery.ts'
 import type { StandIn } from '../../src/core/state.ts'
 import { noticesOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/notices.ts'
-import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, statusIn } from './cast.ts'
+import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
+import { copyOf } from './alone.ts'
+import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, sent, statusIn } from './cast.ts'
 
 /** A cluster in which one server has just booted another slot. */
 async function withStandIn(code: StandIn['code'], count = 3) {
@@ -41,6 +45,39 @@ function eventsOn(stage: Cast, actor: Actor): string[] {
   const { notices } = noticesOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
   return notices.map(({ event, message }) => `${event}: ${message}`)
 }
+
+describe('one event', async () => {
+  const { stage, machine, other } = await withStandIn('boot.recovery')
+  const leader = leaderOf(stage)
+  const heartbeat = sent(leader, 'lead').at(-1) ?? expect.fail('it leads')
+
+  test('is never read in recovery, and only there does a connection make it report', () => {
+    const steps = [machine, other].map((actor) => copyOf(actor, stage.now).step())
+    expect(steps.map((step) => isAboutRecovery(step, leader.id, heartbeat))).toEqual([true, false])
+    expect(steps.map(meetsRecovery)).toEqual([true, false])
+  })
+
+  test('from a machine’s own system ends its recovery at once, but no other problem of it', () => {
+    const { state, step } = copyOf(other, stage.now)
+    const trouble = {
+      kind: 'trouble',
+      problem: { code: 'boot.passive', message: 'it fell', hint: '' },
+    } as const
+    expect(isInRecovery(state, machine.id, stage.now)).toBe(true)
+    expect(isAboutRecovery(step(), machine.id, trouble)).toBe(false)
+    expect(isInRecovery(state, machine.id, stage.now)).toBe(false)
+    handleSharedProblem(step(), machine.id, trouble)
+    isAboutRecovery(step(), machine.id, heartbeat)
+    expect(state.sharedProblems.others.has(machine.id)).toBe(true)
+  })
+
+  test('in recovery may be logged, and publishes nothing', () => {
+    const effects = ['log', 'publish'].map(
+      (kind) => leader.effects.find((each) => each.kind === kind) ?? expect.fail(`no ${kind}`),
+    )
+    expect(onlyReports(machine.state, effects)).toMatchObject([{ kind: 'log' }])
+  })
+})
 
 test('the cluster shows a machine in recovery as such, and not as silent, until it is back', async () => {
   const { stage, machine, other, mend } = await withStandIn('boot.recovery')

@@ -1,7 +1,11 @@
 import { describe, expect, test } from 'vitest'
+import type { Term } from '../../../src/core/base/ids.ts'
 import { MANIFEST_HANDOVER_MS, MANIFEST_LEASE_MS } from '../../../src/core/base/timing.ts'
+import { manifestDeadlines, tickManifests } from '../../../src/core/datastore/manifest-lease.ts'
+import { type Manifest, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { isServer } from '../../../src/core/plan/plan.ts'
-import { type Actor, type Cast, followersOf, leaderOf, planIn, sent } from '../cast.ts'
+import { copyOf } from '../alone.ts'
+import { type Actor, amend, type Cast, followersOf, leaderOf, planIn, sent } from '../cast.ts'
 import { agentsOf, configure, orderOf, running, serversOf } from '../k3s-stage.ts'
 
 const shop = (digit: string) => ({ name: 'shop', url: null, sha256: digit.repeat(64) })
@@ -45,6 +49,87 @@ function follower(stage: Cast): Actor {
   if (first === undefined) throw new Error('nobody follows')
   return first
 }
+
+describe('one server’s lease', async () => {
+  const stage = await withShop(3)
+  const [leader, other] = [leaderOf(stage), follower(stage)]
+  const { plan, index, term } = planIn(leader)
+
+  function server(original = leader) {
+    const { actor, state, step, effects } = copyOf(original, stage.now)
+    return {
+      actor,
+      state,
+      /** @returns the orders of that time */
+      pass(ms: number, heartbeat?: { readonly term: Term }) {
+        for (let left = ms; left > 0; left -= 100) {
+          const { now } = step(100)
+          if (heartbeat) state.heartbeats.lastLead = { ...heartbeat, planIndex: index, at: now }
+          tickManifests(step())
+        }
+        return ordersOf({ ...actor, effects: effects.splice(0) })
+      },
+      /** A plan that no other server has yet. */
+      plan(manifests: Manifest[]): void {
+        amend(actor, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), manifests } } })
+        Object.assign(planIn(actor), { index: index + 1 })
+      },
+    }
+  }
+
+  test('is renewed once a second, and wakes the core at its end, but only with manifests', () => {
+    const own = server()
+    own.pass(1_000)
+    const orders = own.pass(5_000)
+    expect(orders.map(({ due }) => due)).toEqual(Array(5).fill(['shop']))
+    expect(manifestDeadlines(own.state)).toMatchObject([{ at: stage.now + 6_000 + MANIFEST_LEASE_MS }])
+    own.plan([])
+    expect([own.pass(5_000).length, manifestDeadlines(own.state)]).toEqual([1, []])
+  })
+
+  test.each([
+    ['leads', leader],
+    ['follows', other],
+  ])('runs out while it %s in a term without a certified entry', (_, actor) => {
+    const own = server(actor)
+    own.pass(100, { term })
+    const next = { term: (term + 1) as Term }
+    own.state.replication.leaderTerm = next.term
+    expect(own.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
+    expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
+  })
+
+  test('keeps an app that is due while another is handed over, and while a new leader has heard nobody', () => {
+    const own = server()
+    own.plan([shop('1'), { ...shop('1'), name: 'till' }])
+    own.state.heartbeats.indexes.clear()
+    expect(own.pass(100)).toMatchObject([{ due: ['shop'] }])
+    expect(own.pass(MANIFEST_HANDOVER_MS).at(-1)?.due).toEqual(['shop', 'till'])
+  })
+
+  test.each<[string, (actor: Actor) => unknown]>([
+    ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
+    ['asks what it has signed', ({ state }) => Object.assign(state.recall, { until: stage.now })],
+    ['has an old copy of its disk', ({ state }) => Object.assign(state.durable, { restored: true })],
+    [
+      'has rolled back, and is to restore the datastore',
+      (actor) =>
+        Object.assign(planIn(actor).plan, {
+          os: { restore: { node: actor.id, isBegun: false }, moved: [actor.id], under: [] },
+        }),
+    ],
+  ])('ends at once if the server %s', (_, change) => {
+    const own = server()
+    change(own.actor)
+    expect(own.pass(100)).toMatchObject([{ due: [], until: null }])
+  })
+
+  test('does not exist without Kubernetes', () => {
+    const own = server()
+    amend(own.actor, { settings: { ...plan.settings, distribution: 'etcd', k3s: null } })
+    expect(own.pass(5_000)).toEqual([])
+  })
+})
 
 describe('a new version', () => {
   test.each([1, 3])('is on all of %i servers after three heartbeats, and stays there', async (count) => {

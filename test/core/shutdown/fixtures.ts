@@ -1,6 +1,6 @@
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import type { ShutdownOrder } from '../../../src/core/shutdown/order.ts'
+import type { ShutdownOrder, ShutdownRecord } from '../../../src/core/shutdown/order.ts'
 import { formed, planIn } from '../cast.ts'
 
 export const TIMEOUT_MS = 100_000
@@ -29,3 +29,5 @@ export const planWith = (members: readonly { id: string; name: string; role: str
     })),
   ),
 })
+
+export const GOING: ShutdownRecord = { ...ORDER, phase: 'going', expected: ['a'], failure: null }

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { objectsIn } from '../../../../lab/kubernetes/deploy.ts'
 import { millis } from '../../../../src/core/base/ids.ts'
 import type { KubernetesKind } from '../../../../src/core/base/settings.ts'
@@ -47,7 +47,13 @@ async function server(
     ...{ ...quiet, directory: join(made.root, 'content') },
     ...{ bytesPerSecond: null, origin: { caFile: null, env: {} } },
   })
-  const keeper = new ManifestKeeper({ ...quiet, expected: kind, dataDirectory: made.root, content })
+  const logged: string[] = []
+  const keeper = new ManifestKeeper({
+    log: (_, event) => logged.push(event),
+    expected: kind,
+    dataDirectory: made.root,
+    content,
+  })
   let renewing: NodeJS.Timeout | undefined
   onTestFinished(async () => {
     clearInterval(renewing)
@@ -66,7 +72,7 @@ async function server(
     renewing = setInterval(renew, 1_000)
     renew()
   }
-  return { ...made, keeper, content, order }
+  return { ...made, keeper, content, order, logged }
 }
 
 const [ONE, TWO] = ['kind: One', 'kind: Two']
@@ -143,4 +149,81 @@ test('a manifest that cannot be fetched is a problem on a server, and an agent f
   await order({}, { planned, isWanted: false })
   await expect.poll(() => [keeper.problems(), content.facts()]).toEqual([[], []])
   expect(existsSync(directory.path)).toBe(false)
+})
+
+test('a manifest is written once, however long its lease is renewed', async () => {
+  const { order, seen, logged } = await server('k3s')
+  await order({ shop: ONE, bar: TWO })
+  await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])
+  // A guard that is begun later, and never renewed, outlasts the first lease.
+  const clock = startManifestGuard(disk('k3s').directory)
+  await expect.poll(() => clock.isRunning).toBe(false)
+  await order({ shop: ONE, bar: TWO, till: ONE })
+  await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
+})
+
+test('an order that is over, or has been overtaken, places nothing', async () => {
+  const { keeper, content, order, seen, logged } = await server('k3s')
+  const [one, two, bar] = [
+    await content.adoptText('shop', ONE),
+    await content.adoptText('shop', TWO),
+    await content.adoptText('bar', ONE),
+  ]
+  const given = {
+    kind: 'k3s',
+    isWanted: true,
+    due: ['shop'],
+    until: millis(performance.now() + 600_000),
+  } as const
+  const { find } = content
+  vi.spyOn(content, 'find').mockImplementationOnce((sha256) => {
+    keeper.apply({ ...given, planned: [two, bar] })
+    return find(sha256)
+  })
+  keeper.apply({ ...given, planned: [one] })
+  await expect.poll(() => [seen('shop'), logged.length]).toEqual([TWO, 1])
+  await order({ shop: TWO }, { until: millis(0) })
+  await expect.poll(() => seen('shop')).toBe('left alone')
+  expect(logged).toHaveLength(1)
+})
+
+test('an order that comes while the daemon stops places nothing', async () => {
+  const { keeper, content, logged } = await server('k3s')
+  const planned = [await content.adoptText('shop', ONE)]
+  const stopped = keeper.stop()
+  keeper.apply({
+    kind: 'k3s',
+    planned,
+    isWanted: true,
+    due: ['shop'],
+    until: millis(performance.now() + 600_000),
+  })
+  await stopped
+  expect(logged).toEqual([])
+})
+
+test('a directory that refuses is a problem, and is tried again without another order', async () => {
+  const { keeper, content, directory, logged } = await server('k3s')
+  mkdirSync(dirname(directory.path), { recursive: true })
+  writeFileSync(directory.path, '')
+  const planned = [await content.adoptText('shop', ONE)]
+  keeper.apply({
+    kind: 'k3s',
+    planned,
+    isWanted: true,
+    due: ['shop'],
+    until: millis(performance.now() + 600_000),
+  })
+  await expect.poll(() => keeper.problems()).toHaveLength(1)
+  rmSync(directory.path)
+  await expect.poll(() => [keeper.problems(), logged]).toEqual([[], ['manifest.placed']])
+})
+
+test('a machine without Kubernetes touches no file', async () => {
+  const { content } = await server('k3s')
+  const { root, write, seen } = disk('k3s')
+  write('shop', ONE)
+  const keeper = new ManifestKeeper({ log: () => undefined, expected: 'etcd', dataDirectory: root, content })
+  await keeper.stop()
+  expect([seen('shop'), keeper.problems()]).toEqual([ONE, []])
 })

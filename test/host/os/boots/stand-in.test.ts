@@ -60,3 +60,25 @@ it.each([
 it('Kairos’ own recovery is left to itself', () => {
   expect(standIn('recovery')).toBeNull()
 })
+
+const SOUND = { 'run/slots/partitions': 'COS_STATE sound /dev/sda5\n' }
+
+it('recovery that a person chose says that a reboot is enough, and the active slot never stands in', () => {
+  expect(standIn('recovery', '', SOUND)).toMatchObject({
+    message: 'this machine is in recovery; its file systems are sound',
+    hint: expect.stringMatching(/^`reboot` starts/),
+  })
+  expect(standIn('active', '', SOUND)).toBeNull()
+})
+
+it.each([
+  ['boots', 'in a row (no root);'],
+  ['unreadable', 'from the disk;'],
+])('recovery quotes the initrd only if that has run: %s', (fell, said) => {
+  expect(
+    standIn('recovery', `muster.fell=${fell}`, { ...SOUND, 'run/slots/boot-fault': 'no root' }),
+  ).toMatchObject({
+    message: expect.stringContaining(said),
+    hint: expect.stringMatching(/^log in/),
+  })
+})

@@ -39,8 +39,8 @@ export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TE
 
 /** Null if GRUB does not count. */
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
-  const text = env.get(TRIES)
-  const left = text !== undefined && /^\d{1,3}$/.test(text) ? Number(text) : null
+  const text = env.get(TRIES) ?? ''
+  const left = /^\d{1,3}$/.test(text) ? Number(text) : null
   // Kairos' own GRUB never changes it.
   return isBooted && left === TRIES_MAX ? null : left
 }

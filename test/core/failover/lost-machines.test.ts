@@ -1,0 +1,244 @@
+/** The leader's part in rule 14, with `failover_after: 20s`. test/sim/failover.test.ts has whole clusters. */
+import { describe, expect, test } from 'vitest'
+import { millis, type NodeId } from '../../../src/core/base/ids.ts'
+import {
+  FAILOVER_END_MS,
+  FAILOVER_FORGET_MS,
+  PROBE_VALID_MS,
+  PROBED_MAX,
+} from '../../../src/core/base/timing.ts'
+import {
+  failoverDeadlines,
+  handleProbeAnswer,
+  noteDirectPaths,
+  tickFailover,
+} from '../../../src/core/failover/lost-machines.ts'
+import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
+import type { MeshFacts } from '../../../src/core/plan/orders.ts'
+import type { MessageOf } from '../../../src/core/protocol.ts'
+import { type Actor, amend, planIn } from '../cast.ts'
+import { agent, agents, alone, leader, second, third } from './stage.ts'
+
+const { plan } = planIn(leader)
+const memberOf = ({ id }: Actor) => plan.members.find((each) => each.id === id) ?? expect.fail('no member')
+
+/** These machines fall silent now. All others are heard all the time, and the witnesses answer at once. */
+function without(...dead: Actor[]) {
+  const own = alone(leader)
+  const { state, step, effects } = own
+  const silent = new Set(dead.map(({ id }) => id))
+  const witnesses = new Set([leader, second])
+  const rounds: MessageOf<'probe'>[] = []
+  for (const id of silent) state.heard.set(id, step().now)
+  const answer = (from: Actor, changes: Partial<MessageOf<'probe.answer'>> = {}): void => {
+    const { run, asked, nodes } = rounds.at(-1) ?? expect.fail('nobody was asked')
+    handleProbeAnswer(step(), from.id, { kind: 'probe.answer', run, asked, unreachable: nodes, ...changes })
+  }
+  const probe = (request: MessageOf<'probe'>): void => {
+    rounds.push(request)
+    if (witnesses.has(second)) answer(second)
+    if (!witnesses.has(leader)) return
+    handleProbe(step(), leader.id, request)
+    takeProbed(step(), { kind: 'probed', at: step().now, silent: request.nodes })
+  }
+  const orders = () => effects.flatMap((each) => (each.kind === 'failover' ? each.order : []))
+  return {
+    ...{ ...own, silent, witnesses, rounds, answer, orders },
+    /** @returns how many machines Kubernetes is to give up then */
+    after(ms: number, isBehind = false): number {
+      for (let left = ms; left > 0; left -= 100) {
+        const { now } = step(100)
+        for (const { id } of plan.members) if (!silent.has(id) && id !== leader.id) state.heard.set(id, now)
+        tickFailover({ ...step(), isBehind }, probe)
+      }
+      return orders().at(-1)?.lost.length ?? 0
+    },
+    path(path: MeshFacts['peers'][number]['path'] | null): void {
+      const others = state.mesh.peers.filter(({ id }) => id !== agent.id)
+      const facts = { ...state.mesh, peers: path === null ? others : [...others, { id: agent.id, path }] }
+      noteDirectPaths(step(), facts)
+      state.mesh = facts
+    },
+    silentFor: ({ id }: Actor, ms: number) =>
+      state.silence.members.set(id, { since: millis(step().now - ms), seq: 0 }),
+  }
+}
+
+test('while all are heard, the leader looks only every four seconds', () => {
+  const own = without()
+  own.after(60_000)
+  const looks = new Set<number>()
+  for (let i = 0; i < 16; i++) {
+    own.after(500)
+    looks.add(own.state.failover.lookAt)
+  }
+  expect(looks.size).toBeLessThanOrEqual(3)
+})
+
+describe('a silent machine', () => {
+  test('is given up after the set time, by an order that is renewed twice a second until it is back', () => {
+    const own = without(agent)
+    own.after(19_900)
+    expect(own.effects).toEqual([])
+    expect(own.after(100)).toBe(1)
+    own.after(2_000)
+    expect(own.orders()).toHaveLength(5)
+    own.silent.clear()
+    expect(own.after(500)).toBe(0)
+    expect(own.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
+  })
+
+  test('makes the leader ask the voters every three seconds, and the agents once', () => {
+    const own = without(agent)
+    own.after(27_000)
+    expect([own.rounds.length, own.sentTo(agents[1].id).length]).toEqual([3, 1])
+  })
+
+  test('is not judged while messages wait, or while it may still connect again', () => {
+    expect(without(agent).after(30_000, true)).toBe(0)
+    const own = without(agent)
+    own.state.heartbeats.backBy.set(agent.id, millis(own.step().now + 30_000))
+    expect([own.after(29_000), own.after(2_000)]).toEqual([0, 1])
+  })
+
+  test('is left to Kubernetes after eight minutes', () => {
+    const own = without(agent)
+    own.silentFor(agent, FAILOVER_END_MS - 25_000)
+    expect([own.after(24_000), own.after(2_000)]).toEqual([1, 0])
+  })
+
+  test('has a minute if its path was relayed when it last spoke', () => {
+    const own = without()
+    own.path('relayed')
+    own.after(1_000)
+    own.silent.add(agent.id)
+    own.path('relayed')
+    expect([own.after(59_000), own.after(1_000)]).toEqual([0, 1])
+  })
+
+  test('has no more time because its direct path ended with it', () => {
+    const own = without(agent)
+    own.path('relayed')
+    expect(own.after(20_000)).toBe(1)
+    own.path(null)
+    expect(own.state.failover.directUntil.size).toBe(0)
+  })
+})
+
+describe('witnesses', () => {
+  /** The leader has missed the agent, and waits for a second voter. */
+  function asking() {
+    const own = without(agent)
+    own.witnesses.delete(second)
+    expect(own.after(20_500)).toBe(0)
+    return own
+  }
+
+  test('are a majority with the leader, or count for nothing', () => {
+    const own = without(agent)
+    own.witnesses.delete(leader)
+    own.after(20_500)
+    own.answer(third)
+    expect(own.after(500)).toBe(0)
+  })
+
+  test('count only with an answer to this run’s last round', () => {
+    const own = asking()
+    own.answer(second, { run: second.state.session })
+    own.answer(second, { asked: own.step().now })
+    own.answer(second, { unreachable: null })
+    expect(own.after(500)).toBe(0)
+  })
+
+  test('count for two rounds, or until they reach the machine', () => {
+    const own = asking()
+    own.answer(second)
+    expect([own.after(500), own.after(PROBE_VALID_MS)]).toEqual([1, 0])
+    own.answer(second)
+    expect(own.after(100)).toBe(1)
+    own.answer(second, { unreachable: [] })
+    expect(own.after(100)).toBe(0)
+  })
+
+  test('say nothing about a machine that became a suspect after they were asked', () => {
+    const own = without(agent)
+    own.after(1_000)
+    own.silent.add(agents[1].id)
+    own.after(20_500)
+    for (const voter of [leader, second]) own.answer(voter, { unreachable: [...own.silent] })
+    expect([own.after(500), own.after(2_000)]).toEqual([1, 2])
+  })
+})
+
+describe('half of the machines must be heard', () => {
+  test('the leader among them', () => {
+    expect([without(...agents.slice(1)).after(21_000), without(...agents).after(21_000)]).toEqual([3, 0])
+  })
+
+  test('of those that have not been off for long', () => {
+    const own = without(...agents)
+    own.silentFor(agent, FAILOVER_FORGET_MS)
+    expect(own.after(21_000)).toBe(3)
+  })
+
+  test('anew, if the suspect spoke while the leader was too busy to look', () => {
+    const own = without(agent)
+    expect(own.after(21_000)).toBe(1)
+    own.silent.clear()
+    own.after(100, true)
+    for (const { id } of agents) own.silent.add(id)
+    own.after(30_000, true)
+    expect(own.after(1_000)).toBe(0)
+  })
+})
+
+test('a new leader counts its predecessor’s silence from before the election, and nobody else’s', () => {
+  const own = without(third, agent)
+  const { replication } = own.state
+  const leadership = replication.leadership ?? expect.fail('it leads')
+  for (const followed of [third.id, null]) {
+    Object.assign(replication, { leader: followed, leadership: null })
+    own.after(5_000)
+  }
+  Object.assign(replication, { leader: leader.id, leadership: { ...leadership, since: own.step().now } })
+  expect([own.after(11_000), own.after(13_000)]).toEqual([1, 2])
+})
+
+test.each<[string, (actor: Actor) => unknown]>([
+  ['leads no more', ({ state }) => Object.assign(state.replication, { leadership: null })],
+  ['is blocked', ({ state }) => Object.assign(state, { blocked: { code: 'node.cloned' } })],
+  ['is shutting down', ({ state }) => Object.assign(state, { shutdown: 'going' })],
+  ['has it switched off', (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } })],
+  ['has no Kubernetes', (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } })],
+  ['has no plan', ({ state }) => Object.assign(state.durable, { certified: null })],
+])('a machine that %s takes its order back, and stops looking', (_, change) => {
+  const own = without(agent)
+  expect([own.after(21_000), failoverDeadlines(own.state).length]).toEqual([1, 1])
+  change(own.actor)
+  expect([own.after(100), failoverDeadlines(own.state).length]).toEqual([0, 0])
+})
+
+test('a large cluster’s agents are not all asked, and a round names a limited number', () => {
+  const own = without()
+  const crowd = Array.from({ length: 100 }, (_, i) => ({ ...memberOf(agent), id: `crowd-${i}` as NodeId }))
+  amend(own.actor, { members: [...plan.members, ...crowd] })
+  own.after(61_000)
+  expect([own.rounds.at(-1)?.nodes.length, own.sentTo(agent.id)]).toEqual([PROBED_MAX, []])
+})
+
+test.each([
+  ['an agent', agent, third.claim.name],
+  ['a server', second, null],
+])(
+  'the order names the living servers, and a host name that %s shares only if no lease can be mistaken',
+  (_, twin, hostName) => {
+    const own = without(third)
+    const { record } = own.state.gossip.records.get(twin.id)?.signed ?? expect.fail('no record')
+    Object.assign(record.claim, { name: third.claim.name })
+    own.after(21_000)
+    expect(own.orders().at(-1)).toMatchObject({
+      lost: [{ name: memberOf(third).name, hostName }],
+      otherServers: [memberOf(second).address],
+    })
+  },
+)

@@ -1,0 +1,71 @@
+import { describe, expect, test } from 'vitest'
+import { millis, type NodeId } from '../../../src/core/base/ids.ts'
+import { PROBE_MS, PROBE_ROUND_MS } from '../../../src/core/base/timing.ts'
+import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
+import type { NodeState } from '../../../src/core/state.ts'
+import { agent, agents, alone, leader, second, third } from './stage.ts'
+
+const loseMesh = (state: NodeState): void => {
+  state.mesh = { ...state.mesh, up: false }
+}
+
+function asked({
+  who = second,
+  from = leader.id,
+  nodes = [agent.id],
+  before = (_: NodeState): void => undefined,
+}) {
+  const own = alone(who)
+  before(own.state)
+  const { now: at } = own.step(1)
+  handleProbe(own.step(), from, { kind: 'probe', run: leader.state.session, asked: at, nodes })
+  return {
+    ...own,
+    at,
+    knocked: (tookMs = PROBE_MS, begunAt = at) =>
+      takeProbed(own.step(tookMs), { kind: 'probed', at: begunAt, silent: nodes }),
+    answers: () =>
+      own.sentTo(from).flatMap((each) => (each.kind === 'probe.answer' ? [each.unreachable] : [])),
+  }
+}
+
+test('a voter tries daemon and kubelet, and names the machines of which neither answered', () => {
+  const nodes = [agent.id, agents[1].id]
+  const own = asked({ nodes })
+  expect(own.effects).toMatchObject([
+    ...nodes.map((to) => ({ to })),
+    { machines: nodes.map((id) => ({ id })) },
+  ])
+  own.state.heard.set(agents[1].id, own.step(10).now)
+  own.knocked()
+  expect(own.answers()).toEqual([[agent.id]])
+})
+
+test.each([
+  ['it is asked about itself', { nodes: [second.id] }],
+  ['another than its leader asks', { from: third.id }],
+  ['it is an agent', { who: agents[1] }],
+  ['it has no mesh', { before: loseMesh }],
+])('a machine shows that it lives, and is no witness, if %s', (_, how) => {
+  const own = asked(how)
+  own.knocked()
+  expect(own.answers()).toEqual([null])
+})
+
+describe('a machine says nothing', () => {
+  test('to a stranger, or without a plan', () => {
+    const before = (state: NodeState): void => {
+      state.durable = { ...state.durable, certified: null }
+    }
+    expect([...asked({ from: 'stranger' as NodeId }).effects, ...asked({ before }).effects]).toEqual([])
+  })
+
+  test('if it lost its mesh while it knocked, stood still, or gets the result of an earlier round', () => {
+    const [meshless, frozen, overtaken] = [asked({}), asked({}), asked({})]
+    loseMesh(meshless.state)
+    meshless.knocked()
+    frozen.knocked(PROBE_ROUND_MS)
+    overtaken.knocked(1, millis(overtaken.at - PROBE_ROUND_MS))
+    expect([meshless, frozen, overtaken].flatMap(({ answers }) => answers())).toEqual([])
+  })
+})

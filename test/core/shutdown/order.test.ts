@@ -1,0 +1,68 @@
+import { describe, expect, test } from 'vitest'
+import {
+  holdOf,
+  OVERDUE_MS,
+  RETURN_MS,
+  recordAt,
+  type ShutdownOrder,
+  type ShutdownRecord,
+  takeOrder,
+} from '../../../src/core/shutdown/order.ts'
+import { GOING, ORDER, TIMEOUT_MS } from './fixtures.ts'
+
+const at = (now: number, boot = ORDER.boot) => ({ boot, now })
+const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {}, uptime = at(0)) =>
+  takeOrder(record, { ...ORDER, ...changes }, uptime, ['a'])
+
+describe('an order', () => {
+  test('counts for one boot, and until its end', () => {
+    expect(take(null, {}, at(TIMEOUT_MS - 1))).toEqual(GOING)
+    expect(take(null, {}, at(TIMEOUT_MS))).toBeNull()
+    expect(take(null, {}, at(0, 'boot 2'))).toBeNull()
+  })
+
+  test('moves the stage forward only, and never to the power-off itself', () => {
+    const backingUp = { ...GOING, stage: 'backup' } as const
+    expect(take(backingUp, { stage: 'apps' })?.stage).toBe('backup')
+    expect(take(backingUp, { stage: 'off' })?.stage).toBe('servers')
+  })
+
+  test('brings the end forward only if it is another order, and never puts it off', () => {
+    expect(take(GOING, { until: 50_000 })).toEqual(GOING)
+    expect(take(GOING, { ids: ['new'], until: 50_000 })).toMatchObject({ ids: ['old', 'new'], until: 50_000 })
+    expect(take(GOING, { ids: ['new'], until: 500_000 })?.until).toBe(TIMEOUT_MS)
+  })
+
+  test.each([
+    ['off', 'returning'],
+    ['servers', 'going'],
+  ] as const)('that comes again after a boot in the stage %s leaves the machine %s', (stage, phase) => {
+    const again = at(0, 'boot 2')
+    expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
+  })
+})
+
+test('the hold lasts until ten minutes after the next start, and no later boot brings it back', () => {
+  const back = recordAt(GOING, at(0, 'boot 2'))
+  const over = recordAt(back, at(RETURN_MS, 'boot 2'))
+  const records = [
+    null,
+    GOING,
+    recordAt(back, at(RETURN_MS - 1, 'boot 2')),
+    over,
+    recordAt(over, at(0, 'boot 3')),
+  ]
+  expect(records.map(holdOf)).toEqual([null, 'going', 'returning', null, null])
+})
+
+test.each([
+  ['off', 'kept running'],
+  ['apps', 'stood still'],
+] as const)('a machine that is overdue in the stage %s stays on, and says that it %s', (stage, why) => {
+  const record = { ...GOING, stage }
+  expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
+  expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS))).toMatchObject({
+    phase: 'returning',
+    failure: expect.stringContaining(why),
+  })
+})

@@ -1,0 +1,37 @@
+/** The table of docs/protocol.md. boot-counting.slow.test.ts plays it with the real GRUB. */
+import { expect, it } from 'vitest'
+import { afterBoot, fallOf, triesLeft } from '../../../../../src/host/os/engines/kairos/boot-counting.ts'
+
+const STANDS_IN = { muster_active: '2', muster_passive: null, muster_stood_in: 'passive' }
+
+it.each([
+  [
+    { slot: 'active' },
+    'passive',
+    false,
+    { muster_active: null, muster_passive: null, muster_stood_in: null },
+  ],
+  [{ slot: 'passive', fell: 'boots' }, null, true, STANDS_IN],
+  [{ slot: 'passive', fell: 'boots' }, 'recovery', false, STANDS_IN],
+  [{ slot: 'passive', fell: 'unreadable' }, null, false, { muster_passive: null, muster_stood_in: null }],
+  [{ slot: 'recovery', fell: 'boots' }, 'passive', true, { muster_stood_in: 'recovery' }],
+  [{ slot: 'recovery', fell: 'boots' }, 'recovery', false, { muster_stood_in: 'recovery' }],
+  [{ slot: 'recovery' }, null, false, {}],
+  [{ slot: null, fell: 'boots' }, null, false, {}],
+] as const)('a boot of %j, after %s stood in, reboots: %s', (booted, stoodIn, isAgain, changes) => {
+  const env = new Map(stoodIn === null ? [] : [['muster_stood_in', stoodIn]])
+  expect(afterBoot(booted, env)).toEqual({ changes, isAgain })
+})
+
+it.each([
+  ['2', false, 2],
+  ['1', true, 1],
+  ['2', true, null],
+  ['x', false, null],
+])('a trial with the count %s, booted: %s, has %s tries left', (count, isBooted, left) => {
+  expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
+})
+
+it('an old GRUB’s note of an unreadable system does not explain a boot of recovery', () => {
+  expect(fallOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
+})
