@@ -11,7 +11,8 @@ export function probeKubelets(world: World, from: Machine, effect: Extract<Effec
     const answers =
       other?.mesh.isUp() === true && from.mesh.isUp() && world.network.passes(from.index, other.index)
     if (answers) world.counters.add('kubelets that answered')
-    else world.oracles.failover.missed(from, id)
+    // A machine whose host has reported its own mesh as down has not missed anybody.
+    else if (state?.mesh.up === true) world.oracles.failover.missed(from, id)
     return answers ? [] : id
   })
   world.at(world.now + PROBE_MS, () => {

@@ -21,6 +21,7 @@ import { createMeshPart, type MeshPart } from './parts.ts'
 import { type Random, randomFrom } from './random.ts'
 import { type Core, PRESENT, previousCore } from './releases.ts'
 import type { MachinePlan } from './schedule.ts'
+import { ShutdownPart } from './shutdown.ts'
 import { createOsPart, type OsPart } from './slots.ts'
 import type { World } from './world.ts'
 
@@ -39,6 +40,7 @@ export interface Machine extends Endpoint {
   readonly os: OsPart | null
   readonly errand: GuardedCommandPart | null
   readonly address: AddressPart
+  readonly shutdown: ShutdownPart
   readonly settings: Settings
   readonly core: Core
   /** Restarts the daemon with another muster, unless the machine is off. */
@@ -155,6 +157,7 @@ export function createMachine(
       fingerprint: hasFingerprint ? sha256(new TextEncoder().encode(`machine ${index} ${life}`)) : null,
       boot: errand?.bootId() ?? null,
       silence,
+      shutdown: shutdown.start(),
       ephemeral: null,
       damaged: null,
       entropy: randomBytes(random, 32),
@@ -187,6 +190,7 @@ export function createMachine(
     mesh.stopped(power)
     datastore.stopped(power)
     address.stopped(power)
+    shutdown.stopped(power)
     os?.stopped(power)
     errand?.stopped(power)
     world.network.left(index, power)
@@ -312,6 +316,7 @@ export function createMachine(
         datastore.order(effect)
         return
       case 'manifests':
+        oracles.manifests.ordered(machine, effect.order)
         return
       case 'address':
         address.order(effect.order)
@@ -405,6 +410,7 @@ export function createMachine(
     disk = createDisk(random, plan.diskMs, world.encoded)
     copy = null
     silence = null
+    shutdown.wiped()
     hasFingerprint = true
     mesh.wiped()
   }
@@ -441,6 +447,9 @@ export function createMachine(
     },
     get errand() {
       return errand
+    },
+    get shutdown() {
+      return shutdown
     },
     get address() {
       return address
@@ -544,6 +553,7 @@ export function createMachine(
   const datastore = createDatastorePart(world, machine)
   const os = createOsPart(world, machine)
   const address = createAddressPart(world, machine)
+  const shutdown = new ShutdownPart(world, machine)
   const errand = createGuardedCommandPart(world, machine)
   return machine
 }

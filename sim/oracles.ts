@@ -10,6 +10,7 @@ import { createEraOracle, type EraOracle } from './oracles/eras.ts'
 import { createFailoverOracle, type FailoverOracle } from './oracles/failover.ts'
 import { createFoundingOracle } from './oracles/founding.ts'
 import { createLevelOracle, type LevelOracle } from './oracles/levels.ts'
+import { createManifestOracle, type ManifestOracle } from './oracles/manifests.ts'
 import { createOsOracle } from './oracles/os.ts'
 import { createPeople, type People } from './oracles/people.ts'
 import { createPlanOracle, type PlanOracle } from './oracles/plans.ts'
@@ -18,6 +19,7 @@ import { createRecordOracle } from './oracles/records.ts'
 import { createReplicationOracle, type ReplicationOracle } from './oracles/replication.ts'
 import { createRestoreOracle } from './oracles/restores.ts'
 import { createRolloutOracle } from './oracles/rollouts.ts'
+import { createShutdownOracle, type ShutdownOracle } from './oracles/shutdowns.ts'
 import { createStatusOracle } from './oracles/status.ts'
 import { createTurns } from './oracles/turns.ts'
 import type { Oracle, Violate } from './oracles/watch.ts'
@@ -40,6 +42,8 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   readonly eras: EraOracle
   readonly levels: LevelOracle
   readonly addresses: AddressOracle
+  readonly manifests: ManifestOracle
+  readonly shutdowns: ShutdownOracle
   readonly failover: FailoverOracle
 }
 
@@ -76,6 +80,8 @@ export function createOracles(
     rollouts,
     os,
   ]
+  const manifests = createManifestOracle(violate, world, copies, liars)
+  const shutdowns = createShutdownOracle(violate, world, copies)
   const disks = new Map<NodeId, Durable>()
   const status = createStatusOracle(violate, world, plans, replication, liars)
   const bounds = createBounds(violate, world, liars.size > 0)
@@ -96,6 +102,8 @@ export function createOracles(
     founding,
     eras,
     addresses: createAddressOracle(violate, world, copies, liars),
+    manifests,
+    shutdowns,
     failover: createFailoverOracle(violate, world, copies, liars),
     settled: (machine) => {
       status.settled(machine)
@@ -110,6 +118,7 @@ export function createOracles(
       const before = copies.isCloned(id) ? null : (disks.get(id) ?? null)
       disks.set(id, durable)
       copies.persisted(id, durable)
+      manifests.persisted(id, durable)
       for (const oracle of all) oracle.persisted?.(id, durable, before)
     },
     sent: (machine, to, message) => {
@@ -122,6 +131,7 @@ export function createOracles(
     },
     logged: (machine, event, fields) => {
       for (const oracle of all) oracle.logged?.(machine, event, fields)
+      shutdowns.logged(machine, event)
     },
     datastoreJoined: (machine, datastore) => datastores.datastoreJoined?.(machine, datastore),
     datastoreServed: (machine, datastore) => returns.datastoreServed?.(machine, datastore),

@@ -15,6 +15,7 @@ import { withFailoverSetting } from './seeds/failovers.ts'
 import { drawFaults } from './seeds/faults.ts'
 import { drawHunts, type Focus } from './seeds/hunts.ts'
 import { withNewImages } from './seeds/new-images.ts'
+import { withNewManifests } from './seeds/new-manifests.ts'
 import { withNewSettings } from './seeds/new-settings.ts'
 import { withNewTokens } from './seeds/new-tokens.ts'
 import { withOwnCommands } from './seeds/own-commands.ts'
@@ -22,6 +23,7 @@ import { withPeople } from './seeds/people.ts'
 import { withRestores } from './seeds/restores.ts'
 import { withRuin } from './seeds/ruins.ts'
 import { withSharedAddress } from './seeds/shared-addresses.ts'
+import { withShutdowns } from './seeds/shutdowns.ts'
 import { drawNetwork, THOUSAND } from './seeds/speeds.ts'
 
 export interface MachinePlan {
@@ -81,6 +83,8 @@ const SUBJECTS: readonly Subject[] = [
   withSharedAddress,
   withDifferingFiles,
   withFailoverSetting,
+  withNewManifests,
+  withShutdowns,
 ]
 
 export function drawSchedule(seed: number): Schedule {

@@ -19,6 +19,7 @@ import { forget } from './forget.ts'
 import { hunt } from './hunt.ts'
 import { install } from './install.ts'
 import { k3sSpoilt } from './k3s-spoilt.ts'
+import { manifest } from './manifest.ts'
 import { meshDown } from './mesh-down.ts'
 import { meshFails } from './mesh-fails.ts'
 import { meshHangs } from './mesh-hangs.ts'
@@ -33,6 +34,7 @@ import { rotate } from './rotate.ts'
 import { ruin } from './ruin.ts'
 import { runAll, steerAll } from './run-all.ts'
 import { sever } from './sever.ts'
+import { shutdown } from './shutdown.ts'
 import { slow } from './slow.ts'
 import { steer } from './steer.ts'
 import { steerOs } from './steer-os.ts'
@@ -75,6 +77,8 @@ const KINDS = {
   steer,
   'steer-os': steerOs,
   upgrade,
+  manifest,
+  shutdown,
   'run-all': runAll,
   'steer-all': steerAll,
   install,

@@ -27,6 +27,14 @@ export const failoverMutants: readonly Mutant[] = [
   },
   {
     plays: 'failover',
+    name: 'failover: a voter without a mesh is a witness',
+    file: 'failover/witness.ts',
+    from: '!isVoter(state) || !state.mesh.up',
+    to: '!isVoter(state)',
+    also: { from: 'PROBE_ROUND_MS || !state.mesh.up', to: 'PROBE_ROUND_MS' },
+  },
+  {
+    plays: 'failover',
     name: 'failover: most machines are given up at once',
     file,
     from: 'return 2 * answering.length >= counted.length',

@@ -10,9 +10,11 @@ import { errandMutants } from './errands.ts'
 import { failoverMutants } from './failover.ts'
 import { k3sMutants } from './k3s.ts'
 import { levelMutants } from './levels.ts'
+import { manifestMutants } from './manifests.ts'
 import { membershipMutants } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { osMutants } from './os.ts'
+import { shutdownMutants } from './shutdowns.ts'
 import { statusMutants } from './status.ts'
 
 export const mutants: readonly Mutant[] = [
@@ -365,6 +367,8 @@ export const mutants: readonly Mutant[] = [
   ...addressMutants,
   ...failoverMutants,
   ...levelMutants,
+  ...shutdownMutants,
+  ...manifestMutants,
   ...errandMutants,
   ...statusMutants,
   // --- gossip, persistence

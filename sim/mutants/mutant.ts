@@ -10,7 +10,15 @@ interface Also {
 export interface Mutant {
   readonly name: string
   /** Only seeds of this kind reach the changed code, one in a dozen. Others are not played. */
-  readonly plays?: 'slots' | 'errands' | 'ruins' | 'address' | 'failover' | 'mixed'
+  readonly plays?:
+    | 'slots'
+    | 'errands'
+    | 'ruins'
+    | 'address'
+    | 'failover'
+    | 'mixed'
+    | 'manifests'
+    | 'shutdowns'
   /** Path in src/core. */
   readonly file: string
   /** Text that stands in exactly one place of the file. */

@@ -4,7 +4,7 @@ import { flagsOf, runCommand, wholeNumber } from '../flags.ts'
 import { drawSchedule, type Schedule } from '../schedule.ts'
 import { drawMixed } from '../seeds/mixed-releases.ts'
 
-const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from N] [--slots] [--errands] [--ruins] [--address] [--failover] [--cpu N]
+const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from N] [--slots] [--errands] [--ruins] [--address] [--failover] [--manifests] [--shutdowns] [--cpu N]
 
   --seeds N    give up after so many seeds (4000)
   --from N     the first of them (1)
@@ -14,6 +14,8 @@ const USAGE = `usage: node --import HOOK sim/mutants/play.ts [--seeds N] [--from
   --address    only seeds whose cluster has a shared address
   --failover   only seeds whose cluster has failover_after
   --mixed      seeds with the previous release beside this one
+  --manifests  only seeds in which people update an app
+  --shutdowns  only seeds in which the cluster is shut down
   --cpu N      begin no other schedule after so many seconds of the processor (3600)
 
 Says what came of it on stdout, as JSON. Exit codes: 0, 2 wrong usage`
@@ -42,6 +44,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     address: { type: 'boolean', default: false },
     failover: { type: 'boolean', default: false },
     mixed: { type: 'boolean', default: false },
+    manifests: { type: 'boolean', default: false },
+    shutdowns: { type: 'boolean', default: false },
     cpu: { type: 'string', default: '3600' },
   })
   const seeds = wholeNumber('seeds', values.seeds, 1)
@@ -59,6 +63,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
       (!values.address || schedule.cluster.address !== undefined) &&
       (!values.failover || schedule.cluster.failoverAfterMs !== undefined) &&
       (!values.errands || schedule.hasErrands === true) &&
+      (!values.manifests || schedule.faults.some(({ kind }) => kind === 'manifest')) &&
+      (!values.shutdowns || schedule.faults.some(({ kind }) => kind === 'shutdown')) &&
       (!values.ruins || schedule.faults.some(({ kind }) => kind === 'ruin'))
     return isWanted ? schedule : nextFrom(seed + 1)
   }

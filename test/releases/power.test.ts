@@ -2,13 +2,13 @@
 import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { powerButtons } from '../../lab/machines/power-button.ts'
-import { bringRelease, type Released, release } from '../../lab/machines/released.ts'
+import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
 import { createCluster, logged, theProgram, untilReady, untilSeen } from '../lab/cluster.ts'
 
 let made: Released
 
 beforeAll(async () => {
-  made = await release('741021ba')
+  made = await release(RELEASE_BEFORE)
 })
 afterAll(() => rmSync(made.directory, { recursive: true }))
 

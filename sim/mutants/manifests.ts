@@ -1,0 +1,47 @@
+/** The planted bugs of rule 13. */
+import type { Mutant } from './mutant.ts'
+
+export const manifestMutants: readonly Mutant[] = [
+  {
+    plays: 'manifests',
+    name: 'manifests: a new leader renews its lease before its term has an entry',
+    file: 'datastore/manifest-lease.ts',
+    from: 'term === state.replication.leaderTerm ? now : null',
+    to: 'now',
+  },
+  {
+    plays: 'manifests',
+    name: 'manifests: a heartbeat of another term renews the lease',
+    file: 'datastore/manifest-lease.ts',
+    from: ' && lastLead.term === term',
+    to: '',
+  },
+  {
+    plays: 'manifests',
+    name: 'manifests: nobody waits for a silent server',
+    file: 'datastore/manifest-lease.ts',
+    from: 'renewedAt - manifest.at >= MANIFEST_HANDOVER_MS',
+    to: 'renewedAt >= manifest.at',
+  },
+  {
+    plays: 'manifests',
+    name: 'manifests: one server with the plan counts for all',
+    file: 'consensus/heartbeats.ts',
+    from: 'return Math.min(own, ...others',
+    to: 'return Math.max(-1, ...others',
+  },
+  {
+    plays: 'manifests',
+    name: 'manifests: a new version is due because the former was',
+    file: 'datastore/manifest-lease.ts',
+    from: ' && sha256 === manifest.sha256',
+    to: '',
+  },
+  {
+    plays: 'manifests',
+    name: 'manifests: the last heartbeat renews the lease for ever',
+    file: 'datastore/manifest-lease.ts',
+    from: '? lastLead.at : null',
+    to: '? now : null',
+  },
+]

@@ -1,0 +1,87 @@
+/** The planted bugs of rule 15. */
+import type { Mutant } from './mutant.ts'
+
+export const shutdownMutants: readonly Mutant[] = [
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: an agent may order it',
+    file: 'shutdown/calls.ts',
+    from: 'plan !== null && isServer(plan, from)',
+    to: 'plan !== null',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: an order counts after its end',
+    file: 'shutdown/order.ts',
+    from: ' || now >= order.until',
+    to: '',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: an order counts for any boot',
+    file: 'shutdown/order.ts',
+    from: 'order.boot !== boot || ',
+    to: '',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: a machine that is back powers off again',
+    file: 'shutdown/order.ts',
+    from: "record.stage === 'off' ? record.ids : []",
+    to: '[]',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: the end is passed on by the sender’s uptime',
+    file: 'shutdown/calls.ts',
+    from: 'order.until + clock.aheadMs',
+    to: 'order.until',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: a second order with less time does not hurry it',
+    file: 'shutdown/order.ts',
+    from: 'news.length > 0 && order.until < record.until',
+    to: 'false',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: a server does not wait for the members’ answers',
+    file: 'shutdown/stages.ts',
+    from: "['on', 'going'].includes(stateOfPeer(peer))",
+    to: 'false',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: the apps may take any time',
+    file: 'shutdown/stages.ts',
+    from: "return leftMs <= 0 ? 'not all apps",
+    to: "return false ? 'not all apps",
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: machines that are off are given up',
+    file: 'failover/lost-machines.ts',
+    from: ' || state.shutdown !== null',
+    to: '',
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: servers that are off are replaced',
+    file: 'membership/silence.ts',
+    from: ' || state.shutdown !== null',
+    to: '',
+    also: {
+      file: 'membership/server-replacement.ts',
+      from: 'if (state.shutdown === null) keepServers',
+      to: 'keepServers',
+    },
+  },
+  {
+    plays: 'shutdowns',
+    name: 'shutdown: the cluster waits for ever for a machine',
+    file: 'shutdown/order.ts',
+    from: 'return now < record.until ? record',
+    to: 'return true ? record',
+  },
+]

@@ -1,0 +1,99 @@
+/**
+ * Rule 13: no server's k3s sees a former manifest once another has seen a newer one. A server has what its last order
+ * calls due, until that order ends or its daemon dies: the keeper and its guard see to that.
+ */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
+import type { ManifestsOrder } from '../../src/core/plan/orders.ts'
+import type { Durable, NodeState } from '../../src/core/state.ts'
+import type { Machine } from '../machine.ts'
+import type { World } from '../world.ts'
+import type { Copies } from './copies.ts'
+import type { Violate } from './watch.ts'
+
+export interface ManifestOracle {
+  persisted(id: NodeId, durable: Durable): void
+  ordered(machine: Machine, order: ManifestsOrder): void
+}
+
+interface Placed {
+  readonly machine: Machine
+  /** The era, and the manifest's name. */
+  readonly key: string
+  readonly name: string
+  readonly sha256: string
+  /** Of the server's plan. */
+  readonly index: number
+  /** By the server's clock. */
+  readonly until: number
+}
+
+export function createManifestOracle(
+  violate: Violate,
+  world: () => World,
+  copies: Copies,
+  liars: ReadonlySet<NodeId>,
+): ManifestOracle {
+  /** Both are by a daemon's run, and so end with it. */
+  const placed = new WeakMap<NodeState, readonly Placed[]>()
+  const termLeftAt = new WeakMap<NodeState, number>()
+  const newest = new Map<string, Placed>()
+
+  const compare = (): void => {
+    for (const one of world().machines.flatMap(({ state }) => (state && placed.get(state)) ?? [])) {
+      const newer = newest.get(one.key)
+      if (newer === undefined || newer.sha256 === one.sha256 || one.machine.clock() >= one.until) continue
+      violate(
+        13,
+        `${one.machine.name} has ${one.name} of plan ${one.index}, after ${newer.machine.name} had that of plan ${newer.index}`,
+      )
+    }
+  }
+
+  const place = (state: NodeState, all: readonly Placed[]): void => {
+    placed.set(state, all)
+    for (const one of all) {
+      const before = newest.get(one.key)
+      if (before !== undefined && before.index >= one.index) continue
+      if (before !== undefined && before.sha256 !== one.sha256) world().counters.add('manifests replaced')
+      newest.set(one.key, one)
+    }
+    // The hand-over's margin is a second, so the proof does not cover heartbeats that take longer.
+    if (all.length > 0 && world().swift) compare()
+  }
+
+  return {
+    persisted: (id, { voting, certified }) => {
+      const machine = world().machineOf(id)
+      if (machine?.state == null || certified === null) return
+      if (voting.term <= certified.term) termLeftAt.delete(machine.state)
+      else if (!termLeftAt.has(machine.state)) termLeftAt.set(machine.state, machine.clock())
+    },
+    ordered: (machine, { planned, due, until }) => {
+      const { state, disk } = machine
+      const certified = disk.durable?.certified
+      if (state === null || certified == null) return
+      const { plan, index, term } = certified
+      placed.delete(state)
+      if (until === null || until <= machine.clock()) return
+      if (plan.members.some(({ id }) => liars.has(id) || copies.has(id))) return
+      // Somebody may have certified a newer plan at the end of that term.
+      if (until - MANIFEST_LEASE_MS > (termLeftAt.get(state) ?? Number.POSITIVE_INFINITY))
+        violate(13, `${machine.name} renews its lease by a plan of term ${term}, after it has left that term`)
+      // An order that the disk has overtaken is followed by the next at the same moment.
+      const current = plan.settings.k3s?.manifests?.map(({ sha256 }) => sha256) ?? []
+      const given = planned.filter(({ name, sha256 }) => due.includes(name) && current.includes(sha256))
+      place(
+        state,
+        given.map(({ name, sha256 }) => ({
+          machine,
+          key: `${plan.era} ${name}`,
+          name,
+          sha256,
+          index,
+          until,
+        })),
+      )
+    },
+  }
+}

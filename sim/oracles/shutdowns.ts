@@ -1,0 +1,111 @@
+/**
+ * Rule 15: a shutdown powers off each machine once, in time, and only by a server's order. Meanwhile nothing is
+ * replaced or given up, and that ends ten minutes after the next start. Times are the world's, not a machine's.
+ */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import type { ShutdownRecord } from '../../src/core/shutdown/order.ts'
+import type { Machine } from '../machine.ts'
+import type { World } from '../world.ts'
+import type { Copies } from './copies.ts'
+import type { Violate } from './watch.ts'
+
+export interface ShutdownOracle {
+  /** @returns the order's ID */
+  given(machine: Machine, timeoutMs: number): string
+  taken(machine: Machine, from: NodeId, ids: readonly string[]): void
+  /** The network lost a call to this member. */
+  unreachable(id: NodeId): void
+  kept(machine: Machine, record: ShutdownRecord | null): void
+  /** Its operating system has been told. */
+  poweredOff(machine: Machine, ids: readonly string[]): void
+  logged(machine: Machine, event: string): void
+}
+
+const HOLD_MAX_MS = 10 * 60_000
+/** From an order to the machine's next look, and from a decision to its effect. */
+const UNDER_WAY_MS = 700
+const FORBIDDEN: Readonly<Record<string, string>> = {
+  'failover.begun': 'gives a machine up',
+  'server.removing': 'replaces a server',
+}
+
+const roleAt = ({ state }: Machine, id: NodeId) =>
+  state?.durable.certified?.plan.members.find((member) => member.id === id)?.role
+
+/** @returns a function that tells whether the same daemon has been awake ever since this call */
+function stillAwake(machine: Machine): () => boolean {
+  const { state, leftAt, paused } = machine
+  return () => state !== null && !paused && machine.state === state && machine.leftAt === leftAt
+}
+
+export function createShutdownOracle(violate: Violate, world: () => World, copies: Copies): ShutdownOracle {
+  const ends = new Map<string, number>()
+  const holds = new Map<Machine, Pick<ShutdownRecord, 'phase' | 'boot'> & { readonly since: number }>()
+  /** The orders for which a machine powered off last, until it takes another. */
+  const obeyed = new Map<Machine, readonly string[]>()
+  const reached = new Set<Machine>()
+  const unreachable = new Set<NodeId>()
+  /** Of the first order. A second one may leave its server no time to reach everybody. */
+  let first: { readonly server: Machine; owed(): Machine[] } | null = null
+
+  return {
+    given: (server, timeoutMs) => {
+      const id = `order ${ends.size + 1}`
+      ends.set(id, world().now + timeoutMs)
+      const isBound = (other: Machine): boolean =>
+        roleAt(server, other.keys.id) !== undefined &&
+        roleAt(other, server.keys.id) === 'server' &&
+        !copies.has(other.keys.id) &&
+        !unreachable.has(other.keys.id)
+      const awake = new Map(
+        world()
+          .machines.filter(isBound)
+          .map((each) => [each, stillAwake(each)]),
+      )
+      const isOwed = (each: Machine): boolean => awake.get(each)?.() === true && isBound(each)
+      first =
+        ends.size > 1 ? null : { server, owed: () => (isOwed(server) ? world().machines.filter(isOwed) : []) }
+      return id
+    },
+    unreachable: (id) => unreachable.add(id),
+    taken: (machine, from, ids) => {
+      const { now, at } = world()
+      const end = Math.min(...ids.map((id) => ends.get(id) ?? 0))
+      if (roleAt(machine, from) !== 'server') violate(15, `${machine.name} obeys ${from}, which is no server`)
+      if (now >= end) violate(15, `${machine.name} takes an order ${now - end} ms after its end`)
+      reached.add(machine)
+      if (holds.get(machine)?.phase !== 'going') {
+        if (ids.every((id) => obeyed.get(machine)?.includes(id)))
+          violate(15, `${machine.name} takes ${ids.join(' and ')} again, for which it has powered off`)
+        obeyed.delete(machine)
+      }
+      const isAwake = stillAwake(machine)
+      at(Math.max(end, now + UNDER_WAY_MS), () => {
+        if (isAwake() && !obeyed.has(machine))
+          violate(15, `${machine.name} is still on at the end of its order`)
+      })
+    },
+    poweredOff: (machine, ids) => {
+      world().counters.add('machines powered off')
+      obeyed.set(machine, ids)
+      const left = first?.server === machine ? first.owed().find((other) => !reached.has(other)) : undefined
+      if (left !== undefined)
+        violate(15, `${machine.name} powers off, and has not told ${left.name}, which it can reach`)
+    },
+    kept: (machine, record) => {
+      if (record === null) obeyed.delete(machine)
+      if (record === null || record.phase === 'over') return void holds.delete(machine)
+      const { now } = world()
+      const { phase, boot } = record
+      const hold = holds.get(machine)
+      if (hold?.phase !== phase || hold.boot !== boot) holds.set(machine, { phase, boot, since: now })
+      else if (phase === 'returning' && now - hold.since > HOLD_MAX_MS)
+        violate(15, `${machine.name} has waited for the others for more than ten minutes`)
+    },
+    logged: (machine, event) => {
+      const since = holds.get(machine)?.since
+      if (since !== undefined && event in FORBIDDEN && world().swift && world().now - since > UNDER_WAY_MS)
+        violate(15, `${machine.name} ${FORBIDDEN[event]} during a shutdown`)
+    },
+  }
+}

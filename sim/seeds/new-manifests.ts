@@ -1,0 +1,26 @@
+/** Seeds in which people update an app, mostly just after a machine has been cut off, frozen or killed. */
+import type { Fault } from '../faults/list.ts'
+import { randomFrom } from '../random.ts'
+import type { Subject } from '../schedule.ts'
+
+export const withNewManifests: Subject = (schedule) => {
+  const { seed, cluster, machines, calmAt } = schedule
+  const random = randomFrom(seed, 'manifests')
+  if (cluster.k3s === null || calmAt < 90_000 || !random.perMille(500)) return schedule
+  const any = (): number => random.below(machines.length)
+  const faults: Fault[] = [...schedule.faults, { kind: 'manifest', at: 40_000, machine: any(), version: 0 }]
+  for (let version = random.pick([1, 2, 4]); version > 0; version--) {
+    const aim = { at: random.between(50_000, calmAt - 10_000), machine: any() }
+    const ms = random.pick([4_000, 12_000, 30_000])
+    faults.push(
+      random.pick<Fault>([
+        { ...aim, kind: 'cut', with: [], oneWay: false, ms },
+        { ...aim, kind: 'cut', with: [any()], oneWay: random.perMille(300), ms },
+        { ...aim, kind: 'pause', ms },
+        { ...aim, kind: 'crash', point: null, skip: 0, power: false, offMs: ms },
+      ]),
+      { kind: 'manifest', at: aim.at + random.pick([-20, 10, 500, 5_000]), machine: any(), version },
+    )
+  }
+  return { ...schedule, faults }
+}

@@ -1,0 +1,24 @@
+/** Seeds in which the cluster is shut down, by one UPS or several. Some machines are back before the others are off. */
+import { OVERDUE_MS, RETURN_MS } from '../../src/core/shutdown/order.ts'
+import type { Fault } from '../faults/list.ts'
+import { randomFrom } from '../random.ts'
+import type { Subject } from '../schedule.ts'
+
+export const withShutdowns: Subject = (schedule) => {
+  const { seed, machines, calmAt, boundMs } = schedule
+  const random = randomFrom(seed, 'shutdowns')
+  if (calmAt < 90_000 || machines.length > 9 || !random.perMille(120)) return schedule
+  const at = random.between(30_000, calmAt - 50_000)
+  const aim = () => ({ at: at + random.pick([0, 20, 1_000, 5_000]), machine: random.below(machines.length) })
+  const offMs = machines.map(() => random.pick([500, 3_000, 15_000, 60_000]))
+  const faults: Fault[] = [...schedule.faults]
+  for (let i = random.pick([1, 1, 2, 3]); i > 0; i--)
+    faults.push({ ...aim(), kind: 'shutdown', timeoutMs: random.pick([10_000, 40_000]), offMs })
+  const ms = random.pick([2_000, 15_000, 120_000])
+  if (random.perMille(400)) faults.push({ ...aim(), kind: 'pause', ms })
+  if (random.perMille(300)) faults.push({ ...aim(), kind: 'cut', with: [], oneWay: false, ms })
+  if (random.perMille(300))
+    faults.push({ ...aim(), kind: 'crash', point: null, skip: 0, power: random.perMille(500), offMs: ms })
+  // The cluster may wait that long for a machine that never returns.
+  return { ...schedule, faults, boundMs: boundMs + OVERDUE_MS + RETURN_MS }
+}
