@@ -54,5 +54,16 @@ export const HARMLESS: Readonly<Record<string, Readonly<Record<string, string>>>
     'now < dueAt → false (2)': SPEED,
     'suspects.size === 0 → false': SPEED,
   },
+  'src/host/distribution/manifests/keeper.ts': {
+    'this.#failure === null → false': SPEED,
+    'this.#fetches.size === 0 → false': SPEED,
+    'placed.size > 0 → true': SPEED,
+    'order.until !== null → true': TYPES,
+    'order === null → false (2)': TYPES,
+  },
+  'src/host/distribution/failover/give-up.ts': {
+    'hostName === null → false': SPEED,
+    'lease !== null → true': TYPES,
+  },
   'src/core/in-recovery.ts': { "message.kind === 'trouble' → true": TYPES },
 }

@@ -153,6 +153,33 @@ describe('giving a machine up', () => {
     expect(api.changes.toSorted()).toEqual(['PATCH rack-1', ...changes].sort())
   })
 
+  it.each([
+    ['again while its kubelet is silent', '7', true],
+    ['anew, although it has the taint of an earlier loss', '8', false],
+  ])('is done %s', async (_, lease, isAgain) => {
+    const api = kubernetes({ 'rack-1': TAINTED, ...leased(lease), ...heldBy('rack-1_5c2f') })
+    await giveUp(api, machine, isAgain)
+    expect(api.changes).toContain('PATCH kube-scheduler')
+  })
+
+  it('changes only a pod’s condition Ready, and only if it is true', async () => {
+    const ready = (status: string) => ({
+      status: {
+        conditions: [
+          { type: 'Initialized', status: 'True' },
+          { type: 'Ready', status },
+        ],
+      },
+    })
+    const patchOf = async (status: string): Promise<unknown> => {
+      const api = kubernetes(serving({ ...podOf('Job'), ...ready(status) }, {}))
+      await giveUp(api, machine, false)
+      return api.bodies['pod/status']
+    }
+    expect(await patchOf('True')).toMatchObject(ready('False'))
+    expect(await patchOf('False')).toBeUndefined()
+  })
+
   const STEPS = ['DELETE pod', 'PATCH pod/status', 'PATCH rack-1', 'PATCH web']
   it.each(STEPS)(
     'takes all other steps if %s is refused, and fails so that it is tried again',

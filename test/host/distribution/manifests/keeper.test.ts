@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -13,7 +14,7 @@ import {
 } from '../../../../src/host/distribution/manifests/files.ts'
 import { startManifestGuard } from '../../../../src/host/distribution/manifests/guard.ts'
 import { ManifestKeeper } from '../../../../src/host/distribution/manifests/keeper.ts'
-import { startContent } from '../../../../src/host/downloads/content.ts'
+import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
 
 function disk(kind: KubernetesKind) {
   const root = mkdtempSync(join(tmpdir(), 'muster manifests '))
@@ -76,6 +77,79 @@ async function server(
 }
 
 const [ONE, TWO] = ['kind: One', 'kind: Two']
+
+describe('a keeper that finds its app on the disk, and no other text in the store', () => {
+  const [shop, bar, till] = [named('shop', ONE), named('bar', TWO), named('till', '')]
+
+  function named(name: string, text: string) {
+    return { name, url: null, sha256: createHash('sha256').update(text).digest('hex') }
+  }
+
+  function started() {
+    const { root, write, seen } = disk('k0s')
+    write('shop', ONE)
+    const content = {
+      withhold: () => undefined,
+      find: vi.fn<Content['find']>(async () => null),
+      ensure: vi.fn<Content['ensure']>(() => new Promise(() => undefined)),
+    }
+    const keeper = new ManifestKeeper({ log: () => undefined, expected: 'k0s', dataDirectory: root, content })
+    onTestFinished(() => keeper.stop())
+    const order = (planned: ManifestsOrder['planned'], due = planned.map(({ name }) => name)): void =>
+      keeper.apply({ kind: 'k0s', planned, isWanted: true, due, until: millis(performance.now() + 600_000) })
+    /** Whether each download was called off. */
+    const downloads = () =>
+      content.ensure.mock.calls.map(([{ name }, options]) => [name, options?.signal?.aborted])
+    return { content, order, seen, downloads }
+  }
+
+  test('downloads each text once, for as long as the plan has it', async () => {
+    const { content, order, downloads } = started()
+    content.find.mockResolvedValueOnce('in the store')
+    order([shop, bar, till], ['bar', 'till'])
+    await expect.poll(downloads).toEqual([
+      ['bar', false],
+      ['till', false],
+    ])
+    order([till, named('new', 'new')])
+    await expect.poll(downloads).toEqual([
+      ['bar', true],
+      ['till', false],
+      ['new', false],
+    ])
+  })
+
+  test('removes nothing by an order that another has overtaken', async () => {
+    const { order, seen, downloads } = started()
+    order([])
+    // The first pass begins here, and reads the directory.
+    await Promise.resolve()
+    order([shop, bar])
+    await expect.poll(downloads).not.toEqual([])
+    expect(seen('shop')).toBe('left alone')
+  })
+
+  test('tries a failed download again without another order', async () => {
+    const { content, order, downloads } = started()
+    content.ensure.mockRejectedValueOnce(new Error('no route'))
+    order([bar])
+    await expect.poll(downloads).toHaveLength(2)
+  })
+
+  test('has its guard withdraw what is no longer due, while a pass hangs', async () => {
+    const { content, order, seen } = started()
+    const stalled = Promise.withResolvers<null>()
+    onTestFinished(() => stalled.resolve(null))
+    content.find.mockResolvedValueOnce(null).mockReturnValue(stalled.promise)
+    const orderAndSee = (due: string[]): string => {
+      order([shop, bar], due)
+      return seen('shop')
+    }
+    orderAndSee(['shop'])
+    await expect.poll(() => [orderAndSee(['shop']), content.find.mock.calls.length]).toEqual([ONE, 2])
+    await expect.poll(() => orderAndSee([])).toBe('left alone')
+  })
+})
 
 describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
   test('gets what is due, follows a change, and keeps files that are not muster’s', async () => {
@@ -221,7 +295,7 @@ test('a directory that refuses is a problem, and is tried again without another 
 
 test('a machine without Kubernetes touches no file', async () => {
   const { content } = await server('k3s')
-  const { root, write, seen } = disk('k3s')
+  const { root, write, seen } = disk('k0s')
   write('shop', ONE)
   const keeper = new ManifestKeeper({ log: () => undefined, expected: 'etcd', dataDirectory: root, content })
   await keeper.stop()
