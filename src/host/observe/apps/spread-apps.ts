@@ -1,4 +1,4 @@
-/** The leader spreads the apps and their images, as spreading.ts and image-pulls.ts in core/failover decide. */
+/** The leader spreads the apps and their images, as spreading.ts and image-pulls.ts in core/placement decide. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { nextPull, type TriedPulls } from '../../../core/placement/image-pulls.ts'
 import {
