@@ -51,7 +51,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const seeds = wholeNumber('seeds', values.seeds, 1)
   const from = wholeNumber('from', values.from, 0)
   const limitUs = 1e6 * wholeNumber('cpu', values.cpu, 1)
-  const mark = slugOf(process.env.MUSTER_MUTANT ?? '')
+  const mark = values.mixed ? 'level-' : slugOf(process.env.MUSTER_MUTANT ?? '')
   const kept = readCorpus().map(({ name, schedule }) => ({ name, schedule, replay: `corpus ${name}` }))
   const isOwn = ({ name }: { readonly name: string }): boolean => mark !== '' && name.startsWith(mark)
   let drawn = 0

@@ -139,7 +139,7 @@ it('applies changed manifests while its machines go over to this release, whiche
 
 it.for([
   ['has k3s, which the others get', true],
-  ['has none, and gets what the others download', false],
+  ['has none, so that one of them downloads it', false],
 ] as const)(
   'forms a k3s with a server of the previous release that %s',
   async ([, hasK3s], { onTestFinished }) => {
@@ -155,7 +155,7 @@ it.for([
     const env = await (await OriginServer.start(lab)).publishK3s(tested, NEXT_VERSION)
     const old = cluster.host(1)
     old.install(bringRelease(lab, made))
-    await old.startDaemon(hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : {})
+    await old.startDaemon(hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env })
     for (const host of hosts.slice(1)) await host.startDaemon({ env })
     const view = await untilReady(hosts)
     const versions = [...view.values()].map(({ distribution }) => distribution.version)

@@ -7,7 +7,7 @@ import { decode } from '../../../src/core/base/codec.ts'
 import { digest, millis } from '../../../src/core/base/ids.ts'
 import { parseToken } from '../../../src/core/base/token.ts'
 import { start } from '../../../src/core/node.ts'
-import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
+import { genesisRoot, settingsOf, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
 import { openBackup } from '../../../src/host/distribution/backups/backup-file.ts'
 import { lastStart } from '../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { readFormerKeys } from '../../../src/host/net/p2p/admission/former-keys.ts'
@@ -67,6 +67,22 @@ describe.each([
   {
     ...{ release: '3613af61', name: 'node-4', role: 'agent', term: 1, index: 18, last: 'rolled' },
     id: '12D3KooWFh5eW3LFh4agGvwSnFpKqQBpfsg931G8f51EfRPGYBti',
+  },
+  {
+    ...{ release: '741021ba', name: 'node-1', role: 'server', term: 1, index: 4, last: 'configured' },
+    id: '12D3KooWCHcps8DdqY61276y3BEHS1dct2iVQuDwoVuihUK5wn69',
+  },
+  {
+    ...{ release: '741021ba', name: 'node-2', role: 'agent', term: 1, index: 4, last: 'configured' },
+    id: '12D3KooWJV6aP3Y8pweoC8dR34XAmTUUwnGinqggZuFDM4XtpJFz',
+  },
+  {
+    ...{ release: 'level-16', name: 'node-1', role: 'server', term: 2, index: 7, last: 'raised' },
+    id: '12D3KooWCHcps8DdqY61276y3BEHS1dct2iVQuDwoVuihUK5wn69',
+  },
+  {
+    ...{ release: 'level-16', name: 'node-2', role: 'agent', term: 2, index: 7, last: 'raised' },
+    id: '12D3KooWJV6aP3Y8pweoC8dR34XAmTUUwnGinqggZuFDM4XtpJFz',
   },
 ])('the state that $release left on $name', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
@@ -196,3 +212,21 @@ describe('what 3613af61 left beside the state', () => {
     expect(lastStart(join(server, 'k3s')).started).toMatchObject({ role: 'server', artefacts: [first] })
   })
 })
+
+it.each([
+  ['741021ba', 1, 6_000],
+  ['level-16', 16, 45_000],
+])(
+  'the state of %s keeps its version %i, its reader and its failover',
+  (release, version, failoverAfterMs) => {
+    const durable = STATE_FORMAT.parse(rawState(join(FIXTURES, release, 'node-1')))
+    expect(STATE_FORMAT.versionOf?.(durable)).toBe(version)
+    const settings = durable.certified && settingsOf(durable.certified.plan)
+    expect(settings).toMatchObject({
+      failoverAfterMs,
+      operators: [],
+      readers: [expect.stringMatching(/^12D3/)],
+    })
+    expect(settings?.k3s?.server.env).toEqual({})
+  },
+)
