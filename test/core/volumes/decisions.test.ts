@@ -126,6 +126,9 @@ it('volumes of one lost machine stay together, and those of two stay apart', () 
   const [second, other] = [on('x'), on('y')]
   const all = [on('a', { cameFrom: 'x' }), second, other]
   expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
+  // It is on its way from x, and shared y with the other only long ago.
+  const order: Order = { id: '', kind: 'restore', step: 'prepare', by: 'a', at: NOW, cluster: 'ours', to: 'a', snapshot: null, object: {}, progress: '' }
+  expect(homeFor(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
   expect(homeFor(on('a'), [], ['a'])).toBeNull()
 })
 
