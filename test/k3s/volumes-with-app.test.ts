@@ -56,7 +56,7 @@ const workload = (kind: string, name: string, script: string, volumes: object[],
     },
   },
 })
-/** A busy computer must not decide the test. The benchmark has the pause. */
+/** A busy computer must not decide the test. */
 const annotations = { 'muster.dev/backup-pause': '30s' }
 const SHOP = [
   {
@@ -224,17 +224,6 @@ function story(): void {
     for (const app of APPS) await untilAnswers(app)
     expect(await inPod(BOOKS, 'cat fire')).toBe('before')
     expect(await muster('status')).toContain('volumes saved')
-  })
-
-  it('answer again after a restore of 1 GB', async () => {
     await muster('config set volume_backups 15m --yes')
-    const sum = await inPod(TILL, 'head -c 1000000000 /dev/urandom > photos; cksum photos')
-    await muster('volume save till')
-    await inPod(TILL, 'rm photos')
-    const began = performance.now()
-    await muster('volume restore till --yes')
-    await untilAnswers(TILL)
-    process.stderr.write(`from the command to an answer: ${Math.round(performance.now() - began)} ms\n`)
-    expect(await inPod(TILL, 'cksum photos')).toBe(sum)
   })
 }

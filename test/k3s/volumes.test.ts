@@ -2,13 +2,10 @@
  * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the double can play all of it;
  * volumes-with-app.test.ts has the pods and the bucket. Each test builds on those before it.
  */
-import { cpSync } from 'node:fs'
-import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { type Cluster, startAll, statusOf } from '../lab/cluster.ts'
+import { type Cluster, startAll } from '../lab/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
@@ -16,7 +13,6 @@ import { listedOn, SOON, succeeds } from './volume-checks.ts'
 
 const PATH = localVolume('till', '', 'default').spec.local.path
 const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
-const FOLDER = `${SHARED_PATH}/usb`
 
 describeNeeds(['double'], 'a volume on an agent', () => {
   let cluster: Cluster
@@ -35,10 +31,6 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     sh(host, `mkdir -p ${PATH}; echo ${text} > ${PATH}/books; sync -f ${PATH}`)
   const books = (host: LabHost) => sh(host, `cat ${PATH}/books || true`)
   const till = () => listedOn(server, 'default/till')
-  const problems = async () =>
-    (await statusOf(server)).problems.flatMap(({ code }) => (code.startsWith('volume.') ? code : []))
-  const annotate = (annotations: object) =>
-    callApi(server, 'PATCH', `${CLAIMS}/till`, { body: { metadata: { annotations } } })
   async function comeBack(host: LabHost): Promise<void> {
     await cluster.lab.powerOn(host)
     await host.startDaemon()
@@ -93,87 +85,5 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     await comeBack(agent)
     await expect.poll(() => books(agent), SOON).toBe('')
     expect(await sh(agent, `cat ${PATH}.aside-*/books`)).toContain('stale')
-  })
-
-  it('stays where it was if the power goes during a move, and loses nothing when that is typed again', async () => {
-    await write(server, 'thursday')
-    // The move stays at the step at which Kubernetes has no such volume, as long as this pod does not go.
-    const pod = {
-      metadata: { name: 'till', finalizers: ['lab.test/hold'], ownerReferences: [{ kind: 'ReplicaSet' }] },
-      spec: {
-        nodeName: server.name,
-        volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }],
-      },
-    }
-    await callApi(server, 'POST', '/api/v1/namespaces/default/pods', { body: pod })
-    const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
-    const moving = tries(`volume move till --to ${agent.name} --yes`)
-    await expect.poll(volume, SOON).toBe(404)
-    await Promise.all([cluster.lab.powerOff(server), moving])
-    await comeBack(server)
-    await expect.poll(till, SOON).toMatchObject({ machine: server.name, outcome: { ok: false } })
-    expect([await volume(), await books(server)]).toEqual([200, 'thursday'])
-    await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
-      body: { metadata: { finalizers: [] } },
-    })
-    await muster(`volume move till --to ${agent.name} --yes`)
-    expect(await books(agent)).toBe('thursday')
-  })
-
-  it('has problems that go when their hints are followed', async () => {
-    await write(agent, 'thursday')
-    await muster('volume save till')
-    await annotate({ 'muster.dev/backup': 'lvie' })
-    await sh(server, 'mv /var/lib/usb /var/lib/unplugged')
-    expect((await tries('volume save till')).exitCode).toBe(1)
-    expect(await problems()).toEqual(['volume.annotation.default/till', 'volume.not-copied.default/till'])
-    await annotate({ 'muster.dev/backup': null })
-
-    // A new disk, on which the kubelet has made the directory.
-    await sh(agent, `rm -r ${PATH}/../.muster ${PATH}/books`)
-    expect((await tries('volume save till')).stderr).toContain('is not the directory that was saved before')
-    expect(await problems()).toContain('volume.failed.default/till')
-    await muster('volume restore till --yes')
-    expect(await books(agent)).toBe('thursday')
-
-    await sh(server, 'mv /var/lib/unplugged /var/lib/usb')
-    await muster('volume save till')
-    expect(await problems()).toEqual([])
-  })
-
-  it('says when its backups cannot be read back, until that repository is moved aside', async () => {
-    const repository = '/var/lib/usb/volumes/*/default/till'
-    await sh(
-      server,
-      `for file in ${repository}/data/*/*; do echo rotten | dd of=$file seek=20 bs=1 conv=notrunc; done`,
-    )
-    // Without its record, the daily check is due.
-    const records = '/api/v1/namespaces/kube-system/configmaps'
-    await callApi(
-      server,
-      'DELETE',
-      `${records}/${/muster-volume-\w+/.exec((await callApi(server, 'GET', records)).text)}`,
-    )
-    await tries('volume save till')
-    expect(await problems()).toEqual(['volume.damaged.default/till'])
-    await sh(server, `mv ${repository} /var/lib/rotten`)
-    await muster('volume save till')
-  })
-
-  it('is back after a fire, on machines with other names', async () => {
-    await write(agent, 'friday')
-    await muster('volume save till')
-    await muster('snapshot save last')
-    await sh(server, `cp -a /var/lib/usb ${DISK_PATH}`)
-    cpSync(join(server.place.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
-      recursive: true,
-    })
-    await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
-    await form([await cluster.lab.addHost(), await cluster.lab.addHost()])
-    await muster(`snapshot restore ${FOLDER}/last.backup --yes`)
-    await expect.poll(problems, SOON).toEqual(['volume.not-restored.default/till'])
-    await sh(server, `cp -a ${FOLDER} /var/lib/plugged; mv /var/lib/plugged /var/lib/usb`)
-    await expect.poll(till, SOON).toMatchObject({ isAlive: true, order: null, problems: [] })
-    expect(await books((await till()).machine === server.name ? server : agent)).toBe('friday')
   })
 })

@@ -57,7 +57,10 @@ export function homeFor(
   const usable = takingPods.filter((name) => name !== volume.machine)
   const homeOf = ({ record, machine }: LocalVolume): string => record?.order?.to ?? machine
   const ofNeighbour = all
-    .filter(({ record, machine }) => machine === volume.machine || (!record?.order && record?.cameFrom === volume.machine))
+    .filter(
+      ({ record, machine }) =>
+        machine === volume.machine || (!record?.order && record?.cameFrom === volume.machine),
+    )
     .map(homeOf)
     .find((name) => usable.includes(name))
   const load = (name: string): number => all.filter((other) => homeOf(other) === name).length

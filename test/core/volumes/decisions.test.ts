@@ -127,7 +127,18 @@ it('volumes of one lost machine stay together, and those of two stay apart', () 
   const all = [on('a', { cameFrom: 'x' }), second, other]
   expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
   // It is on its way from x, and shared y with the other only long ago.
-  const order: Order = { id: '', kind: 'restore', step: 'prepare', by: 'a', at: NOW, cluster: 'ours', to: 'a', snapshot: null, object: {}, progress: '' }
+  const order: Order = {
+    id: '',
+    kind: 'restore',
+    step: 'prepare',
+    by: 'a',
+    at: NOW,
+    cluster: 'ours',
+    to: 'a',
+    snapshot: null,
+    object: {},
+    progress: '',
+  }
   expect(homeFor(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
   expect(homeFor(on('a'), [], ['a'])).toBeNull()
 })
@@ -202,5 +213,14 @@ it('problems name their cure, and go with it', () => {
     ['volume.unscheduled'],
     [],
   ])
+  const fault = { message: 'it is full', hint: 'make room' }
+  const copy = { place: 'b', fault: null, checkedAt: NOW, damage: null }
+  const saved = (more: Partial<VolumeRecord>) => codes(on('d', { ...savedAgo(0), copies: [copy], ...more }))
+  expect(saved({})).toEqual([])
+  expect(saved({ fault })).toEqual(['volume.failed.shop/till'])
+  expect(saved({ copies: [{ ...copy, fault }] })).toEqual(['volume.not-copied.shop/till'])
+  expect(saved({ copies: [{ ...copy, damage: 'rot' }] })).toEqual(['volume.damaged.shop/till'])
+  expect(saved({ cluster: 'burnt', fault })).toEqual(['volume.not-restored.shop/till'])
+  expect(codes(on('d', null, { [HOW]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
   expect(volumeProblems([], site('a', '', { everyMs: null }))).toEqual([])
 })
