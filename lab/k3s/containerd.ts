@@ -5,7 +5,7 @@
  */
 import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 
@@ -40,6 +40,8 @@ export class Containerd {
     const snapshot = join(this.#agent, SNAPSHOTS, createHash('sha256').update(bytes).digest('hex'))
     const unpacked = join(snapshot, 'fs/var/tmp/archive')
     if (!existsSync(join(snapshot, 'committed'))) {
+      // containerd begins a new snapshot. ext4 would flush a file that is written over.
+      rmSync(snapshot, { recursive: true, force: true })
       mkdirSync(dirname(unpacked), { recursive: true })
       writeFileSync(unpacked, bytes, { flush: this.#syncs })
       writeFileSync(join(snapshot, 'committed'), '', { flush: true })
