@@ -15,6 +15,12 @@ import { fileURLToPath } from 'node:url'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const PINNED_NODE = join(ROOT, 'node_modules/.bin/node')
 
+if (process.platform !== 'linux') {
+  const system = { darwin: 'macOS', win32: 'Windows' }[process.platform] ?? process.platform
+  say(`this command needs Linux, and this is ${system}`)
+  fail('with Docker, "docker compose up --wait" gives you a cluster here: see docs/compose.md')
+}
+
 const reason = whyIncomplete()
 if (reason !== null) install(reason)
 

@@ -36,8 +36,8 @@ describe('the set-up before every script', () => {
     writeFileSync(join(root, path), text)
   }
   const writePackages = (path: string, packages: object): void => write(path, JSON.stringify({ packages }))
-  const setUp = () =>
-    spawnSync(process.execPath, [join(root, 'scripts/setup.mjs')], {
+  const setUp = (...flags: string[]) =>
+    spawnSync(process.execPath, [...flags, join(root, 'scripts/setup.mjs')], {
       encoding: 'utf8',
       env: { npm_execpath: join(root, 'npm.cjs') },
     })
@@ -95,6 +95,17 @@ describe('the set-up before every script', () => {
     expect(setUp()).toMatchObject({ status: 1, stderr: expect.stringContaining('"npm ci" failed: code 7') })
     write('will', '')
     expect(setUp()).toMatchObject({ status: 1, stderr: expect.stringContaining('omit optional packages') })
+  })
+
+  it.for([
+    ['darwin', 'macOS'],
+    ['win32', 'Windows'],
+  ])('downloads nothing on %s, and names the way by Docker', ([platform, name]) => {
+    write('system.cjs', `Object.defineProperty(process, 'platform', { value: '${platform}' })`)
+    const { status, stdout, stderr } = setUp('--require', join(root, 'system.cjs'))
+    expect({ status, stdout, calls: calls() }).toEqual({ status: 1, stdout: '', calls: '' })
+    expect(stderr).toContain(`needs Linux, and this is ${name}`)
+    expect(stderr).toContain('docker compose up --wait')
   })
 
   it('needs nothing but Node', () => {
