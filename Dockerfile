@@ -2,7 +2,7 @@
 #
 #     docker build --tag muster .
 #
-# lab/compose.yaml makes a cluster of it on one machine, lab/compose.k3s.yaml one with k3s.
+# lab/compose.yaml makes a cluster of it with etcd. compose.yaml takes the stage `compose`, which also runs pods.
 #
 # It runs as root, with no more than it is given: without NET_ADMIN nobody makes a WireGuard interface, and ip(8)
 # lets go of that capability under any other user. What needs no mesh needs no root either:
@@ -16,7 +16,7 @@ RUN npm ci --no-json
 COPY . .
 RUN npm run bundle && cp --dereference node_modules/.bin/node dist/
 
-FROM debian:bookworm-slim
+FROM debian:bookworm-slim AS base
 # flock is in the base image; etcd is needed by the servers, wireguard-go where the kernel has no WireGuard.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends etcd-server iproute2 wireguard-go wireguard-tools \
@@ -26,6 +26,17 @@ RUN apt-get update \
 COPY --from=build /muster/dist/node /usr/local/bin/
 COPY --from=build /muster/dist/*.mjs /usr/local/lib/
 
+FROM base AS compose
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends ca-certificates curl dnsmasq-base haproxy iptables jq restic \
+ && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
+ && printf '#!/bin/sh\nexec /var/lib/muster/k3s/bin/k3s kubectl "$@"\n' >/usr/local/bin/kubectl \
+ && chmod +x /usr/local/bin/kubectl
+COPY config/compose config/examples/shop.yaml /opt/compose/
+# A clone on Windows has other line ends.
+RUN sed -i 's/\r$//' /opt/compose/*
+
+FROM base
 VOLUME /var/lib/muster
 HEALTHCHECK --interval=10s --timeout=10s --start-period=2m \
   CMD ["muster", "status", "--wait", "ready", "--timeout", "5s"]

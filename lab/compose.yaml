@@ -1,3 +1,5 @@
+# For Kubernetes with pods, take the compose.yaml in the root of the repository. This one runs etcd, with fewer rights.
+#
 # A cluster on one machine, every node a container. All containers are the same. Docker gives each its name and
 # address, and the nodes decide among themselves which of them are servers. In the root of the repository:
 #

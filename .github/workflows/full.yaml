@@ -42,6 +42,8 @@ jobs:
         with:
           go-version-file: test/lab/go-dht/go.mod
           cache: false
+      - if: matrix.part == 'containers'
+        uses: mamba-org/setup-micromamba@v2
       - run: .ci/in-container --full "$PART"
         env:
           PART: ${{ matrix.part }}

@@ -20,4 +20,5 @@ jobs:
         with:
           # The previous release is built from the history.
           fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/in-container

@@ -1,63 +1,66 @@
 /**
- * The base images of the Dockerfile, under its names for them: a small Debian, and the same with Node and
- * npm. For machines that reach Debian's packages and npm's, but no image registry.
+ * The base images of the Dockerfile, under its names for them, for an engine that reaches no registry: a small
+ * Debian, and the same with Node and npm. They already have the packages that the Dockerfile would download.
  */
-import { copyFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
+import { copyFileSync, cpSync, mkdirSync, readFileSync, realpathSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
+import { cached } from './cache.ts'
+import type { Engine } from './engine.ts'
 
+const ROOT = join(import.meta.dirname, '../..')
 const DEBIAN = 'debian:bookworm-slim'
 const NODE = 'node:24-bookworm-slim'
-const SUITE = 'bookworm'
 /** As in the real image. */
 const LEFT_OUT = ['/usr/share/doc/*', '/usr/share/info/*', '/usr/share/man/*', '/usr/share/locale/*']
-/** May hold the CA of this network's proxy. */
-const TRUSTED = '/etc/ssl/certs/ca-certificates.crt'
 
-export async function makeBaseImages(address: string, cache: string, scratch: string): Promise<void> {
-  const docker = { env: { DOCKER_HOST: address } }
-  await execa('docker', ['import', await debianRoot(cache), DEBIAN], docker)
-  const context = join(scratch, 'node-image')
-  await layOutNode(context)
-  const dockerfile = [
-    `FROM ${DEBIAN}`,
-    'COPY . /',
-    'RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm',
-    existsSync(TRUSTED) ? `ENV NODE_EXTRA_CA_CERTS=${TRUSTED}` : '',
-  ].join('\n')
-  const build = ['build', '--network=none', '--tag', NODE, '--file', '-', context]
-  await execa('docker', build, { ...docker, input: dockerfile })
+const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
+
+export async function makeBaseImages({ env }: Engine): Promise<void> {
+  // npm's cache knows a package by its address.
+  const { stdout: registry } = await execa('npm', ['config', 'get', 'registry', '--no-json'])
+  const [debian, node] = await Promise.all([
+    debianRoot(),
+    cached('node', `${registry} ${read('package-lock.json')}`, layOutNode),
+  ])
+  // `docker import` would spend most of its time on compressing the archive.
+  await execa('docker', ['build', '--tag', DEBIAN, '--file', '-', debian], {
+    env,
+    input: 'FROM scratch\nADD root.tar /',
+  })
+  await execa('docker', ['build', '--tag', NODE, '--file', '-', node], {
+    env,
+    input: `FROM ${DEBIAN}\nCOPY . /\nENV npm_config_offline=true npm_config_registry=${registry}`,
+  })
 }
 
-/** A tarball with the suite's own apt sources. Takes about 20 s. */
-async function debianRoot(cache: string): Promise<string> {
-  mkdirSync(cache, { recursive: true })
-  const file = join(cache, `debian-${SUITE}.tar`)
-  if (existsSync(file)) return file
-  // Another run may be making the file too. The rename keeps it whole.
-  const directory = mkdtempSync(join(cache, 'making-'))
-  try {
-    const made = join(directory, 'root.tar')
-    const options = LEFT_OUT.map((path) => `--dpkgopt=path-exclude=${path}`)
-    await execa('mmdebstrap', ['--variant=minbase', ...options, SUITE, made])
-    renameSync(made, file)
-  } finally {
-    rmSync(directory, { recursive: true, force: true })
-  }
-  return file
+/** A folder with root.tar. */
+function debianRoot(): Promise<string> {
+  const packages = read('Dockerfile').match(/(?<=--no-install-recommends )[\w .+-]+\w/g) ?? []
+  const args = [
+    '--variant=minbase',
+    `--include=${packages.join(' ')}`,
+    '--customize-hook=: >"$1/etc/apt/sources.list"',
+    ...LEFT_OUT.map((path) => `--dpkgopt=path-exclude=${path}`),
+    'bookworm',
+  ]
+  return cached('debian', args.join(' '), (directory) => {
+    mkdirSync(directory)
+    return execa('mmdebstrap', [...args, join(directory, 'root.tar')])
+  })
 }
 
-/** This project's Node, this machine's npm. */
-async function layOutNode(directory: string): Promise<void> {
+/** This project's Node, this machine's npm, and npm's cache with this project's packages. */
+async function layOutNode(directory: string, scratch: string): Promise<void> {
   // …/npm/bin/npm-cli.js, which `npm` links to.
-  const { stdout } = await execa('readlink', ['-f', process.env.npm_execpath ?? (await whereIsNpm())])
+  const npm = realpathSync((await execa('sh', ['-c', 'command -v npm'])).stdout)
   const local = join(directory, 'usr/local')
-  mkdirSync(join(local, 'bin'), { recursive: true })
-  copyFileSync(process.execPath, join(local, 'bin/node'))
-  cpSync(dirname(dirname(stdout)), join(local, 'lib/node_modules/npm'), { recursive: true })
-  if (!existsSync(TRUSTED)) return
-  mkdirSync(join(directory, 'etc/ssl/certs'), { recursive: true })
-  copyFileSync(TRUSTED, join(directory, TRUSTED))
+  cpSync(process.execPath, join(local, 'bin/node'))
+  cpSync(dirname(dirname(process.env.npm_execpath ?? npm)), join(local, 'lib/node_modules/npm'), {
+    recursive: true,
+  })
+  symlinkSync('../lib/node_modules/npm/bin/npm-cli.js', join(local, 'bin/npm'))
+  for (const file of ['package.json', 'package-lock.json', '.npmrc'])
+    copyFileSync(join(ROOT, file), join(scratch, file))
+  await execa('npm', ['ci', '--ignore-scripts', '--cache', join(directory, 'root/.npm')], { cwd: scratch })
 }
-
-const whereIsNpm = async (): Promise<string> => (await execa('sh', ['-c', 'command -v npm'])).stdout

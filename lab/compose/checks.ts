@@ -6,7 +6,7 @@ export class Checks {
   #failed = 0
 
   /** A claim fails if it throws or is false. A text is what was seen. @returns whether it holds */
-  async check(name: string, look: () => Promise<boolean | string>): Promise<boolean> {
+  async check(name: string, look: () => Promise<unknown>): Promise<boolean> {
     const start = performance.now()
     try {
       const seen = await look()

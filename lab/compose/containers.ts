@@ -14,15 +14,14 @@ const STATE = '/var/lib/muster'
 const Inspected = z.array(z.object({ Config: z.record(z.string(), z.unknown()) }))
 
 export interface ProjectOptions {
-  /** For DOCKER_HOST. */
-  readonly address: string
+  /** For Docker's commands. */
+  readonly env: Readonly<Record<string, string>>
   readonly name: string
   /** On the first day. */
   readonly nodes: number
   readonly tokenFile: string
   /** Null for etcd. */
   readonly k3s: string | null
-  readonly composeCommand: readonly [string, ...string[]]
   /** Private, for files copied out of containers. */
   readonly scratch: string
 }
@@ -36,7 +35,7 @@ export class Project {
   constructor(options: ProjectOptions) {
     this.#options = options
     this.#env = {
-      DOCKER_HOST: options.address,
+      ...options.env,
       NODES: String(options.nodes),
       TOKEN_FILE: options.tokenFile,
       ...(options.k3s === null ? {} : { K3S_BIN: options.k3s }),
@@ -44,11 +43,10 @@ export class Project {
   }
 
   async compose(...args: readonly string[]): Promise<string> {
-    const { composeCommand, name, k3s } = this.#options
-    const [file, ...first] = composeCommand
+    const { name, k3s } = this.#options
     const files = k3s === null ? [COMPOSE_FILE] : [COMPOSE_FILE, K3S_FILE]
     const options = [...files.flatMap((path) => ['--file', path]), '--project-name', name]
-    const { stdout, all } = await execa(file, [...first, ...options, ...args], {
+    const { stdout, all } = await execa('docker', ['compose', ...options, ...args], {
       env: this.#env,
       stdin: 'ignore',
       all: true,
@@ -124,10 +122,4 @@ export class Project {
     ]
     return found.flatMap((text) => text.split('\n').filter((line) => line !== ''))
   }
-}
-
-/** Compose v2, or v1 where there is no other. */
-export async function findCompose(): Promise<readonly [string, ...string[]]> {
-  const { exitCode } = await execa('docker', ['compose', 'version'], { reject: false })
-  return exitCode === 0 ? ['docker', 'compose'] : ['docker-compose']
 }

@@ -1,7 +1,7 @@
 /**
- * A Docker engine of our own, with its own data, sockets, mounts and processes. Its first process reads a
- * pipe that we hold open: whatever ends us, even SIGKILL, ends it with all containers, bridges and mounts.
- * The machine's own engine never hears of it.
+ * A Docker engine of our own, with its own data, sockets, mounts, processes and network. Its first process
+ * reads a pipe that we hold open: whatever ends us, even SIGKILL, ends it with all containers, bridges and mounts.
+ * The machine's own engine never hears of it, and neither builds nor containers have a way out.
  */
 import { spawn } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync } from 'node:fs'
@@ -9,61 +9,50 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { until } from '../machines/until.ts'
 
-export interface EngineOptions {
-  /** Absolute, for this engine alone, on a real file system. */
-  readonly directory: string
-  /**
-   * `host`: builds reach what this machine reaches, without bridges. `own`: containers have bridges, and
-   * reach nothing outside.
-   */
-  readonly network: 'host' | 'own'
-}
-
 export interface Engine {
-  /** For DOCKER_HOST. */
-  readonly address: string
-  /** Deletes the directory, too, unless the next engine needs it. */
-  stop(options?: { readonly keep: boolean }): Promise<void>
+  /** For Docker's commands. */
+  readonly env: Readonly<Record<string, string>>
+  /** The words before a command that is to reach the published ports at localhost. */
+  readonly enter: readonly string[]
+  stop(): Promise<void>
 }
 
-/** $1: cgroup, $2: directory. The rest starts the engine, and fails where the directory is to go. */
+/** $1: cgroup, $2: directory. The rest starts the engine. */
 const OUTER = `
 cgroup=$1 directory=$2
 shift 2
-"$@" && keep=yes || keep=no
+"$@"
 find /sys/fs/cgroup -depth -type d -path "*/$cgroup*" -exec rmdir {} + 2> /dev/null
-[ $keep = yes ] || rm -rf "$directory"
+rm -rf "$directory"
 `
 
 /**
- * $1: cgroup, $2: directory. Names in /run are fixed, so the engine has its own, with a copy of the
- * resolver's file for builds. The machine's daemon.json does not count.
+ * $1: cgroup, $2: directory. Names in /run are fixed, so the engine has its own. The machine's
+ * daemon.json and name servers do not count.
  */
 const FIRST_PROCESS = `
 set -e
 mount --make-rprivate /
 resolver=$(readlink -f /etc/resolv.conf)
-resolvers=$(cat "$resolver" || true)
 mount -t tmpfs -o mode=755 tmpfs /run
-case "$resolver" in /run/*)
-  mkdir -p "$(dirname "$resolver")"
-  printf '%s\\n' "$resolvers" > "$resolver"
-esac
+case "$resolver" in /run/*) install -D /dev/null "$resolver"; esac
+echo 'nameserver 127.0.0.1' > /run/resolv.conf
+mount --bind /run/resolv.conf "$resolver"
 ip link set lo up
 echo '{}' > /run/daemon.json
 dockerd --config-file /run/daemon.json --exec-root /run/docker --pidfile /run/docker.pid \\
   --host "unix://$2/docker.sock" --data-root "$2/data" \\
   --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$1" \\
-  --bridge=none --iptables=false --ip6tables=false --ip-forward=false \\
+  --dns 127.0.0.1 --iptables=false --ip6tables=false --ip-forward=false \\
   > "$2/engine.log" 2>&1 < /dev/null &
-read -r word || true
-[ "$word" = keep ]
+read -r _
 `
 
-export async function startEngine({ directory, network }: EngineOptions): Promise<Engine> {
+/** @param directory absolute, on a real file system, and for this engine alone, which deletes it at its end */
+export async function startEngine(directory: string): Promise<Engine> {
   mkdirSync(directory, { recursive: true })
   const own = [`muster-compose-${process.pid}`, directory]
-  const namespaces = ['--mount', '--pid', '--mount-proc', ...(network === 'own' ? ['--net'] : [])]
+  const namespaces = ['--mount', '--pid', '--mount-proc', '--net']
   const inner = ['unshare', ...namespaces, '--fork', '--kill-child', 'bash', '-c', FIRST_PROCESS, 'engine']
   const parent = spawn('bash', ['-c', OUTER, 'engine', ...own, ...inner, ...own], {
     stdio: ['pipe', 'ignore', 'pipe'],
@@ -80,8 +69,8 @@ export async function startEngine({ directory, network }: EngineOptions): Promis
     })
     parent.once('exit', () => resolve())
   })
-  const stop = async ({ keep } = { keep: false }): Promise<void> => {
-    parent.stdin.end(keep ? 'keep\n' : '')
+  const stop = async (): Promise<void> => {
+    parent.stdin.end()
     await gone
   }
   const address = `unix://${directory}/docker.sock`
@@ -94,7 +83,8 @@ export async function startEngine({ directory, network }: EngineOptions): Promis
     await stop()
     throw error
   }
-  return { address, stop }
+  const { stdout: unshare } = await execa('pgrep', ['--parent', String(parent.pid)])
+  return { env: { DOCKER_HOST: address }, enter: ['nsenter', '--net', '--target', unshare], stop }
 }
 
 async function answers(address: string): Promise<boolean> {

@@ -1,19 +1,31 @@
 /** The command line of `npm run test:compose`. */
-import { flagsOf } from '../../sim/flags.ts'
+import { flagsOf, UsageError } from '../../sim/flags.ts'
 import { DISTRIBUTION_FLAGS, DISTRIBUTION_USAGE, type K3s, k3sOf } from '../machines/distribution.ts'
 
-export interface ComposeOptions {
-  /** Null for etcd. */
-  readonly k3s: K3s | null
-}
+export type ComposeOptions =
+  | { readonly kind: 'page'; readonly isShort: boolean; readonly isOfficial: boolean }
+  /** `k3s` is null for etcd. */
+  | { readonly kind: 'lab'; readonly k3s: K3s | null }
 
-export const USAGE = `usage: npm run test:compose -- [--distribution etcd|k3s] [--k3s-bin PATH]
+export const USAGE = `usage: npm run test:compose -- [--short] [--official]
+       npm run test:compose -- --distribution etcd|k3s [--k3s-bin PATH]
 
-${DISTRIBUTION_USAGE}
+The first plays docs/compose.md: on the double of k3s, or with K3S_BIN and K3S_IMAGES on the real one.
 
-lab/compose.yaml is played with etcd, lab/compose.k3s.yaml with k3s`
+  --short               of the faults only the kill
+  --official            with this machine's Docker and kubectl, and k3s and all images from the internet
+
+The second plays lab/compose.yaml with etcd, or lab/compose.k3s.yaml with k3s.
+
+${DISTRIBUTION_USAGE.replace(' (default)', '')}`
+
+const FLAGS = { ...DISTRIBUTION_FLAGS, short: { type: 'boolean' }, official: { type: 'boolean' } } as const
 
 /** @throws UsageError */
-export const parseOptions = (args: readonly string[]): ComposeOptions => ({
-  k3s: k3sOf(flagsOf(args, DISTRIBUTION_FLAGS)),
-})
+export function parseOptions(args: readonly string[]): ComposeOptions {
+  const { short = false, official = false, ...lab } = flagsOf(args, FLAGS)
+  const k3s = k3sOf(lab)
+  if (lab.distribution === undefined) return { kind: 'page', isShort: short, isOfficial: official }
+  if (short || official) throw new UsageError('--short and --official do not go with --distribution')
+  return { kind: 'lab', k3s }
+}

@@ -7,14 +7,18 @@ export const servedKinds = async (objects: Objects): Promise<ResourceKind[]> => 
   ...(await definedKinds(objects)),
 ]
 
-/** Returns null unless the path is `/apis`, or names a version of a group that is served. */
+/** Returns null unless the path is `/api` or `/apis`, or names a version of a group that is served. */
 export async function discover(objects: Objects, path: string): Promise<object | null> {
+  if (path === '/api') return { kind: 'APIVersions', versions: ['v1'] }
   if (!/^\/(api\/v1|apis|apis\/[^/]+\/[^/]+)$/.test(path)) return null
   const kinds = await servedKinds(objects)
   if (path === '/apis') {
     const versions = new Map(kinds.map(apiVersionOf).map((each) => [each.split('/')[0], each]))
     versions.delete('v1')
-    const groups = [...versions].map(([name, groupVersion]) => ({ name, preferredVersion: { groupVersion } }))
+    const groups = [...versions].map(([name, groupVersion]) => {
+      const preferredVersion = { groupVersion, version: groupVersion.split('/')[1] }
+      return { name, versions: [preferredVersion], preferredVersion }
+    })
     return { kind: 'APIGroupList', apiVersion: 'v1', groups }
   }
   const verbs = ['create', 'delete', 'get', 'list', 'patch', 'update']

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
+import { parse } from 'yaml'
 import { withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
 import { configuration } from '../../lab/machines/configuration.ts'
 import { makeFiles, read, TOKEN } from '../config/config-files.ts'
@@ -22,5 +23,23 @@ describe('a configuration without faults', () => {
     const settings = { bin: '/usr/local/bin/k3s', ...withoutKubelet('/usr/local/bin/k3s').settings }
     const text = configuration({ token: TOKEN, distribution: 'k3s', settings })
     expect(read([files.write('lab.yaml', text)]).settings.cluster.k3s?.flannel).toBe('none')
+  })
+})
+
+describe('compose.yaml', () => {
+  const text = readFileSync(join(DIRECTORY, '../../compose.yaml'), 'utf8')
+  const services: Record<string, { scale?: number; ports?: string[] }> = parse(text, { merge: true }).services
+
+  it('has five machines that differ in nothing but name and volume', () => {
+    const machines = Object.entries(services)
+      .filter(([name]) => name !== 'laptop')
+      .map(([name, { scale: _, ...rest }]) => JSON.stringify(rest).replaceAll(name, 'NAME'))
+    expect(machines).toHaveLength(5)
+    expect(new Set(machines).size).toBe(1)
+  })
+
+  it('publishes its ports on localhost only', () => {
+    const ports = Object.values(services).flatMap(({ ports = [] }) => ports)
+    expect(ports.map((port) => port.split(':')[0])).toEqual(Array(3).fill('127.0.0.1'))
   })
 })

@@ -13,6 +13,12 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'restic ',
   ],
   '.ci/run types it': ['npm test'],
+  'lab/compose/story.ts plays it': [
+    'docker compose ',
+    'docker network ',
+    'docker volume ',
+    'kubectl --kubeconfig kubeconfig',
+  ],
   'test/lab/demo-modes.slow.test.ts plays it': ['npm run demo'],
   'test/lab/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
   'test/lab/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],

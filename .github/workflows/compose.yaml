@@ -1,0 +1,26 @@
+# Plays docs/compose.md as a user would: with the runner's own Docker, the official k3s, and images from their registries.
+name: compose
+on:
+  push:
+    paths: [compose.yaml, Dockerfile, 'config/compose/**', 'lab/compose/**', docs/compose.md, .github/workflows/compose.yaml]
+  schedule:
+    - cron: '43 2 * * *'
+  workflow_dispatch:
+permissions:
+  contents: read
+
+jobs:
+  page:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: azure/setup-kubectl@v4
+      - run: npm run test:compose -- --official

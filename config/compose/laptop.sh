@@ -1,0 +1,78 @@
+#!/bin/sh
+# Does for compose.yaml what a person does on their own computer (docs/remote.md), and runs the proxy.
+set -eu
+umask 077
+cd /root
+
+# once FILE COMMAND…: keeps what the command prints, whole or not at all, unless the file is there.
+once() {
+  file=$1
+  shift
+  [ -e "$file" ] || { "$@" >"$file.new" && sync "$file.new" && mv "$file.new" "$file"; }
+}
+
+# wait_for WHAT COMMAND…: repeats the command until it succeeds, and logs each new reason why it does not.
+wait_for() {
+  echo "waiting for $1"
+  shift
+  before=
+  until said=$("$@" 2>&1); do
+    [ "$said" = "$before" ] || echo "$said"
+    before=$said
+    sleep 2
+  done
+}
+
+operator_settings() {
+  rm -f operator.pem
+  key=$(muster operator new operator.pem) && echo "muster: {operators: [$key]}"
+}
+
+# Any answer will do, also a refusal.
+api_answers() {
+  curl --silent --insecure --noproxy '*' --max-time 5 --output /dev/null "https://$1"
+}
+
+machines_are_ready() {
+  api_answers node-1:6443 && api_answers node-2:6443 && api_answers node-3:6443 &&
+    muster status --json | jq '[.nodes[]? | select(.stage == "ready")] | length >= 3' | grep -q true
+}
+
+kubeconfig() {
+  text=$(muster kubeconfig --address 127.0.0.1) && echo "$text" | sed "s/127.0.0.1:6443/127.0.0.1:$KUBE_PORT/" >/kubeconfig
+}
+
+shop_answers() {
+  curl --fail --silent --noproxy '*' --max-time 2 http://127.0.0.1:30080
+}
+
+# The first answer comes before Ingress and DNS run on a second machine. `muster status` tells if they never do.
+wait_for_replicas() {
+  for _ in $(seq 40); do
+    if status=$(muster status) && ! echo "$status" | grep -Eq '^(not up|at risk|no answer) '; then return; fi
+    sleep 3
+  done
+}
+
+open_shop() {
+  wait_for 'k3s (`docker compose exec node-1 muster status` tells more)' api_answers 127.0.0.1:30443
+  wait_for 'the cluster' muster context add compose node-1 node-2 node-3 node-4 node-5 --key /root/operator.pem --yes
+  muster context use compose
+  wait_for 'the kubeconfig' kubeconfig
+  if [ ! -e applied ]; then
+    # Any sooner, all replicas would start on the first machine.
+    wait_for 'three machines' machines_are_ready
+    wait_for 'the cluster to take the shop' once applied muster app apply /opt/compose/shop.yaml --yes
+    wait_for 'the shop' shop_answers
+    wait_for_replicas
+  elif ! apps=$(muster app list) || echo "$apps" | grep -q '^shop '; then
+    wait_for 'the shop' shop_answers
+  fi
+  echo 'the cluster is ready'
+  touch /run/ready
+}
+
+once /mnt/token/token muster token new --expect 3 --network compose
+once /mnt/token/operator.yaml operator_settings
+open_shop &
+exec haproxy -q -db -f /opt/compose/haproxy.cfg

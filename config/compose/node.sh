@@ -1,0 +1,100 @@
+#!/bin/sh
+# Makes a container of compose.yaml enough of a machine for a kubelet, and starts muster.
+set -eu
+
+refuse() {
+  echo "$(hostname) cannot start: $1" >&2
+  exit 1
+}
+
+RIGHTS='Keep cap_add, security_opt and cgroup as compose.yaml has them, and use a Docker that runs as root: not rootless,
+and without userns-remap or Enhanced Container Isolation.'
+
+check_rights() {
+  held=0x$(awk '/^CapEff/ { print $2 }' /proc/self/status)
+  for right in NET_ADMIN:12 SYS_PTRACE:19 SYS_ADMIN:21; do
+    [ $((held >> ${right#*:} & 1)) = 1 ] || refuse "it lacks the capability ${right%:*}. $RIGHTS"
+  done
+  grep -q ' 4294967295$' /proc/self/uid_map || refuse "it is root only in a user namespace. $RIGHTS"
+  # Otherwise the kubelet would manage the control groups of the whole computer.
+  grep -Eq '^[0-9]+:(memory)?:/$' /proc/self/cgroup || refuse "it has no control groups of its own. $RIGHTS"
+}
+
+check_memory() {
+  # Of 4 GB, a kernel keeps some for itself.
+  total=$(awk '/^MemTotal/ { print int($2 / 1024) }' /proc/meminfo)
+  [ "$total" -ge 3500 ] || refuse "Docker has $total MiB of memory, and three machines need 4 GB. Give it more: in Docker
+Desktop under Settings > Resources, with WSL 2 by memory= in .wslconfig."
+  limit=$(cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || true)
+  [ "${limit:-max}" = max ] || [ $((limit >> 20)) -ge 1024 ] ||
+    refuse "it may use $((limit >> 20)) MiB of memory, and needs 1024. Raise its mem_limit, or remove that."
+}
+
+mount() {
+  command mount "$@" || refuse "it may not mount file systems. $RIGHTS"
+}
+
+# Of the kernel's settings only those of the container's own network become writable.
+open_network_settings() {
+  mount --bind /proc/sys/net /proc/sys/net
+  mount -o remount,bind,rw /proc/sys/net
+}
+
+# A kubelet reads the kernel's log, and sets how the whole computer handles panics and memory. It gets copies instead.
+shield_kernel() {
+  ln -sf null /dev/kmsg
+  for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops \
+    kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
+    cat "/proc/sys/$setting" >"/run/${setting##*/}"
+    mount --bind "/run/${setting##*/}" "/proc/sys/$setting"
+  done
+}
+
+open_cgroups() {
+  for hierarchy in $(findmnt --noheadings --list --types cgroup,cgroup2 --output TARGET); do
+    mount -o remount,bind,rw "$hierarchy"
+  done
+  [ -e /sys/fs/cgroup/cgroup.controllers ] || return 0
+  # In cgroup v2 a group that passes controllers on may have no processes, and a health check can add one at any time.
+  mkdir -p /sys/fs/cgroup/init
+  for _ in 1 2 3 4 5; do
+    xargs -rn1 </sys/fs/cgroup/cgroup.procs >/sys/fs/cgroup/init/cgroup.procs 2>/dev/null || true
+    sed 's/[^ ][^ ]*/+&/g' /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control && return
+  done
+  refuse "it may not make control groups for pods. $RIGHTS"
+}
+
+# The machine is its volume: its IDs outlive the container, and are not those of the computer. Each start is a boot.
+take_identity() {
+  [ -s /var/lib/uuid ] || { cat /proc/sys/kernel/random/uuid >/var/lib/uuid && sync /var/lib/uuid; }
+  tr -d - </var/lib/uuid >/etc/machine-id
+  [ ! -e /sys/class/dmi/id/product_uuid ] || mount --bind /var/lib/uuid /sys/class/dmi/id/product_uuid
+  cat /proc/sys/kernel/random/uuid >/run/boot_id
+  mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+  # k3s keeps the node's password there.
+  mkdir -p /etc/rancher /var/lib/etc-rancher
+  mount --bind /var/lib/etc-rancher /etc/rancher
+}
+
+# Docker's name server is on loopback, where pods do not reach it, so k3s would send their questions to a public one.
+forward_dns() {
+  ip address add 192.0.2.53/32 dev lo
+  dnsmasq --listen-address=192.0.2.53 --bind-interfaces --no-hosts --cache-size=0
+  echo 'nameserver 192.0.2.53' >/run/pods-resolv.conf
+}
+
+check_rights
+check_memory
+open_network_settings
+shield_kernel
+open_cgroups
+take_identity
+forward_dns
+# Volumes of pods may ask for mount propagation.
+mount --make-rshared /
+install -D -m 644 /opt/compose/containerd.toml /var/lib/rancher/k3s/agent/etc/containerd/config-v3.toml.d/compose.toml
+
+# The laptop writes this file after the token.
+until [ -e /mnt/token/operator.yaml ]; do sleep 0.2; done
+install -D -m 644 -t /etc/muster /opt/compose/muster.yaml /mnt/token/operator.yaml
+exec muster up

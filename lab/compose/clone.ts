@@ -1,0 +1,95 @@
+/** A fresh clone with Windows' line ends, and a person who types the commands of docs/compose.md in it. */
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { execa } from 'execa'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+import { command, filled } from '../manual/pages.ts'
+import type { Engine } from './engine.ts'
+
+const ROOT = join(import.meta.dirname, '../..')
+export const PAGE = 'docs/compose.md'
+/** Not `muster`: the test ends with `down --volumes`, and the machine's own Docker may have a person's cluster. */
+export const PROJECT = 'muster-test'
+/** For a build and k3s' own intervals, beside other load. */
+export const PATIENCE_MS = 900_000
+
+export class Clone {
+  readonly directory: string
+  /** The commands of the page that were typed. */
+  readonly typed = new Set<string>()
+  readonly #engine: Pick<Engine, 'env' | 'enter'>
+
+  constructor(directory: string, engine: Pick<Engine, 'env' | 'enter'>) {
+    this.directory = directory
+    this.#engine = engine
+  }
+
+  /** With changes that are not committed yet. No file is executable, as on Windows. */
+  async checkOut(): Promise<void> {
+    const { stdout } = await execa(
+      'git',
+      ['ls-files', '-z', '--cached', '--others', '--exclude-standard', ':!node_modules'],
+      { cwd: ROOT },
+    )
+    for (const file of stdout.split('\0').filter((name) => name !== '' && existsSync(join(ROOT, name)))) {
+      const text = readFileSync(join(ROOT, file), 'latin1')
+      mkdirSync(dirname(join(this.directory, file)), { recursive: true })
+      writeFileSync(
+        join(this.directory, file),
+        text.includes('\0') ? text : text.replace(/\r?\n/g, '\r\n'),
+        'latin1',
+      )
+    }
+  }
+
+  /** Types the page's command that begins so. There is no shell, so the command works in any. */
+  type(beginning: string, values: Readonly<Record<string, string>> = {}) {
+    const { text } = command(PAGE, beginning)
+    this.typed.add(text)
+    return this.#start(
+      filled(text, values)
+        .replace(/\bmuster(?=[_-])/g, PROJECT)
+        .split(' '),
+    )
+  }
+
+  #start(words: readonly string[]) {
+    const [file = '', ...args] = [...this.#engine.enter, ...words]
+    const env = { ...this.#engine.env, COMPOSE_PROJECT_NAME: PROJECT }
+    return execa(file, args, { cwd: this.directory, env, stdin: 'ignore', timeout: PATIENCE_MS })
+  }
+
+  async run(...words: string[]): Promise<string> {
+    return (await this.#start(words)).stdout
+  }
+
+  compose(...args: string[]): Promise<string> {
+    return this.run('docker', 'compose', ...args)
+  }
+
+  exec(service: string, ...words: string[]): Promise<string> {
+    return this.run('docker', 'exec', `${PROJECT}-${service}-1`, ...words)
+  }
+
+  curl(...args: string[]): Promise<string> {
+    return this.run(
+      'curl',
+      '--fail',
+      '--silent',
+      '--show-error',
+      '--noproxy',
+      '*',
+      '--max-time',
+      '20',
+      ...args,
+    )
+  }
+
+  kubectl(...args: string[]): Promise<string> {
+    return this.run('kubectl', '--kubeconfig', 'kubeconfig', '--request-timeout', '20s', ...args)
+  }
+
+  async status(service = 'laptop'): Promise<StatusDocument> {
+    return JSON.parse(await this.exec(service, 'muster', 'status', '--json'))
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * Writes the compose.override.yaml of a clone whose engine has no internet. A mirror takes the place of GitHub,
+ * and archives that of the registries. The machines keep the rights and the configuration of compose.yaml.
+ */
+import { hash } from 'node:crypto'
+import { constants, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { execa } from 'execa'
+import { stringify } from 'yaml'
+import { OFFICIAL_K3S } from '../../src/core/kubernetes/k3s-release.ts'
+import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
+import { installK3s } from '../k3s/install.ts'
+import { fileIn } from '../machines/real-program.ts'
+
+export const NODE_IN_IMAGE = '/usr/local/bin/node'
+const IMAGES = '/var/lib/rancher/k3s/agent/images'
+
+const MIRROR = "http.createServer((_, answer) => answer.end(fs.readFileSync('/k3s'))).listen(80)"
+
+/** The double runs no pods. This answers where the Ingress would, so that the proxy has something to find. */
+const WITH_SHOP = `
+node -e "http.createServer((_, answer) => answer.end('Welcome to the shop.')).listen(80)" &
+exec sh /opt/compose/node.sh`
+
+/** @returns whether the machines get the real k3s, which K3S_BIN names */
+export async function doWithoutInternet(clone: string, env: NodeJS.ProcessEnv): Promise<boolean> {
+  const real = fileIn(env, 'K3S_BIN')
+  const version = real === null ? OFFICIAL_K3S.tested.version : await versionOf(real)
+  const k3s = real ?? (await installK3s(join(clone, 'k3s'), { version, node: NODE_IN_IMAGE }))
+  const node = {
+    depends_on: ['mirror'],
+    environment: {
+      MUSTER_K3S_MIRROR: 'http://mirror',
+      MUSTER_K3S_TESTED: `${version} ${ownArchitecture()}=${hash('sha256', readFileSync(k3s))}`,
+    },
+    ...(real === null ? { command: ['sh', '-c', WITH_SHOP] } : { volumes: realParts(env) }),
+  }
+  const mirror = {
+    image: 'node:24-bookworm-slim',
+    command: ['node', '-e', MIRROR],
+    init: true,
+    volumes: [`${k3s}:/k3s:ro`],
+  }
+  const nodes = Object.fromEntries([1, 2, 3, 4, 5].map((number) => [`node-${number}`, node]))
+  writeFileSync(join(clone, 'compose.override.yaml'), stringify({ services: { mirror, ...nodes } }))
+  return real !== null
+}
+
+const versionOf = async (k3s: string): Promise<string> =>
+  /v\d\S+/.exec((await execa(k3s, ['--version'])).stdout)?.[0] ?? ''
+
+function realParts(env: NodeJS.ProcessEnv): string[] {
+  const images = fileIn(env, 'K3S_IMAGES', constants.R_OK)
+  if (images === null) throw new Error('K3S_BIN needs K3S_IMAGES, with the images of k3s and of the shop')
+  return [`${images}:${statSync(images).isDirectory() ? IMAGES : join(IMAGES, basename(images))}:ro`]
+}
