@@ -172,9 +172,9 @@ const FAULT_CHANGES: readonly ((fault: Fault) => Fault)[] = [
   (fault) => ('oneWay' in fault ? { ...fault, oneWay: false } : fault),
 ]
 
-type Pausing = Exclude<Extract<Fault, { readonly offMs: unknown }>, { readonly kind: 'power-cut' }>
+type Pausing = Extract<Fault, { offMs: number }>
 
-const hasPause = (fault: Fault): fault is Pausing => 'offMs' in fault && fault.kind !== 'power-cut'
+const hasPause = (fault: Fault): fault is Pausing => 'offMs' in fault && typeof fault.offMs === 'number'
 
 const withMachine = (
   schedule: Schedule,

@@ -94,7 +94,7 @@ describe('one server’s lease', async () => {
     const own = server(actor)
     own.pass(100, { term })
     const next = { term: (term + 1) as Term }
-    own.state.replication.leaderTerm = next.term
+    Object.assign(own.state.replication, { leaderTerm: next.term })
     expect(own.pass(MANIFEST_LEASE_MS - 100, next)).toEqual([])
     expect(own.pass(10_000, next)).toMatchObject([{ due: [], until: null }])
   })
