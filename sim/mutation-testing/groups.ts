@@ -55,8 +55,6 @@ export const HARMLESS: Readonly<Record<string, Readonly<Record<string, string>>>
     'suspects.size === 0 → false': SPEED,
   },
   'src/host/distribution/manifests/keeper.ts': {
-    'this.#failure === null → false': SPEED,
-    'this.#fetches.size === 0 → false': SPEED,
     'placed.size > 0 → true': SPEED,
     'order.until !== null → true': TYPES,
     'order === null → false (2)': TYPES,

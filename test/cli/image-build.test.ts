@@ -9,6 +9,7 @@ import { readContexts } from '../../src/cli/sites/contexts-file.ts'
 import { type Person, personOf } from '../../src/cli/sites/person.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { readSystemRecipe } from '../../src/config/image/system-recipe.ts'
+import { writtenKeys } from '../../src/core/base/settings.ts'
 import { encodeToken, makeToken } from '../../src/core/base/token.ts'
 import { run } from './run.ts'
 
@@ -36,7 +37,7 @@ async function admitted(text: string, who = person) {
   const result = await admit(who, disk.config, disk.text)
   const { config } = readDiskConfig(saved(result.text, 'copy.yaml'), false, {})
   const { operator } = readOperatorKey(result.keyFile)
-  return { ...result, operator, operators: config.settings.cluster.operators, port: config.remote.port }
+  return { ...result, operator, operators: writtenKeys(config.settings.cluster), port: config.remote.port }
 }
 
 describe('whoever builds', () => {

@@ -32,9 +32,6 @@ export interface ManifestKeeperOptions {
   readonly log: WriteLog
 }
 
-/** Each order wakes the loop, so nothing depends on this. */
-const IDLE_MS = 60 * 60_000
-
 interface Fetch {
   readonly abort: AbortController
   problem: HostProblem | null
@@ -46,7 +43,10 @@ export class ManifestKeeper {
   readonly #checksums = new ChecksumCache()
   /** By checksum and URL. */
   readonly #fetches = new Map<string, Fetch>()
-  readonly #loop = new ControllerLoop({ reconcile: () => this.#pass(), isCoalesced: true })
+  readonly #loop = new ControllerLoop({
+    reconcile: () => this.#pass().then(() => POLL_BLOCKED_MS),
+    isCoalesced: true,
+  })
   #order: ManifestsOrder | null
   #guard: ManifestGuard | null = null
   #failure: HostProblem | null = null
@@ -78,15 +78,14 @@ export class ManifestKeeper {
     this.#guard?.release()
   }
 
-  async #pass(): Promise<number> {
+  async #pass(): Promise<void> {
     const order = this.#order
-    if (order === null) return IDLE_MS
+    if (order === null) return
     const directory = manifestDirectory(order.kind, this.#options.dataDirectory)
     this.#failure = await this.#carryOut(order, directory).then(
       () => null,
       (error: unknown) => problemOf(error, directory.path),
     )
-    return this.#failure === null && this.#fetches.size === 0 ? IDLE_MS : POLL_BLOCKED_MS
   }
 
   async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {

@@ -301,3 +301,9 @@ test('a machine without Kubernetes touches no file', async () => {
   await keeper.stop()
   expect([seen('shop'), keeper.problems()]).toEqual([ONE, []])
 })
+
+test('a machine without Kubernetes stops although its kind has no directory for manifests', async () => {
+  const { content } = await server('k3s')
+  const keeper = new ManifestKeeper({ log: () => undefined, expected: 'none', dataDirectory: null, content })
+  await expect(keeper.stop()).resolves.toBeUndefined()
+})
