@@ -101,9 +101,9 @@ function applyShop(cluster: Cluster, host: LabHost, motto: string) {
   return host.muster(['config', 'apply', '--yes', up[1] ?? ''])
 }
 
-const untilMotto = (cluster: Cluster, motto: string) =>
+const untilMotto = (cluster: Cluster, motto: string, server = cluster.host(1)) =>
   untilSeen(cluster.lab.hosts, `Kubernetes has the motto ${motto}`, async () => {
-    const text = await machineOf(cluster, cluster.host(1)).raw('/api/v1/namespaces/default/configmaps/shop')
+    const text = await machineOf(cluster, server).raw('/api/v1/namespaces/default/configmaps/shop')
     return text?.includes(`"motto":"${motto}"`)
   })
 
@@ -250,5 +250,5 @@ it('is taken over one by one and raised; then the previous release harms nothing
   expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
   hosts.push(late)
   await update(late)
-  await untilMotto(cluster, 'founded')
+  await untilMotto(cluster, 'founded', server)
 })
