@@ -25,7 +25,8 @@ describeNeeds(['double'], 'three servers with k3s, whose leader fails', () => {
 
   it('runs Traefik on two servers, once k3s has its chart', async () => {
     const helm = '/apis/helm.cattle.io/v1/namespaces/kube-system'
-    await failing.call('POST', `${helm}/helmcharts`, { metadata: { name: 'traefik' } })
+    const annotations = { 'objectset.rio.cattle.io/owner-name': 'traefik' }
+    await failing.call('POST', `${helm}/helmcharts`, { metadata: { name: 'traefik', annotations } })
     await failing.server.muster(['config', 'set', 'failover_after', '6s', '--yes'])
     await eventually(async () =>
       expect((await failing.call('GET', `${helm}/helmchartconfigs/traefik`)).text).toContain('replicas: 2'),
