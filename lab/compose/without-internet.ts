@@ -22,11 +22,15 @@ const WITH_SHOP = `
 node -e "http.createServer((_, answer) => answer.end('Welcome to the shop.')).listen(80)" &
 exec sh /opt/compose/node.sh`
 
+/** With the example's pods, the status would rightly say that the shop is not up. */
+const SHOP_WITHOUT_PODS = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: shop, namespace: default}\n'
+
 /** @returns whether the machines get the real k3s, which K3S_BIN names */
 export async function doWithoutInternet(clone: string, env: NodeJS.ProcessEnv): Promise<boolean> {
   const real = fileIn(env, 'K3S_BIN')
   const version = real === null ? OFFICIAL_K3S.tested.version : await versionOf(real)
   const k3s = real ?? (await installK3s(join(clone, 'k3s'), { version, node: NODE_IN_IMAGE }))
+  if (real === null) writeFileSync(join(clone, 'config/examples/shop.yaml'), SHOP_WITHOUT_PODS)
   const node = {
     depends_on: ['mirror'],
     environment: {
