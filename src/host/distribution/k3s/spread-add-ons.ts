@@ -24,6 +24,7 @@ import {
   readObject,
 } from '../kubernetes/objects.ts'
 import { API_PORT } from '../kubernetes/paths.ts'
+import { letBalancersTolerate, repellingKeys } from './tolerant-balancers.ts'
 
 const WRITTEN = 'muster.dev/written'
 
@@ -35,20 +36,26 @@ export interface SpreadOptions extends LocalControlPlane {
 const LOOK_MS = 10_000
 /** Once all is as it should be, and the plan stays the same. */
 const AGAIN_MS = 5 * 60_000
+/** While servers have taints, a new Service may need its tolerations. */
+const TAINTED_MS = 15_000
 
 export function startSpreading(options: SpreadOptions): { stop(): Promise<void> } {
-  let done = { index: -1, at: 0 }
+  let done = { index: -1, until: 0 }
   const reconcile = async (): Promise<number> => {
-    const { distribution, failoverAfterMs } = options.settings()
+    const { distribution, failoverAfterMs, address } = options.settings()
     const index = options.distribution()?.index ?? -1
-    const isDue = index !== done.index || performance.now() >= done.at + AGAIN_MS
-    if (distribution !== 'k3s' || !failoverAfterMs || !isDue || !leadsControlPlane(options)) return LOOK_MS
+    const isDue = (failoverAfterMs || address) && (index !== done.index || performance.now() >= done.until)
+    if (distribution !== 'k3s' || !isDue || !leadsControlPlane(options)) return LOOK_MS
     await withOwnApi(options, async (api) => {
       const nodes = await api.nodes()
-      const changed = [...(await spreadDns(api, nodes)), ...(await spreadIngress(api, nodes))]
-      for (const fields of changed) options.log('info', 'add-on.spread', fields)
+      for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : [])
+        for (const fields of await spread(api, nodes)) options.log('info', 'add-on.spread', fields)
+      const keys = address ? repellingKeys(serversOf(nodes)) : []
+      for (const service of await letBalancersTolerate(api, keys))
+        options.log('info', 'balancer.tolerates', { service, taints: keys.join() })
       // A Node appears some time after its machine is in the plan.
-      if (nodes.length >= options.status().nodes.length) done = { index, at: performance.now() }
+      if (nodes.length >= options.status().nodes.length)
+        done = { index, until: performance.now() + (keys.length > 0 ? TAINTED_MS : AGAIN_MS) }
     })
     return LOOK_MS
   }
