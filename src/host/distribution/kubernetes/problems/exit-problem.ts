@@ -45,7 +45,7 @@ export function kubernetesExitProblem(
     case 'ca-mismatch':
       return caMismatch(kind, text)
     case 'token-mismatch':
-      return tokenMismatch(kind)
+      return tokenMismatch(kind, cluster)
     case 'token-refused':
       // The next start uses the other token.
       return failures < FAILURES_SHOWN ? null : tokenRefused(kind, text)
@@ -66,7 +66,7 @@ export function kubernetesExitProblem(
     case 'no-cgroups':
       return noCgroups(kind, text)
     case 'newer-files':
-      return newerFiles(kind, text)
+      return newerFiles(kind, text, cluster)
     case 'other-settings':
       // During a rollout another server may accept it next time.
       return failures < FAILURES_SHOWN ? null : otherSettings(kind, text)

@@ -258,11 +258,11 @@ export const wrongCa = (order: KubernetesOrder, found: string, wanted: string): 
     `its data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers are right, ${howToRejoin(order) ?? RESTORE_HINT}`,
   )
 
-export const tokenMismatch = (kind: KubernetesKind): HostProblem =>
+export const tokenMismatch = (kind: KubernetesKind, cluster: ServerAndPeers): HostProblem =>
   failure(
     `${kind}.token-mismatch`,
     'the datastore was created with a different server token',
-    `its data belongs to another cluster or epoch; if nobody needs it, move it away: \`systemctl stop ${kind === 'k3s' ? 'k3s; mv /var/lib/rancher/k3s/server /var/lib/rancher/k3s/server.old' : 'k0scontroller; mv /var/lib/k0s /var/lib/k0s.old'}\``,
+    `its data belongs to another cluster or epoch; if nobody needs it here, ${howToRejoin(cluster) ?? RESTORE_HINT}. muster moves that data aside`,
   ).problem
 
 export const tokenRefused = (kind: KubernetesKind, output: string): HostProblem =>
@@ -369,7 +369,7 @@ export function neverBegan(
 export const isHalfFounded = ({ action }: KubernetesOrder, failed: HostProblem | null): boolean =>
   action === 'initialise' && failed?.code === 'k3s.never-began'
 
-export const newerFiles = (kind: KubernetesKind, output: string): HostProblem => {
+export const newerFiles = (kind: KubernetesKind, output: string, cluster: ServerAndPeers): HostProblem => {
   const files = output.match(/\/[^\s,]+(?=,| newer )/g) ?? []
   const keep = files.some((file) => file.includes('encryption'))
     ? '; keep them, because Secrets may be encrypted with a key that is only in these files'
@@ -377,7 +377,7 @@ export const newerFiles = (kind: KubernetesKind, output: string): HostProblem =>
   return failure(
     `${kind}.newer-files`,
     `${kind} does not start, because files on this machine are newer than the datastore’s and differ from them: ${output}`,
-    `move these files away, so that ${kind} uses the datastore’s: ${files.join(' ')}${keep}`,
+    `move these files away, so that ${kind} uses the datastore’s: ${files.join(' ')}${keep}. Without a login on that machine, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   ).problem
 }
 
