@@ -8,13 +8,21 @@ export interface BackupSchedule {
   readonly atMs: number
 }
 
+/**
+ * How many are kept of each. Three go back behind a change, its correction and its rollback. The name of such a
+ * backup begins with its occasion.
+ */
+const KEPT_OF = { 'before-change': 3, 'new-volume': 1 } as const
+export type Occasion = keyof typeof KEPT_OF
+export const OCCASIONS = Object.keys(KEPT_OF) as Occasion[]
+
 /** `at`: milliseconds since 1970. */
 export interface BackupSeen {
   readonly id: string
   readonly at: number
   readonly isScheduled: boolean
-  /** A rollout made it. */
-  readonly isBeforeChange?: boolean
+  /** Why muster made it outside of the schedule. */
+  readonly occasion?: Occasion | undefined
   /** Read back and found complete. */
   readonly isVerified: boolean
 }
@@ -76,11 +84,8 @@ export function sendsBackup(
   return (alive.includes(maker) ? maker : alive[0]) === self
 }
 
-/** Enough to go back behind a change, its correction and its rollback. */
-const BEFORE_CHANGE_KEPT = 3
-
 /**
- * Those with `keep` newer verified ones. Scheduled ones, manual ones and those before rollouts count apart, so that an
+ * Those with `keep` newer verified ones. Scheduled ones, manual ones and those of each occasion count apart, so that an
  * afternoon of changes does not push out the week's backups.
  * @param seen may list a backup once for each place that has it
  */
@@ -88,12 +93,10 @@ export function outdatedBackups(seen: readonly BackupSeen[], keep: number, now: 
   // The last entry of an ID stays: the verified one, if any.
   const order = [...seen].sort((a, b) => Number(a.isVerified) - Number(b.isVerified))
   const each = [...new Map(order.map((one) => [one.id, one])).values()]
-  const sorts = Map.groupBy(each, (one) =>
-    one.isBeforeChange ? 'change' : one.isScheduled ? 'schedule' : 'person',
-  )
+  const sorts = Map.groupBy(each, ({ occasion, isScheduled }) => occasion ?? isScheduled)
   return [...sorts].flatMap(([sort, alike]) => {
     const newest = counted(alike, now).sort((a, b) => b.at - a.at)
-    const oldest = newest[Math.max(1, sort === 'change' ? Math.min(keep, BEFORE_CHANGE_KEPT) : keep) - 1]
+    const oldest = newest[Math.max(1, typeof sort === 'string' ? Math.min(keep, KEPT_OF[sort]) : keep) - 1]
     return oldest === undefined ? [] : alike.filter(({ at }) => at < oldest.at).map(({ id }) => id)
   })
 }

@@ -112,8 +112,15 @@ describe('old backups', () => {
   })
 
   it('before rollouts push out only each other, and three are kept', () => {
-    const changes = ['01', '02', '03', '04'].map((hour) => backup(`20T${hour}:30`, { isBeforeChange: true }))
+    const changes = ['01', '02', '03', '04'].map((hour) =>
+      backup(`20T${hour}:30`, { occasion: 'before-change' }),
+    )
     expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
+  })
+
+  it('for new volumes push out no daily one', () => {
+    const extra = ['01', '02'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
+    expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
   })
 
   it('of people are counted apart from those of the schedule', () => {

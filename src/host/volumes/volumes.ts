@@ -45,7 +45,7 @@ export interface VolumesOptions extends LocalControlPlane {
   readonly stateDirectory: string
   readonly settings: BackupSettings
   readonly origin: OriginOptions
-  readonly datastore: Pick<Backups, 'newest' | 'beforeShutdown'>
+  readonly datastore: Pick<Backups, 'newest' | 'afterNewVolume'>
   readonly log: WriteLog
   everyMs(): number | null
 }
@@ -57,8 +57,8 @@ const SOON_MS = 3_000
 const AT_ONCE: Partial<Record<Job, number>> = { 'back up': 2, recover: 1 }
 /** Each takes a restic on two machines. */
 const RECOVERIES_MAX = 4
-/** Each such backup of the datastore pushes out a daily one. */
-const DATASTORE_REST_MS = 3_600_000
+/** For apps that make volumes all the time. */
+const DATASTORE_REST_MS = 15 * 60_000
 
 export class Volumes {
   readonly #options: VolumesOptions
@@ -229,7 +229,7 @@ export class Volumes {
     if (!volumes.some(({ record }) => record?.backup && record.since > (newest.at ?? 0))) return
     this.#datastoreSavedAt = performance.now()
     datastore
-      .beforeShutdown()
+      .afterNewVolume()
       .catch((error: unknown) => log('warn', 'backup.failed', { message: faultOf(error).message }))
   }
 

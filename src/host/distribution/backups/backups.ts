@@ -29,7 +29,7 @@ import type { BackupListing, ListedBackup } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'
 import { PeerCopies } from './peer-copies.ts'
 import type { S3Options } from './s3-destination.ts'
-import { BackupSaver } from './save-backup.ts'
+import { BackupSaver, nameFor } from './save-backup.ts'
 import { ScheduledBackups } from './scheduled-backups.ts'
 import type { Takeover } from './takeover.ts'
 
@@ -109,6 +109,8 @@ export interface Backups {
   beforeChange(rollout: string): Promise<void>
   /** It counts as a scheduled one, so it pushes out none that a person made. */
   beforeShutdown(): Promise<SavedBackup>
+  /** It pushes out only the last one of its kind. */
+  afterNewVolume(): Promise<SavedBackup>
   /** Null on machines that keep no backups; `at` is null before the first. */
   newest(): { readonly at: number | null } | null
   problems(): HostProblem[]
@@ -151,6 +153,7 @@ export function startBackups(options: BackupOptions): Backups {
     hold: (id) => holdOpened(id, options),
     beforeChange: (rollout) => saver.beforeChange(rollout),
     beforeShutdown: () => saver.save(null, true),
+    afterNewVolume: () => saver.save(nameFor('new-volume'), true),
     newest: () => scheduled.newest(),
     problems: () => scheduled.problems(),
     async stop() {

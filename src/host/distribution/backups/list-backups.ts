@@ -1,4 +1,4 @@
-import { type BackupSeen, ONLY_SERVERS, outdatedBackups } from '../../../core/backup-schedule.ts'
+import { type BackupSeen, OCCASIONS, ONLY_SERVERS, outdatedBackups } from '../../../core/backup-schedule.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { Digest } from '../../../core/base/ids.ts'
 import type { CheckedBackup } from './backup-file.ts'
@@ -50,15 +50,12 @@ export const withListTimeout = <T>(answer: Promise<T>): Promise<T> => {
   return Promise.race([answer, late.promise]).finally(() => clearTimeout(timer))
 }
 
-/** Begins the names of backups before rollouts. They count as scheduled for releases that know only two sorts. */
-export const BEFORE_CHANGE = 'before-change-'
-
 const sortOf = ({
   isScheduled,
   name,
-}: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'isBeforeChange'> => ({
+}: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'occasion'> => ({
   isScheduled,
-  isBeforeChange: isScheduled && name.startsWith(BEFORE_CHANGE),
+  occasion: OCCASIONS.find((each) => isScheduled && name.startsWith(`${each}-`)),
 })
 
 export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSeen => ({

@@ -1,6 +1,7 @@
 /** Makes a backup: takes a snapshot, encrypts it, and has it copied to the other places. */
 import { existsSync } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
+import type { Occasion } from '../../../core/backup-schedule.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
 import { needSpace } from '../../downloads/store.ts'
@@ -9,7 +10,7 @@ import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
 import type { BackupPlaces } from './backup-places.ts'
 import type { BackupCluster, BackupOptions, SavedBackup } from './backups.ts'
 import { applyRetention } from './external-copies.ts'
-import { BEFORE_CHANGE, type ListedBackup } from './list-backups.ts'
+import type { ListedBackup } from './list-backups.ts'
 import type { PeerCopies } from './peer-copies.ts'
 import { settingsToSave } from './saved-settings.ts'
 
@@ -44,7 +45,7 @@ export class BackupSaver {
 
   async beforeChange(rollout: string): Promise<void> {
     if (rollout === this.#backedUpFor) return
-    const made = this.#places.jobs.run(() => this.#make(`${BEFORE_CHANGE}${timeText(Date.now())}`, true))
+    const made = this.#places.jobs.run(() => this.#make(nameFor('before-change'), true))
     // The rollout does not wait for the copies.
     void this.#spread(made).catch((error: unknown) =>
       this.#options.log('warn', 'backup.failed', { message: errorText(error) }),
@@ -149,6 +150,8 @@ const noName = (name: string): BackupError =>
 
 const nameTaken = (name: string): BackupError =>
   new BackupError(`there is already a backup called ${name}`, 'choose another name')
+
+export const nameFor = (occasion: Occasion): string => `${occasion}-${timeText(Date.now())}`
 
 /** Writes a time in UTC, such as 20261220-073018. */
 const timeText = (at: number): string =>

@@ -126,7 +126,7 @@ export class ScheduledBackups {
       usesDefault &&
       schedule === null &&
       hasAsked &&
-      !seen.some(({ isScheduled, isBeforeChange }) => isScheduled && !isBeforeChange)
+      !seen.some(({ isScheduled, occasion }) => isScheduled && occasion === undefined)
     this.#looked = { seen, failure, schedule, isForgotten }
     return this.#looked
   }
