@@ -7,7 +7,7 @@ import { type Cluster, startAll } from '../lab/cluster.ts'
 import { type AppCluster, appChecks, map } from './app-checks.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
-import { testedK3s } from './tested-program.ts'
+import { itNeeds, testedK3s } from './tested-program.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'muster-laptop-'))
 let cluster: Cluster
@@ -73,6 +73,19 @@ spec:
   await succeeds(['remove', 'operator'])
   await succeeds(['remove', 'tills'])
   expect((await apps.call('GET', '/api/v1/namespaces/default/configmaps/tills')).status).toBe(404)
+})
+
+itNeeds(['real'], 'an object that another app has taken over is said to stay, and stays', async () => {
+  const uid = async () =>
+    JSON.parse((await apps.call('GET', '/api/v1/namespaces/default/configmaps/moved')).text).metadata.uid
+  await applies('former', `${map('former')}---\n${map('moved')}`)
+  const before = await uid()
+  await applies('heir', map('moved'))
+  const { stderr } = await apps.server.muster(['app', 'apply', '-', '--name', 'former', '--yes'], {
+    input: map('former'),
+  })
+  expect(stderr).toContain('Kubernetes keeps what another app has taken over')
+  expect(await uid()).toBe(before)
 })
 
 const env = { MUSTER_CONTEXTS: join(directory, 'contexts.yaml') }
