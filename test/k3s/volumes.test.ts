@@ -2,10 +2,15 @@
  * Backups of a volume between whole daemons, with the real restic. No pod uses it, so the double can play all of it;
  * volumes-with-app.test.ts has the pods and the bucket. Each test builds on those before it.
  */
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { recordName } from '../../src/host/volumes/kubernetes/records.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { type Cluster, startAll } from '../lab/cluster.ts'
+import { type Cluster, startAll, statusOf } from '../lab/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, PATIENCE_MS } from './machines.ts'
 import { describeNeeds } from './tested-program.ts'
@@ -13,6 +18,8 @@ import { listedOn, SOON, succeeds } from './volume-checks.ts'
 
 const PATH = localVolume('till', '', 'default').spec.local.path
 const CLAIMS = '/api/v1/namespaces/default/persistentvolumeclaims'
+const RECORD = `/api/v1/namespaces/kube-system/configmaps/${recordName('pvc-till')}`
+const FOLDER = `${SHARED_PATH}/usb`
 
 describeNeeds(['double'], 'a volume on an agent', () => {
   let cluster: Cluster
@@ -31,6 +38,10 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     sh(host, `mkdir -p ${PATH}; echo ${text} > ${PATH}/books; sync -f ${PATH}`)
   const books = (host: LabHost) => sh(host, `cat ${PATH}/books || true`)
   const till = () => listedOn(server, 'default/till')
+  const problems = async () =>
+    (await statusOf(server)).problems.flatMap(({ code }) => (code.startsWith('volume.') ? code : []))
+  const annotate = (annotations: object) =>
+    callApi(server, 'PATCH', `${CLAIMS}/till`, { body: { metadata: { annotations } } })
   async function comeBack(host: LabHost): Promise<void> {
     await cluster.lab.powerOn(host)
     await host.startDaemon()
@@ -41,7 +52,7 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     cluster = await createK3sCluster({
       name: 'k3s-volumes',
       hosts: 2,
-      more: { backups: { folder: '/var/lib/usb' } },
+      more: { remote: {}, backups: { folder: '/var/lib/usb' } },
     })
     for (const host of cluster.lab.hosts) await sh(host, 'mkdir /var/lib/usb; sync -f /var/lib/usb')
     await form(cluster.lab.hosts)
@@ -85,5 +96,120 @@ describeNeeds(['double'], 'a volume on an agent', () => {
     await comeBack(agent)
     await expect.poll(() => books(agent), SOON).toBe('')
     expect(await sh(agent, `cat ${PATH}.aside-*/books`)).toContain('stale')
+  })
+
+  it('stays where it was if the power goes during a move, and loses nothing when that is typed again', async () => {
+    await write(server, 'thursday')
+    // The move stays at the step at which Kubernetes has no such volume, as long as this pod does not go.
+    const pod = {
+      metadata: { name: 'till', finalizers: ['lab.test/hold'], ownerReferences: [{ kind: 'ReplicaSet' }] },
+      spec: {
+        nodeName: server.name,
+        volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'till' } }],
+      },
+    }
+    await callApi(server, 'POST', '/api/v1/namespaces/default/pods', { body: pod })
+    const volume = async () => (await callApi(server, 'GET', '/api/v1/persistentvolumes/pvc-till')).status
+    const moving = tries(`volume move till --to ${agent.name} --yes`)
+    await expect.poll(volume, SOON).toBe(404)
+    await Promise.all([cluster.lab.powerOff(server), moving])
+    await comeBack(server)
+    await expect.poll(till, SOON).toMatchObject({ machine: server.name, outcome: { ok: false } })
+    expect([await volume(), await books(server)]).toEqual([200, 'thursday'])
+    await callApi(server, 'PATCH', '/api/v1/namespaces/default/pods/till', {
+      body: { metadata: { finalizers: [] } },
+    })
+    await muster(`volume move till --to ${agent.name} --yes`)
+    expect(await books(agent)).toBe('thursday')
+  })
+
+  it('is restored on the machine that an operator names from a laptop', async () => {
+    const laptop = await cluster.lab.addHost()
+    const env = { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` }
+    const type = (line: string) => succeeds(laptop.muster(line.split(' '), { env, timeoutMs: PATIENCE_MS }))
+    await muster(`operator add ${await type(`operator new ${DISK_PATH}/key.pem`)} --yes`)
+    await type(`context add shop ${agent.address} ${server.address} --key ${DISK_PATH}/key.pem --yes`)
+    await type(`--cluster shop volume restore till --on ${server.name} --yes`)
+    expect(await books(server)).toBe('thursday')
+    await type(`--cluster shop volume move till --to ${agent.name} --yes`)
+    expect(await type('--cluster shop volume list')).toMatch(new RegExp(`default/till +${agent.name}`))
+  })
+
+  it('is an event and a metric when its backup is late', async () => {
+    await muster('volume save till')
+    const stored = JSON.parse((await callApi(server, 'GET', RECORD)).text)
+    const record = JSON.parse(stored.data.record)
+    record.backup.at -= 2 * 3_600_000
+    await callApi(server, 'PATCH', RECORD, { body: { data: { record: JSON.stringify(record) } } })
+    const metrics = () => askText(server.place.socket(), '/metrics')
+    await expect.poll(metrics, SOON).toContain('muster_volumes_late 1')
+    await expect
+      .poll(() => askText(server.place.socket(), '/v1/notices'), SOON)
+      .toContain('default/till is overdue')
+    await muster('volume save till')
+    expect(await metrics()).toContain('muster_volumes_late 0')
+  })
+
+  it('has problems that go when their hints are followed', async () => {
+    await write(agent, 'thursday')
+    await muster('volume save till')
+    await annotate({ 'muster.dev/backup': 'lvie' })
+    await sh(server, 'mv /var/lib/usb /var/lib/unplugged')
+    expect((await tries('volume save till')).exitCode).toBe(1)
+    expect(await problems()).toEqual(['volume.annotation.default/till', 'volume.not-copied.default/till'])
+    await annotate({ 'muster.dev/backup': null })
+
+    // A new disk, on which the kubelet has made the directory.
+    await sh(agent, `rm -r ${PATH}/../.muster ${PATH}/books`)
+    expect((await tries('volume save till')).stderr).toContain('is not the directory that was saved before')
+    expect(await problems()).toContain('volume.failed.default/till')
+    await muster('volume restore till --yes')
+    expect(await books(agent)).toBe('thursday')
+
+    await sh(server, 'mv /var/lib/unplugged /var/lib/usb')
+    await muster('volume save till')
+    expect(await problems()).toEqual([])
+  })
+
+  it('says when its backups cannot be read back, until that repository is moved aside', async () => {
+    const repository = '/var/lib/usb/volumes/*/default/till'
+    await sh(
+      server,
+      `for file in ${repository}/data/*/*; do echo rotten | dd of=$file seek=20 bs=1 conv=notrunc; done`,
+    )
+    // Without its record, the daily check is due.
+    await callApi(server, 'DELETE', RECORD)
+    await tries('volume save till')
+    expect(await problems()).toEqual(['volume.damaged.default/till'])
+    await sh(server, `mv ${repository} /var/lib/rotten`)
+    await muster('volume save till')
+  })
+
+  it('is back after a fire, on machines with other names', async () => {
+    await write(agent, 'friday')
+    await muster('volume save till')
+    await muster('snapshot save last')
+    await sh(server, `cp -a /var/lib/usb ${DISK_PATH}`)
+    cpSync(join(server.place.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
+      recursive: true,
+    })
+    await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
+    await form([await cluster.lab.addHost(), await cluster.lab.addHost()])
+    await muster(`snapshot restore ${FOLDER}/last.backup --yes`)
+    await expect.poll(problems, SOON).toEqual(['volume.not-restored.default/till'])
+    await sh(server, `cp -a ${FOLDER} /var/lib/plugged; mv /var/lib/plugged /var/lib/usb`)
+    await expect.poll(till, SOON).toMatchObject({ isAlive: true, order: null, problems: [] })
+    expect(await books((await till()).machine === server.name ? server : agent)).toBe('friday')
+  })
+
+  it('is moved off a machine that a person removes, if they say yes', async () => {
+    if ((await till()).machine !== agent.name) await muster(`volume move till --to ${agent.name} --yes`)
+    // Each answer waits for its question.
+    const answers = `for asked in 1 2; do until [ "$(grep -c 'y/N' /run/typed)" = $asked ]; do sleep 0.5; done; echo y; done`
+    const remove = `script -qefc '${SHARED_PATH}/muster node remove ${agent.name}' /run/typed`
+    expect(await sh(server, `: >/run/typed; ${answers} | ${remove}`)).toContain(
+      'Move it to another machine first?',
+    )
+    expect([await books(server), (await till()).machine]).toEqual(['friday', server.name])
   })
 })

@@ -139,6 +139,8 @@ export async function placeOrder(
     progress: 'beginning',
   }
   await changeRecord(keeper, volume, (record) => {
+    // It was stored, and only the answer got lost.
+    if ([record.order?.id, record.outcome?.id].includes(order.id)) return {}
     requireIdle(claim, record.order, site)
     // Another order may have begun and ended while this one was planned.
     if (record.outcome?.id !== volume.record?.outcome?.id)

@@ -2,6 +2,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { type LocalVolume, recordSchema, type Site, type VolumeRecord } from '../../../core/volumes/record.ts'
 import { makeDirectoryDurably, writeDurably } from '../../base/files/durable-file.ts'
@@ -18,7 +19,8 @@ import {
 const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
 const LABEL = 'muster.dev/volume'
 const SECRET = 'muster-volume-backups'
-const CONFLICTS_MAX = 8
+const TRIES_MAX = 9
+const BUSY_MS = 2_000
 
 /** A volume's own name may be as long as any name. */
 export const recordName = (volume: string): string =>
@@ -44,30 +46,32 @@ export const readRecords = async (api: Requests): Promise<VolumeRecord[]> =>
     )
   ).flatMap(({ record }) => record ?? [])
 
-/** @param change gets the newest record, or a blank one, and is called again if another write comes in between */
+/** A backup or a restore keeps etcd's disk busy, and one slow answer must not undo an hour's work. */
+const isBusy = (error: unknown): boolean =>
+  error instanceof KubernetesApiError && (error.status ?? 500) >= 429
+
+/** @param change gets the newest record, or a blank one, and is called again if its write fails */
 export async function changeRecord(
   { api, site }: { readonly api: Requests; site(): Site },
   { name, claim }: LocalVolume,
   change: (record: VolumeRecord) => Partial<VolumeRecord>,
 ): Promise<VolumeRecord> {
-  for (let conflicts = 0; ; conflicts++) {
-    const stored = await readObject(api, recordPath(name), storedSchema)
-    const before =
-      stored?.record?.claim === claim
-        ? stored.record
-        : recordSchema.parse({ volume: name, claim, cluster: site().cluster, since: Date.now() })
-    const record = recordSchema.parse({ ...before, ...change(before) })
-    const data = { record: JSON.stringify(record) }
+  for (let tries = 1; ; tries++) {
     try {
+      const stored = await readObject(api, recordPath(name), storedSchema)
+      const before =
+        stored?.record?.claim === claim
+          ? stored.record
+          : recordSchema.parse({ volume: name, claim, cluster: site().cluster, since: Date.now() })
+      const record = recordSchema.parse({ ...before, ...change(before) })
+      const data = { record: JSON.stringify(record) }
+      const metadata = { name: recordName(name), labels: { [LABEL]: 'record' } }
       if (stored !== null) await patchObject(api, recordPath(name), stored, { data })
-      else
-        await api.request('POST', CONFIG_MAPS, {
-          metadata: { name: recordName(name), labels: { [LABEL]: 'record' } },
-          data,
-        })
+      else await api.request('POST', CONFIG_MAPS, { metadata, data })
       return record
     } catch (error) {
-      if (!isConflict(error) || conflicts === CONFLICTS_MAX) throw error
+      if (tries === TRIES_MAX || !(isConflict(error) || isBusy(error))) throw error
+      if (isBusy(error)) await sleep(BUSY_MS, null, { ref: false })
     }
   }
 }
