@@ -12,7 +12,12 @@ import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
-import { remarkVolumes, VOLUMES_UNKNOWN, volumeLines } from './framework/affected-volumes.ts'
+import {
+  refuseLastReplicas,
+  remarkVolumes,
+  VOLUMES_UNKNOWN,
+  volumeLines,
+} from './framework/affected-volumes.ts'
 import {
   type ConfigOption,
   type Context,
@@ -128,7 +133,10 @@ async function resetByDaemon(
   const volumes =
     self.role === 'pending'
       ? []
-      : await volumeLines(client, status, (all) => departureLines(all, self.name, 'reset'))
+      : await volumeLines(client, status, (all) => {
+          refuseLastReplicas(all, self.name, status)
+          return departureLines(all, self.name, 'reset')
+        })
   if (yes) remarkVolumes(volumes, context)
   else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`

@@ -419,6 +419,7 @@ function timingFault(
       return errandFaultNow(step, plan, command, id)
     case 'restore':
     case 'manifest':
+    case 'archives':
     case 'approve':
     case 'act-break':
     case 'run-all':

@@ -32,6 +32,7 @@ const wordsOf = (command: Command): string[] => {
     case 'act-break':
     case 'config':
     case 'manifest':
+    case 'archives':
     case 'run-all':
     case 'rollout':
     case 'upgrade':

@@ -23,6 +23,7 @@ import type {
 } from './plan/orders.ts'
 import type { OsFacts, OsOrder } from './plan/os.ts'
 import type { Message } from './protocol.ts'
+import type { Lacking } from './rollouts/apps-wait.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
 import type { Durable, StandIn } from './state.ts'
 
@@ -84,8 +85,8 @@ export type Event =
   | { readonly kind: 'address.leave' }
   /** Answers the effect `probe` after PROBE_MS: whose kubelet's port has neither accepted nor refused. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly silent: readonly NodeId[] }
-  /** Answers the effect `ask-apps`: the apps that lack replicas. Null if Kubernetes does not say. */
-  | { readonly kind: 'apps'; readonly at: Millis; readonly short: readonly string[] | null }
+  /** Answers the effect `ask-apps`. */
+  | ({ readonly kind: 'apps'; readonly at: Millis } & Lacking)
   /** Null: this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: OsFacts | null }
   /** What would keep a cluster from forming on this machine. */

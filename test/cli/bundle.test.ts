@@ -293,6 +293,7 @@ describe('muster bundle load', () => {
     // The machine's other needs say nothing of these files.
     await content?.keep([], 'os')
     await content?.keep([], 'distribution')
+    await content?.keep([], 'apps')
     expect(await content?.find(digestOf(PROGRAM))).not.toBeNull()
     for (const name of ['second', 'third']) {
       files.set('/os-v2.img', Buffer.from(name))

@@ -43,6 +43,31 @@ it.each([
   expect(lab().daemon.orders).toEqual([])
 })
 
+const replicated = (...replicas: string[]): Volume => ({
+  ...volume('till', ''),
+  machine: null,
+  path: null,
+  replicas,
+})
+
+it.each([['node', 'remove', 'rack-1'], ['node', 'replace', 'rack-1', 'rack-4'], ['reset']])(
+  '%s %s refuses to take the last good replica that is on a living machine, also with --yes',
+  async (...words) => {
+    has(replicated('rack-1', 'long-gone'))
+    const { code, stderr } = await run(at(...words, '--yes'))
+    expect([code, lab().daemon.orders]).toEqual([1, []])
+    expect(stderr).toContain('rack-1 has the last good replica of shop/till')
+    has(replicated('rack-1', 'rack-2'))
+    expect((await run(at(...words, '--yes'))).code).toBe(0)
+  },
+)
+
+it('a stolen machine is revoked with its last replica, which is named', async () => {
+  has(replicated('rack-1'))
+  const { code, stderr } = await run(at('node', 'revoke', 'rack-1', '--yes'))
+  expect([code, stderr]).toEqual([0, expect.stringContaining('Only rack-1 has a good replica')])
+})
+
 it('a machine without volumes is removed without a word about them', async () => {
   has(volume('stock', 'rack-2'))
   expect(await asked('node', 'remove', 'rack-1')).not.toContain('volume')

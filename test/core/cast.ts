@@ -64,6 +64,7 @@ export interface Cast {
   drop: (from: Actor, to: Actor, message: Message) => boolean
   /** What Kubernetes says of the apps that lack replicas; `silent`: the host never answers. */
   shortApps: readonly string[] | null | 'silent'
+  rebuilding: readonly string[]
   actor(index: number): Actor
   tell(actor: Actor, event: Event): void
   /** `from` need not exist. */
@@ -146,7 +147,12 @@ export async function cast(casting: Casting): Promise<Cast> {
         }
         case 'ask-apps':
           if (stage.shortApps !== 'silent')
-            stage.tell(actor, { kind: 'apps', at: effect.at, short: stage.shortApps })
+            stage.tell(actor, {
+              kind: 'apps',
+              at: effect.at,
+              short: stage.shortApps,
+              rebuilding: stage.rebuilding,
+            })
           break
         case 'bug':
           throw effect.error
@@ -190,6 +196,7 @@ export async function cast(casting: Casting): Promise<Cast> {
     now: millis(0),
     drop: () => false,
     shortApps: [],
+    rebuilding: [],
     actor: (index) => {
       const actor = actors[index]
       if (actor === undefined) throw new RangeError(`there is no actor ${index}`)

@@ -27,7 +27,7 @@ import {
   sent,
   statusIn,
 } from './cast.ts'
-import { agentsOf, orderOf, running, work } from './k3s-stage.ts'
+import { agentsOf, configure, orderOf, running, work } from './k3s-stage.ts'
 import { slotted, upgrade } from './os-stage.ts'
 
 const PREVIOUS = previousCore()
@@ -274,4 +274,16 @@ test('the table names all that the previous release does not know, and nothing e
   )
   // These two raise the level, so they are given below it.
   expect(topmost.sort()).toEqual([...rows.map(([path]) => path), 'cause.level', 'command.raise'].sort())
+})
+
+test('archives of images reach the agents’ plans without a rollout, and stay through a change of settings', async () => {
+  const stage = await running({ count: 4 })
+  const add = { sha256: 'a'.repeat(64), size: 1, images: ['shop:1'], architectures: ['amd64'] }
+  for (const app of ['shop', 'till', 'shop'])
+    expect(give(stage, { verb: 'archives', app, add, drop: [] })).toBe('ok')
+  expect(planOf(stage)).toMatchObject({ archives: [{ app: 'till' }, { app: 'shop' }], rollout: null })
+  give(stage, { verb: 'archives', app: 'till', add: null, drop: [add.sha256] })
+  configure(stage, { version: 'v1.30.4+k3s1' })
+  stage.pass(10_000)
+  expect(agentsOf(stage).map((agent) => planIn(agent).plan.archives)).toEqual([[{ ...add, app: 'shop' }]])
 })

@@ -25,8 +25,8 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
 
   // Other tests run the same verbs, with arguments of their own.
+  'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
-  'it takes minutes: test/boot/built.test.ts': ['muster --cluster shop-12 kubeconfig'],
   'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
   'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
   'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [

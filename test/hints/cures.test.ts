@@ -32,6 +32,15 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'state.other-machine',
   ],
   'test/core/volumes/decisions.test.ts': ['volume.late.NAME', 'volume.unfit.NAME', 'volume.unscheduled'],
+  'test/host/distribution/longhorn.test.ts': ['volume.longhorn-unsynced'],
+  'test/k3s/app-images.test.ts': ['app.no-image.NAME'],
+  'test/k3s/volumes.test.ts': [
+    'volume.annotation.NAME',
+    'volume.damaged.NAME',
+    'volume.failed.NAME',
+    'volume.not-copied.NAME',
+    'volume.not-restored.NAME',
+  ],
   'test/host/distribution/backups/backups.test.ts': ['backup.not-copied.NAME'],
   'test/host/distribution/etcd/contract.ts': [
     'datastore.address-missing',
@@ -168,13 +177,6 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'state.no-fingerprint',
     'watchdog.none',
     'watchdog.off',
-  ],
-  'it takes a cluster with a volume: the tests of core/volumes provoke it': [
-    'volume.annotation.NAME',
-    'volume.damaged.NAME',
-    'volume.failed.NAME',
-    'volume.not-copied.NAME',
-    'volume.not-restored.NAME',
   ],
   'it takes other machines or networks than a test has: the tests of its part provoke it': [
     'CODE.NAME',

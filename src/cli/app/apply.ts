@@ -3,6 +3,7 @@ import { type AppObject, type AppReport, objectText } from '../../host/observe/a
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
+import { archiveLine, archivesFor, bringImages, dropUnusedImages } from './app-images.ts'
 import { appNameOf } from './app-name.ts'
 import {
   type AppOptions,
@@ -31,18 +32,21 @@ import { nullFromOlderDaemon } from './manifest-warnings.ts'
 interface ApplyOptions extends AppOptions {
   readonly name?: string
   readonly checksum?: string
+  readonly image?: readonly string[]
 }
 
 const HELP = `
 The app is named after the file, without its version: shop-1.5.yaml updates shop. Objects that the app had and the new
 text lacks are deleted, with their volumes: you see them first, and are asked. If Kubernetes refuses the manifest, the
 command fails with the reason, and \`muster status\` shows it until the app is corrected or removed. The same text is
-applied again, which brings back objects that were deleted.
+applied again, which brings back objects that were deleted. An image of --image needs no registry, and stays for as long
+as the app’s manifest names it.
 ${COMMAND_HELP} It also has "name", "sha256", and "added" and "deleted" as lists of
 {"group", "kind", "namespace", "name"}, or null if no server can tell.
 
 Examples:
   muster app apply shop.yaml
+  muster app apply shop.yaml --image shop.tar
   muster app apply https://get.example/v1.5/install.yaml --name till
   helm template shop ./chart | muster app apply - --name shop --yes`
 
@@ -51,6 +55,11 @@ export function addAppApply(app: Verb, context: Context): void {
     .argument('<file>', 'a manifest: a file, an address, or - for the standard input')
     .option('--name <name>', 'the name of the app (default: that of the file)')
     .option('--checksum <sha256>', 'the SHA-256 that the file must have; needed with http://')
+    .option(
+      '--image <file>',
+      'a file of `docker save`, for all machines; may be given more than once',
+      (path, before: string[] = []) => [...before, path],
+    )
     .summary('add or update an app, and wait until Kubernetes has applied it')
     .description('Gives one manifest to all servers, and waits until Kubernetes has applied it.')
     .addHelpText('after', HELP)
@@ -69,6 +78,7 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   const old = listed && (await checked(listed, options, context))
   const others = apps.filter((app) => app !== listed)
   if (options.name === undefined) refuseMistakenName(name, given, old, others)
+  const archives = await archivesFor(options.image ?? [], given.text, options, context)
   const isSame = old?.sha256 === given.sha256
   const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers({ app: name }))
   const before = hasLeftovers ? null : objectsBefore(old, given)
@@ -92,16 +102,18 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
       isSame
         ? `${name} has this text already${lacking(missing, ', and would get back ')}`
         : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,
-      warnings,
+      [...warnings, ...archives.map(archiveLine)],
     )
+  if (!isSame) await warnAndAsk(warnings, options, context)
+  await bringImages(name, archives, options, context)
   if (isSame) await applyAgain(old, options, context)
   else {
-    await warnAndAsk(warnings, options, context)
     await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
     context.remark(`Waiting for Kubernetes to apply ${name}.`)
   }
   const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
   await requireWhole(app, missing.length > 0, options, context)
+  await dropUnusedImages(name, given.text, options, context)
   const again = lacking(missing, 'got back ') || 'has this text already'
   print(isSame ? `${name} is applied, and ${again}` : `${name} is applied: ${count}`)
 }

@@ -7,6 +7,7 @@ import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
+import { dropUnusedImages } from './app-images.ts'
 import {
   type AppOptions,
   checked,
@@ -43,6 +44,13 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   const apps = await presentApps(options, context)
   const app = apps.find((each) => each.name === name)
   if (app === undefined) {
+    // Its first `apply` was interrupted, or `muster config` has taken its manifest out.
+    if (await dropUnusedImages(name, '', options, context)) {
+      const message = `the images of ${name} ${options.dryRun ? 'would be' : 'are'} removed`
+      return options.json
+        ? context.printJson({ ok: true, message, name, deleted: [] })
+        : context.print(message)
+    }
     const names = apps.map((each) => each.name)
     const hint =
       names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
@@ -75,6 +83,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
       `it goes on trying; run \`muster app remove ${name}\` again once the cause is gone`,
       { name, reason },
     )
+  await dropUnusedImages(name, '', options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
   print(`${name} is removed`)
 }

@@ -5,7 +5,7 @@ import type { Command } from '../../core/plan/commands.ts'
 import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { offerMove } from '../volume/offer-move.ts'
-import { nullIfUnanswered, remarkVolumes, volumeLines } from './affected-volumes.ts'
+import { nullIfUnanswered, refuseLastReplicas, remarkVolumes, volumeLines } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -61,8 +61,13 @@ export async function departingVolumes(
   const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
   const [machine, ...others] = machinesNamed(word, members)
   if (status === null || machine === undefined || others.length > 0) return []
-  if (offersMove) await offerMove(client, machine.name, context)
-  return await volumeLines(client, status, (volumes) => departureLines(volumes, machine.name, departure))
+  // A machine that is revoked is not to be trusted, and must go at once.
+  const mayWait = departure !== 'revoke'
+  if (offersMove && mayWait) await offerMove(client, machine.name, context)
+  return await volumeLines(client, status, (volumes) => {
+    if (mayWait) refuseLastReplicas(volumes, machine.name, status)
+    return departureLines(volumes, machine.name, departure)
+  })
 }
 
 export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, context: Context): void {
@@ -79,11 +84,9 @@ export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, con
     const question =
       spec.question?.(...command.args) ??
       (isAsked ? await warningOf(spec.warning, command.args, options, context) : null)
-    // A machine that is revoked is not to be trusted, and must go at once.
-    const offersMove = isAsked && verb !== 'revoke'
     const volumes =
       isAsked || options.yes
-        ? await departingVolumes(spec.departure, command.args, options, context, offersMove)
+        ? await departingVolumes(spec.departure, command.args, options, context, isAsked)
         : []
     if (!isAsked) remarkVolumes(volumes, context)
     const whole = question === null ? null : [question, ...volumes].join('\n')

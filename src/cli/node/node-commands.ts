@@ -58,7 +58,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
       'Like remove, but at once, and its key can never join again. Because it still knows the token, newcomers need `muster node approve` from then on.',
     question: (name) =>
       `${name} is shut out for ever, and from now on newcomers need \`muster node approve\`.`,
-    departure: 'remove',
+    departure: 'revoke',
   }),
   replace: {
     summary: 'give a reinstalled machine its name back',

@@ -7,7 +7,7 @@ import { oldResetReason } from '../../core/old-formats/plan.ts'
 import { departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { volumeLines } from '../framework/affected-volumes.ts'
+import { refuseLastReplicas, volumeLines } from '../framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -62,6 +62,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   const { way } = await prepare(machine, null, client)
   if (options.yes !== true) await offerMove(client, name, context)
   const volumes = await volumeLines(client, status, (all) => {
+    refuseLastReplicas(all, name, status)
     const lines = departureLines(all, name, 'erase')
     return lines.length > 0 ? lines : ['Kubernetes knows no volume that only this machine has.']
   })

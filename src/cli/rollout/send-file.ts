@@ -15,19 +15,24 @@ import { PieceSender, type UploadAnswer } from './piece-sender.ts'
 const PATIENCE_MS = 5 * 60_000
 const RETRY_MS = 2_000
 
-/** @returns the source by which the member knows the file */
+/**
+ * @param measured if the caller has read the file already
+ * @returns the source by which the member knows the file
+ */
 export async function sendFile(
   file: ImageFile,
   isSigned: boolean,
   client: DaemonClient,
   context: Context,
+  measured?: Awaited<ReturnType<typeof measure>>,
 ): Promise<string> {
   context.remark(
     file.isInDisk
       ? `reading the system in ${file.name}; its token and its cloud-config stay here`
       : `reading ${file.name}`,
   )
-  const wanted = { ...(await measure(file)), form: file.form, isSigned }
+  const { sha256, size } = measured ?? (await measure(file))
+  const wanted = { sha256, size, form: file.form, isSigned }
   let bytes = arrived(await client.upload(wanted), file)
   if (bytes === wanted.size) context.remark('the cluster has this file already')
   else if (bytes > 0) context.remark(`${inMebibytes(bytes)} have arrived before; sending the rest`)

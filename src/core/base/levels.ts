@@ -23,9 +23,11 @@ export const SINCE = {
   'settings.k3s.etcdHeartbeatMs': 16,
 
   'command.remove.reset': 16,
+  'command.archives': 16,
 
   'plan.level': 16,
   'plan.raisedFrom': 16,
+  'plan.archives': 16,
   'plan.act.reset': 16,
   'plan.departed.reset': 16,
   'plan.history.version': 16,

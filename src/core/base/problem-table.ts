@@ -66,6 +66,8 @@ export const PROBLEMS = {
   'address.own': 'The shared address is this machine’s own address.',
   'address.taken': 'Another machine already uses the shared address, so no server takes it.',
 
+  'app.no-image.NAME':
+    'This machine cannot get or import an image of `muster app apply --image` for the app NAME.',
   'app.refused.NAME': 'Kubernetes refuses the manifest NAME.',
 
   'backup.not-copied.NAME': 'Backups cannot be copied to the destination NAME.',
@@ -294,6 +296,7 @@ export const PROBLEMS = {
   'volume.damaged.NAME': 'Backups of the volume NAME cannot be read back.',
   'volume.failed.NAME': 'The last attempt to back up the volume NAME failed.',
   'volume.late.NAME': 'A backup of the volume NAME is overdue.',
+  'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   'volume.not-copied.NAME': 'The folder or the bucket lacks the newest backup of the volume NAME.',
   'volume.not-restored.NAME':
     'The datastore was restored on new machines, and the data of the volume NAME is not back yet.',

@@ -10,6 +10,7 @@ import { levelNeeded } from '../base/levels.ts'
 import { countSchema, digestSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
+import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
 import { errandSchema } from './errand-rollout.ts'
 import { clusterSettingsSchema } from './genesis.ts'
@@ -86,6 +87,14 @@ export const commandSchema = z.discriminatedUnion('verb', [
     verb: z.literal('manifest'),
     name: manifestNameSchema,
     file: manifestFileSchema.nullable(),
+    dryRun: dryRunSchema,
+  }),
+  /** Changes the archives with an app's images. A member must have the file that is added. */
+  z.strictObject({
+    verb: z.literal('archives'),
+    app: manifestNameSchema,
+    add: archiveSchema.nullable(),
+    drop: z.array(archiveSchema.shape.sha256).max(256),
     dryRun: dryRunSchema,
   }),
   /** The network's token and those of k3s: what revoked nodes know is then worthless. */

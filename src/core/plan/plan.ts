@@ -16,6 +16,7 @@ import {
   termSchema,
 } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
+import { appArchivesSchema } from '../kubernetes/app-archives.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { errandRolloutSchema } from './errand-rollout.ts'
 import {
@@ -176,6 +177,7 @@ export const planSchema = z.strictObject({
   /** The last rollout of an image. */
   os: osSchema.nullable(),
   errand: errandRolloutSchema.optional(),
+  archives: appArchivesSchema.optional(),
   commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(COMMANDS_MAX),
   history: z.array(historySchema).max(HISTORY_MAX),
 })

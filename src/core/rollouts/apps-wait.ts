@@ -14,6 +14,13 @@ import type { Event } from '../events.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 
+export interface Lacking {
+  /** The apps and volumes that lack replicas. Null if Kubernetes does not say. */
+  readonly short: readonly string[] | null
+  /** Replicas of volumes that are being copied. That may take hours, and only a resume between turns ends the wait. */
+  readonly rebuilding?: readonly string[]
+}
+
 /** A leader's, for one rollout. */
 export interface AppsWait {
   readonly number: number
@@ -28,6 +35,8 @@ export interface AppsWait {
     askAt: Millis
     /** Null until the first answer. */
     short: readonly string[] | null
+    /** By the last answer. These are also awaited while there is none: a rebuild keeps the disks busy. */
+    rebuilding: readonly string[]
   } | null
 }
 
@@ -57,10 +66,11 @@ function follow(step: Step, rollout: Rollout, isFree: boolean): void {
     wait.gap = null
     return
   }
-  if (wait.gap?.moved !== moved) wait.gap = { moved, since: now, askedAt: null, askAt: now, short: null }
+  if (wait.gap?.moved !== moved)
+    wait.gap = { moved, since: now, askedAt: null, askAt: now, short: null, rebuilding: [] }
   const { gap } = wait
   if (now < gap.askAt) return
-  if (gap.askedAt !== null) {
+  if (gap.askedAt !== null && gap.rebuilding.length === 0) {
     gap.askedAt = null
     gap.short = []
     gap.askAt = NEVER
@@ -71,16 +81,19 @@ function follow(step: Step, rollout: Rollout, isFree: boolean): void {
   step.effects.push({ kind: 'ask-apps', at: now })
 }
 
-export function takeApps(step: Step, { at, short }: Extract<Event, { kind: 'apps' }>): void {
+export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Event, { kind: 'apps' }>): void {
   const { state, now } = step
   for (const wait of state.appsWaits.values()) {
     const { gap } = wait
     if (gap?.askedAt !== at) continue
     const isOverdue = wait.excused === null && now >= gap.since + APPS_PATIENCE_MS
-    const excused = wait.excused === 'next' || isOverdue ? short : wait.excused
+    const isResumed = wait.excused === 'next' && gap.moved > 0
+    const lacking = short && [...short, ...rebuilding]
+    const excused = isResumed ? lacking : wait.excused === 'next' || isOverdue ? short : wait.excused
     wait.excused = excused
     const known = new Set(excused)
-    gap.short = (short ?? []).filter((app) => !known.has(app))
+    if (lacking !== null) gap.rebuilding = rebuilding.filter((one) => !known.has(one))
+    gap.short = lacking?.filter((app) => !known.has(app)) ?? gap.rebuilding
     gap.askedAt = null
     gap.askAt = gap.short.length === 0 ? NEVER : after(step, APPS_LOOK_MS)
   }

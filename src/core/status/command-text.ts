@@ -73,6 +73,8 @@ export function doneText(
     }
     case 'manifest':
       return `the manifest ${command.name} ${command.file === null ? 'is removed' : 'goes to the servers'}`
+    case 'archives':
+      return `images of ${command.app} ${command.add === null ? 'are removed' : 'go to all machines'}`
     case 'raise':
       return `the cluster has format level ${command.level} now`
     case 'rotate':

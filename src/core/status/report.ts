@@ -350,6 +350,7 @@ const TEXTS: Readonly<Record<string, string>> = {
   'act-broken': 'lost its turn: a person ended it',
   configured: 'has new settings',
   manifest: 'changed a manifest',
+  archives: 'has other images of apps',
   raised: 'has a higher format level',
   paused: 'paused the rollout',
   resumed: 'resumed the rollout',

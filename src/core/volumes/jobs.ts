@@ -36,11 +36,14 @@ function jobOfOrder({ by, at, step }: Order, { self, machines, now }: Site): Job
 
 /**
  * The server that gets the next backup: the one that has the last, or else the next by name after the volume's
- * machine, which spreads the backups as the volumes are spread. That machine itself is the last resort.
+ * machine, which spreads the backups as the volumes are spread. A tainted server comes after the others, and
+ * that machine itself is the last resort.
  */
 export function keeperOf({ machine, record }: LocalVolume, { machines }: Site): Machine | null {
   const servers = machines.filter(({ isServer, alive, isReady }) => isServer && alive && isReady)
-  const others = servers.filter(({ name }) => name !== machine)
+  const elsewhere = servers.filter(({ name }) => name !== machine)
+  const open = elsewhere.filter(({ isTainted }) => !isTainted)
+  const others = open.length > 0 ? open : elsewhere
   const usual = others.find(({ id }) => id === record?.keeper)
   return usual ?? others.find(({ name }) => name > machine) ?? others[0] ?? servers[0] ?? null
 }

@@ -99,6 +99,8 @@ export interface Machine {
   readonly alive: boolean
   /** Its Kubernetes works. */
   readonly isReady: boolean
+  /** A rule keeps apps away from it. It may be a witness, with a small disk. */
+  readonly isTainted?: boolean
 }
 
 /** The cluster as one server sees it now. */

@@ -10,6 +10,7 @@ import type { DeepReadonly } from '../../core/base/inferred.ts'
 import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/eras/survey.ts'
+import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
 import { resetMarkSchema } from '../../core/plan/plan.ts'
@@ -23,6 +24,7 @@ import { backupsSchema, listingSchema, plannedSchema, requestSchema } from '../.
 import { claimSchema } from '../../core/volumes/record.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
 import { outcomeOf } from '../base/outcome.ts'
+import { imageReportSchema } from '../distribution/app-images/app-images.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
 import { appsSchema, leftoversSchema } from '../observe/apps/app-report.ts'
 import { pieceSchema } from '../observe/inquiry/support-files.ts'
@@ -155,6 +157,15 @@ export const ROUTES = {
     answer: appsSchema.transform(({ apps }) => apps),
     timeoutMs: COMMAND_MS,
   }),
+  /** Lists the archives of `muster app apply --image`, and with `machines` also who has them. */
+  appImages: get('/v1/apps/images', 'read', {
+    request: z.object({ machines: z.literal('1').optional().catch(undefined) }),
+    answer: z.object({
+      archives: z.array(z.object(appArchiveSchema.shape)),
+      machines: z.array(z.object({ name: z.string(), report: imageReportSchema.nullable() })),
+    }),
+    timeoutMs: COMMAND_MS,
+  }),
   /** Has Kubernetes apply an app's present text again. Only a server begins that. */
   applyAgain: post('/v1/apps/again', 'datastore', {
     request: z.strictObject({ name: text(253), sha256: text(64) }),
@@ -185,7 +196,7 @@ export const ROUTES = {
     answer: outcomeOf(osReleaseSchema),
     timeoutMs: IMAGE_MS,
   }),
-  /** Announces a file for an upgrade, and learns how much of it is here. */
+  /** Announces a file for an upgrade or an app, and learns how much of it is here. */
   upload: post('/v1/uploads', 'prepare', {
     request: uploadRequestSchema,
     answer: uploadAnswerSchema,
@@ -333,6 +344,7 @@ const VERB_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   'run-all': 'command',
   config: 'command',
   manifest: 'command',
+  archives: 'command',
   rotate: 'command',
   raise: 'command',
   restore: 'command',

@@ -19,6 +19,7 @@ import type { DaemonView } from '../api/view.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import type { Distribution } from '../distribution/distribution.ts'
+import { imageReports } from '../observe/apps/image-reports.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
@@ -78,6 +79,10 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     traffic: () => mesh.traffic(),
     health: startHealthPoller({ status: driver.status, ask: inquiry.ask }).look,
     apps: parts.apps,
+    appImages: async ({ machines }) => ({
+      archives: driver.plan()?.archives ?? [],
+      machines: machines ? await imageReports({ status: driver.status, ask: inquiry.ask }) : [],
+    }),
     applyAgain: parts.applyAgain,
     hasLeftovers: parts.hasLeftovers,
     settings: remembered.known,

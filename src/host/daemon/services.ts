@@ -1,23 +1,30 @@
 /** What a node does besides the core's orders. */
 
+import { join } from 'node:path'
 import { manifestObjects, settingsAsFiles } from '../../config.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { offeredImage, withDowntime } from '../api/daemon-requests.ts'
 import { startRolloutController } from '../api/rollout-resource/controller.ts'
 import type { DaemonView } from '../api/view.ts'
+import { AppImages } from '../distribution/app-images/app-images.ts'
+import { localContainerd } from '../distribution/app-images/containerd.ts'
 import type { Backups } from '../distribution/backups/backups.ts'
 import { prepareRestore } from '../distribution/backups/node-backups.ts'
 import { withOwnApi } from '../distribution/control-plane.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { forgetUnansweredConnections } from '../distribution/failover/unanswered-connections.ts'
 import { startSpreading } from '../distribution/k3s/spread-add-ons.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
+import { syncLonghornReplicas } from '../distribution/longhorn/synchronous-replicas.ts'
 import { manifestDirectory, manifestPath, ownerOf } from '../distribution/manifests/files.ts'
 import { startPodNames } from '../distribution/names/coredns.ts'
 import { startApps } from '../observe/apps/apps.ts'
 import { startSpreadingApps } from '../observe/apps/spread-apps.ts'
 import { localHealth } from '../observe/health/local-health.ts'
 import { type Inquiry, startInquiry } from '../observe/inquiry/start-inquiry.ts'
+import { platformArchitecture } from '../os/images/oci.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { powerSwitch } from '../shutdown/power-off.ts'
 import { PowerRequests } from '../shutdown/power-requests.ts'
@@ -104,6 +111,10 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   })
   opened.defer(() => spreadingApps.stop())
   const volumes = startVolumes(base, parts)
+  const appImages = startAppImages(base, parts)
+  const longhorn = syncLonghornReplicas(() => distribution.facts().running)
+  opened.defer(longhorn.stop)
+  base.problems.push(longhorn.problems)
 
   const inquiry: Inquiry = startInquiry({
     answerPower: (question, from) => power.answerInquiry(question, from),
@@ -120,6 +131,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     holding: (request) => distribution.holding(request),
     manifests: apps.answer,
     applyAgain: apps.applyAgainHere,
+    appImages: () => appImages.report(),
     hasLeftovers: apps.answerLeftovers,
     shutdown,
     paths: () => Object.fromEntries(mesh.routes()),
@@ -148,6 +160,29 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   }
 }
 
+function startAppImages(
+  { config, core, log, opened, problems }: DaemonContext,
+  { content, driver }: Served,
+): AppImages {
+  const { bin, binDirectory, dataDirectory } = config.k3s
+  const images = new AppImages({
+    architecture: platformArchitecture(),
+    content,
+    log: log.write,
+    plan: driver.plan,
+    containerd(stopped) {
+      const kind = core.settings().distribution
+      if (!isKubernetes(kind)) return null
+      const installed = join(binDirectory ?? join(config.stateDirectory, kind, 'bin'), kind)
+      const data = dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
+      return localContainerd({ kind, data, binaries: [installed, bin ?? []].flat() }, stopped)
+    },
+  })
+  opened.defer(() => images.stop())
+  problems.push(() => images.problems())
+  return images
+}
+
 function startVolumes(base: DaemonContext, { distribution, backups }: Served): Volumes {
   const { config } = base
   const volumes = new Volumes({
@@ -157,6 +192,7 @@ function startVolumes(base: DaemonContext, { distribution, backups }: Served): V
     settings: config.backups,
     origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
     datastore: backups,
+    rules: () => base.core.settings().k3s?.rules ?? [],
     everyMs: () => base.core.settings().volumeBackupsMs ?? null,
     log: base.log.write,
   })

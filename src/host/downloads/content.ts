@@ -75,7 +75,7 @@ export interface Content {
   stop(): Promise<void>
 }
 
-const ARTEFACT_OWNERS = ['distribution', 'os', 'bundles'] as const
+const ARTEFACT_OWNERS = ['distribution', 'os', 'bundles', 'apps'] as const
 export type ArtefactOwner = (typeof ARTEFACT_OWNERS)[number]
 
 interface ActiveDownload {

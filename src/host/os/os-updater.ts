@@ -167,9 +167,11 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       return offers.run(() => offer(wanted, until))
     },
     beginUpload: async (wanted, isOnPeer) => {
-      await looked.promise
-      if (fault !== null) throw fault
-      refuseUnfitFile(wanted, { kind, keys: keysOf(os) })
+      if (wanted.form !== 'app') {
+        await looked.promise
+        if (fault !== null) throw fault
+        refuseUnfitFile(wanted, { kind, keys: keysOf(os) })
+      }
       log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
       return await (await uploads()).begin(wanted, isOnPeer)
     },

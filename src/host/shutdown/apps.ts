@@ -7,6 +7,7 @@ import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/a
 import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
 import { mustLeave } from '../distribution/kubernetes/nodes/pods.ts'
 import { listObjects, pathOf } from '../distribution/kubernetes/objects.ts'
+import { volumesToDetach } from './attachments.ts'
 
 /** `on` or `absent`: what the machine was at the shutdown. */
 export const SHUT_DOWN = 'muster.dev/shutdown'
@@ -39,7 +40,7 @@ async function systemNamespaces(api: KubernetesApi): Promise<Set<string>> {
  * One pass; it can be repeated on any server. Pods are deleted and not evicted: a disruption budget would refuse.
  * @param going names of the machines that have the order. On others no kubelet may be there to end a pod.
  * @param asked UIDs of the pods that earlier passes found, to which this one adds
- * @returns how many still run
+ * @returns how many still run, and after that how many of their volumes are still attached
  */
 export async function stopApps(
   api: KubernetesApi,
@@ -69,7 +70,13 @@ export async function stopApps(
   await Promise.all(
     left.filter(({ isLeaving }) => !isLeaving).map((pod) => api.delete(pathOf('/api/v1', 'pods', pod))),
   )
-  return left.length
+  return (
+    left.length ||
+    (await volumesToDetach(
+      api,
+      ready.map(({ name }) => name),
+    ))
+  )
 }
 
 export const markedNodes = async (api: KubernetesApi): Promise<KubernetesNode[]> =>

@@ -47,6 +47,7 @@ import type { OsOrder } from '../../core/plan/os.ts'
 import { type EraRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
+import type { Lacking } from '../../core/rollouts/apps-wait.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { historyOf, otherMembers, shownProblem, statusOf } from '../../core/status/report.ts'
@@ -74,7 +75,7 @@ export interface CoreHost {
   /** After PROBE_MS. */
   isKubeletSilent(address: string): Promise<boolean>
   /** The apps that lack replicas; null if Kubernetes does not say. */
-  shortApps(): Promise<readonly string[] | null>
+  shortApps(): Promise<Lacking>
   orderOs(order: OsOrder): void
   /** This machine's turn in `muster act run --all`; null when over. */
   orderErrand(order: ErrandOrder | null): void
@@ -340,7 +341,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         void probe(effect)
         return
       case 'ask-apps':
-        void machine.shortApps().then((short) => handle({ kind: 'apps', at: effect.at, short }))
+        void machine.shortApps().then((lacking) => handle({ kind: 'apps', at: effect.at, ...lacking }))
         return
       case 'os':
         machine.orderOs(effect.order)

@@ -9,6 +9,8 @@
 
 import { join } from 'node:path'
 import type { HostProblem } from '../../core/base/problem.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
+import { type K3sRule, matchesRule } from '../../core/kubernetes/settings.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import { type Job, nextJob } from '../../core/volumes/jobs.ts'
 import {
@@ -20,7 +22,7 @@ import {
 } from '../../core/volumes/listing.ts'
 import { isLate, volumeProblems } from '../../core/volumes/problems.ts'
 import { awaitsRecovery, type LocalVolume, type Site } from '../../core/volumes/record.ts'
-import { ControllerLoop } from '../base/controller-loop.ts'
+import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import type { BackupSettings, Backups } from '../distribution/backups/backups.ts'
@@ -48,6 +50,7 @@ export interface VolumesOptions extends LocalControlPlane {
   readonly datastore: Pick<Backups, 'newest' | 'afterNewVolume'>
   readonly log: WriteLog
   everyMs(): number | null
+  rules(): readonly K3sRule[]
 }
 
 const LOOK_MS = 30_000
@@ -82,9 +85,9 @@ export class Volumes {
       log,
     } = options
     const holder = new Holder(join(stateDirectory, 'volumes'), freezerRoot())
-    const onError = (error: unknown): number => {
+    const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: faultOf(error).message })
-      return LOOK_MS
+      return backOffMs(failures, SOON_MS, LOOK_MS)
     }
     const looks = new ControllerLoop({ reconcile: (woken) => this.#look(woken), onError, isCoalesced: true })
     this.#loops = [
@@ -164,12 +167,11 @@ export class Volumes {
 
   async #look(woken: AbortSignal): Promise<number> {
     if (!runsControlPlane(this.#options)) {
+      const isKeeper = this.#isKeeper()
       // Backups also grow old while Kubernetes cannot be asked.
-      this.#seen =
-        this.#seen !== null && this.#options.status().self.role === 'server'
-          ? { ...this.#seen, site: this.#site() }
-          : null
-      return LOOK_MS
+      this.#seen = this.#seen !== null && isKeeper ? { ...this.#seen, site: this.#site() } : null
+      // After a power cut during a restore, an app waits for the first look.
+      return isKeeper ? SOON_MS : LOOK_MS
     }
     if (this.#options.status().restore !== undefined) {
       this.#endJobs('the datastore is being restored')
@@ -235,6 +237,7 @@ export class Volumes {
 
   #site(): Site {
     const { cluster, self, nodes } = this.#options.status()
+    const tainting = this.#options.rules().filter(({ taints }) => taints.length > 0)
     return {
       cluster: cluster.id ?? '',
       self: self.id,
@@ -247,16 +250,23 @@ export class Volumes {
           alive,
           isReady: stage === 'ready',
           isServer: role === 'server',
+          isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
         })),
       everyMs: this.#options.everyMs(),
       now: Date.now(),
     }
   }
 
+  /** Ready or not: a busy server is not ready for moments, in which its API mostly answers. */
+  #isKeeper(): boolean {
+    const kind = this.#options.distribution()?.kind ?? 'none'
+    return isKubernetes(kind) && this.#options.status().self.role === 'server'
+  }
+
   async #asKeeper<T>(use: (keeper: Keeper) => Promise<T>): Promise<T> {
     const { stateDirectory, status, kubeconfig, log } = this.#options
     const { address } = status().self
-    if (address === null || !runsControlPlane(this.#options))
+    if (address === null || !this.#isKeeper())
       throw new VolumeError(
         'this machine does not run the Kubernetes API',
         'run the command on a server that `muster status` shows as ready',

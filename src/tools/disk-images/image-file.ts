@@ -42,15 +42,7 @@ export async function openImageFile(name: string): Promise<ImageFile> {
     if (!(await stat(path)).isFile())
       throw unfit(`${name} is not a file`, `${WHAT_FITS}; on a member, dir:PATH takes a directory`)
     const outer = await imageFormAt(path)
-    const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
-    const read =
-      outer === 'disk'
-        ? await systemInDisk(path)
-        : outer === 'gzip'
-          ? () => pipeline(plain(), createGunzip({ chunkSize: READ_BYTES }), () => undefined)
-          : outer === 'zstd'
-            ? () => unpackedFrames(plain())
-            : plain
+    const read = outer === 'disk' ? await systemInDisk(path) : await unpackedReader(path)
     return {
       name,
       form: await formOf(name, read()),
@@ -60,6 +52,15 @@ export async function openImageFile(name: string): Promise<ImageFile> {
   } catch (error) {
     throw unreadable(name, error)
   }
+}
+
+/** For a file that may be packed with gzip or Zstandard. */
+export async function unpackedReader(path: string): Promise<ImageFile['read']> {
+  const outer = await imageFormAt(path)
+  const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
+  if (outer === 'gzip')
+    return () => pipeline(plain(), createGunzip({ chunkSize: READ_BYTES }), () => undefined)
+  return outer === 'zstd' ? () => unpackedFrames(plain()) : plain
 }
 
 async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {

@@ -108,7 +108,6 @@ it.each<[string, Lists, string]>([
     'moves no pod',
   ],
   ['a node selector', { deployments: [selecting] }, 'no other machine'],
-  ['only tainted machines beside it', { nodes: othersWith('witness') }, 'no other machine'],
   [
     'only cordoned machines beside it',
     { nodes: othersWith('node.kubernetes.io/unschedulable') },
@@ -119,4 +118,8 @@ it.each<[string, Lists, string]>([
   expect(await new Leader().sees(600, lists)).toEqual([])
   const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
   expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
+})
+
+it('no pod is evicted towards a witness', async () => {
+  expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
 })

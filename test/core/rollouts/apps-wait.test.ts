@@ -62,6 +62,19 @@ describe('a rollout', () => {
     workUntil(stage, isDone(stage))
   })
 
+  test('waits for a volume’s rebuild that began before it, also while Kubernetes does not answer', async () => {
+    const stage = await running({ count: 3 })
+    stage.rebuilding = ['the volume default/till (rebuilding on rack-1)']
+    configure(stage, { version: 'v1.30.4+k3s1' })
+    for (const answer of [[], null, 'silent', []] as const) {
+      stage.shortApps = answer
+      workFor(stage, 100_000)
+      expect(rolloutIn(stage)?.moved).toEqual([])
+    }
+    stage.rebuilding = []
+    workUntil(stage, isDone(stage))
+  })
+
   test.each([null, 'silent'] as const)('goes on where Kubernetes’ answer is %s', async (answer) => {
     const stage = await rolling()
     stage.shortApps = answer

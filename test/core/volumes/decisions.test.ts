@@ -79,6 +79,14 @@ describe('a backup', () => {
     ])
   })
 
+  it('goes to a witness only while no other server can take it', () => {
+    const keeper = (silent: string) => {
+      const machines = site('a', silent).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
+      return keeperOf(on('a', savedAgo(1)), site('a', silent, { machines }))?.id
+    }
+    expect([keeper(''), keeper('c')]).toEqual(['c', 'b'])
+  })
+
   it('comes early after a failure, after its server has left, and after a clock was ahead', () => {
     for (const more of [{ fault: { message: '', hint: '' } }, { keeper: 'gone' }, savedAgo(-48)])
       expect(jobs(on('a', { ...savedAgo(0.1), ...more }))).toBe('b: back up')

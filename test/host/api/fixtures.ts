@@ -257,6 +257,8 @@ export class FakeDaemon implements DaemonView {
 
   applyAgain = (): Promise<boolean> => Promise.resolve(false)
 
+  appImages: DaemonView['appImages'] = () => ({ archives: [], machines: [] })
+
   hasLeftovers(app: string): Promise<boolean> {
     return Promise.resolve(this.leftovers.includes(app))
   }

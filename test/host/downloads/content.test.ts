@@ -199,6 +199,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
     expect(await content.keep([])).toEqual([])
     expect(await content.keep([artefact.sha256], 'os')).toEqual([])
     expect(await content.keep([], 'bundles')).toEqual([])
+    expect(await content.keep([], 'apps')).toEqual([])
     expect(await content.keep([], 'os')).toEqual([artefact.sha256])
     expect(await readdir(directory)).toEqual(['boot'])
   })

@@ -104,7 +104,7 @@ class Notes implements CoreHost {
   orderOs: CoreHost['orderOs'] = () => undefined
   orderFailover = (): void => undefined
   isKubeletSilent = async () => false
-  shortApps = async () => null
+  shortApps = async () => ({ short: null })
   orderErrand = (): void => undefined
   watchErrand = (): void => undefined
   keepSigns = (): void => undefined

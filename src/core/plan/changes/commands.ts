@@ -43,6 +43,7 @@ import {
 import { kubernetesChangeFault, restartFault, settingsUnderWay } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
 import { admissionFault, admitMember, isTooOld } from './admission.ts'
+import { changeArchives } from './app-archives.ts'
 import { abortedWith } from './datastore.ts'
 import { errandFault, giveErrandAct, leaderFault, withoutErrand } from './errand.ts'
 import { beginErrands, runAllFault } from './errand-rollout.ts'
@@ -166,6 +167,10 @@ function carryOut(
     case 'raise': {
       const changes = raiseLevel(plan, command.level)
       return isRefusal(changes) ? changes : { changes, node: null, name: 'raised' }
+    }
+    case 'archives': {
+      const changes = changeArchives(plan, command)
+      return isRefusal(changes) ? changes : { changes, node: null, name: 'archives' }
     }
     case 'manifest': {
       const settings = changeManifest(plan, command)

@@ -17,9 +17,9 @@ interface Loss {
   readonly isShared: boolean
 }
 
-/** Returns a line for each machine, the worst first. With one working machine nothing could be done. */
+/** Returns a line for each machine, the worst first. With one machine for apps nothing could be done. */
 export function risksOf(index: WorkloadIndex): string[] {
-  if (index.working.length < 2) return []
+  if (!index.hasSecondMachine) return []
   const lossOf = (workloads: readonly Workload[], what: string, isShared: boolean): Loss[] => {
     const [machine, ...others] = index.machinesOf(workloads)
     return machine === undefined || others.length > 0 ? [] : [{ machine, what, isShared }]
@@ -89,7 +89,7 @@ export function riskOf(
 ): Pick<AppHealth, 'risk'> {
   const matters =
     !isKubernetesOwn(app) || isDns(app) || entrances.some(({ controllers }) => controllers.includes(app))
-  if (!matters || app.kind === 'DaemonSet' || index.working.length < 2 || index.readyOf(app) === 0) return {}
+  if (!matters || app.kind === 'DaemonSet' || !index.hasSecondMachine || index.readyOf(app) === 0) return {}
   const crowding = crowdingOf(app, index)
   return { risk: crowding && { machine: crowding.machine, hint: CROWDING_HINTS[crowding.cause] } }
 }

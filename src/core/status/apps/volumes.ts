@@ -15,6 +15,8 @@ export const volumeSchema = z.object({
   createdAt: z.number(),
   /** Absent if it has no backup. */
   backupAgeMs: z.number().optional(),
+  /** Of a volume of Longhorn: the machines that have a good replica. */
+  replicas: z.array(z.string().max(253)).max(64).optional(),
 })
 export type Volume = Inferred<typeof volumeSchema>
 
@@ -38,10 +40,13 @@ export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppRemarks, 'sa
   return saved.length === 0 ? {} : { saved: { count: saved.length, oldest: saved.slice(0, OLDEST_MAX) } }
 }
 
-export type Departure = 'remove' | 'replace' | 'reset' | 'erase'
+export type Departure = 'remove' | 'revoke' | 'replace' | 'reset' | 'erase'
 
+const RESTORE_THEM =
+  'their apps are down until you restore them on another machine, with `muster volume restore`'
 const FATES: Readonly<Record<Departure, string>> = {
-  remove: 'their apps are down until you restore them on another machine, with `muster volume restore`',
+  remove: RESTORE_THEM,
+  revoke: RESTORE_THEM,
   replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
   reset: 'their apps are down until it has joined again under this name',
   erase: 'they are erased with it',
@@ -50,12 +55,26 @@ const FATES: Readonly<Record<Departure, string>> = {
 /** Returns no lines if the machine has no volumes. */
 export function departureLines(volumes: readonly Volume[], machine: string, how: Departure): string[] {
   const own = volumes.filter((volume) => volume.machine === machine)
-  return listed(
-    `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${FATES[how]}:`,
-    own,
-    false,
+  const last = volumes.filter(
+    ({ replicas = [] }) => replicas.length > 0 && replicas.every((one) => one === machine),
   )
+  return [
+    ...listed(
+      `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${FATES[how]}:`,
+      own,
+      false,
+    ),
+    ...listed(`Only ${machine} has a good replica of these volumes of Longhorn:`, last, false),
+  ]
 }
+
+/** The volumes of which this is the only living machine with a good replica. */
+export const lastReplicasOn = (
+  volumes: readonly Volume[],
+  machine: string,
+  alive: readonly string[],
+): Volume[] =>
+  volumes.filter(({ replicas = [] }) => alive.filter((name) => replicas.includes(name)).join() === machine)
 
 export function restoreLines(volumes: readonly Volume[], backupAt: number): string[] {
   const older = volumes.filter(({ createdAt }) => createdAt <= backupAt)

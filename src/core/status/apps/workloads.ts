@@ -2,7 +2,7 @@
  * What muster reads from Kubernetes to judge the apps (host/observe/health/read-workloads.ts), and what it knows
  * better: which machines are silent. Times are milliseconds since 1970.
  */
-import type { Taint, Toleration } from '../../kubernetes/tolerations.ts'
+import { acceptsPod, type Taint, type Toleration } from '../../kubernetes/tolerations.ts'
 import type { AppHealth } from '../health.ts'
 import type { StatusNode } from '../status.ts'
 import type { Volume } from './volumes.ts'
@@ -148,6 +148,8 @@ export class WorkloadIndex {
   readonly silent: ReadonlyMap<string, number>
   /** The Nodes that are ready, and not silent. */
   readonly working: readonly AppNode[]
+  /** Two of them take apps. A witness does not count. */
+  readonly hasSecondMachine: boolean
   readonly #pods: ReadonlyMap<string, readonly AppPod[]>
   readonly #volumes: ReadonlyMap<string | null, Volume>
   readonly #labelled: ReadonlyMap<string, readonly Workload[]>
@@ -165,6 +167,12 @@ export class WorkloadIndex {
     const silent = members.filter((member) => isSilentMember(member) && !hasKubelet(member))
     this.silent = new Map(silent.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
     this.working = nodes.filter(({ name, isReady }) => isReady && !this.silent.has(name))
+    const apps = read.workloads.filter(
+      ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
+    )
+    const takesApps = (node: AppNode): boolean =>
+      acceptsPod(node, []) || apps.some(({ tolerations }) => acceptsPod(node, tolerations))
+    this.hasSecondMachine = this.working.values().filter(takesApps).take(2).toArray().length === 2
     this.#pods = groupBy(pods, ({ owner }) => (owner === null ? [] : [owner]))
     this.#volumes = new Map(volumes.map((volume) => [volume.claim, volume]))
     this.#labelled = groupBy(read.workloads, ({ namespace, labels }) => labelKeys(namespace, labels))

@@ -12,9 +12,10 @@ import * as z from 'zod'
 import type { LostMachine } from '../../../core/plan/orders.ts'
 import { listObjects, metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
 import { lastPodsOn, leaveSlice, readSlices } from './endpoints.ts'
-import { hasReportedSince, readNode, taintAsLost } from './lost-taint.ts'
-import { type LostPod, mayMove, podSchema } from './movable-pods.ts'
+import { hasReportedSince, readNode, type TaintedNode, taintAsLost } from './lost-taint.ts'
+import { type LostPod, mayMove, podSchema, UNREACHABLE } from './movable-pods.ts'
 import { podPath, replacePod } from './released-pods.ts'
+import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
@@ -25,7 +26,7 @@ export async function giveUp(api: Requests, machine: LostMachine, isAgain: boole
   if (node === null) return await freeLeases(api, machine)
   if (isAgain && (await hasReportedSince(api, node))) return
   const tainting = taintAsLost(api, node)
-  await all([freeLeases(api, machine), tainting, emptyNode(api, machine.name, tainting)])
+  await all([freeLeases(api, machine), tainting, emptyNode(api, node, tainting)])
 }
 
 /** Like Promise.all, but nothing goes on behind the caller's back after a failure. */
@@ -34,7 +35,9 @@ async function all(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.all(steps)
 }
 
-async function emptyNode(api: Requests, name: string, tainting: Promise<void>): Promise<void> {
+async function emptyNode(api: Requests, node: TaintedNode, tainting: Promise<void>): Promise<void> {
+  const { name } = node.metadata
+  const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE)
   const own = encodeURIComponent(`spec.nodeName=${name}`)
   const [pods, slices] = await Promise.all([
     listObjects(api, `/api/v1/pods?fieldSelector=${own}`, podSchema),
@@ -46,6 +49,7 @@ async function emptyNode(api: Requests, name: string, tainting: Promise<void>): 
   // A step waits for those before it, but not for their success: a webhook whose pod has died may refuse one.
   await all([
     marking,
+    moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : []),
     // From a pod that is ready, the controller would put its endpoint back.
     Promise.allSettled([marking]).then(() => all(slices.map((slice) => leaveSlice(api, slice, name, last)))),
     // Without the taint, the new pods may be placed on the lost machine.

@@ -17,7 +17,7 @@ const nodeSchema = z.object({
     .object({ taints: z.array(z.looseObject({ key: z.string(), value: z.string().optional() })).default([]) })
     .prefault({}),
 })
-type TaintedNode = z.infer<typeof nodeSchema>
+export type TaintedNode = z.infer<typeof nodeSchema>
 
 export const readNode = (api: Requests, name: string): Promise<TaintedNode | null> =>
   readObject(api, nodePath(name), nodeSchema)

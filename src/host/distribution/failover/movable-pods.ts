@@ -25,7 +25,13 @@ export const podSchema = z.object({
   spec: z
     .object({
       nodeName: z.string().default(''),
-      volumes: z.array(z.record(z.string(), z.unknown())).default([]),
+      volumes: z
+        .array(
+          z.looseObject({
+            persistentVolumeClaim: z.object({ claimName: z.string().default('') }).optional(),
+          }),
+        )
+        .default([]),
       tolerations: z.array(tolerationSchema).default([]),
     })
     .prefault({}),
@@ -38,7 +44,7 @@ export const podSchema = z.object({
 })
 export type LostPod = z.infer<typeof podSchema>
 
-const REPLACING: ReadonlySet<string> = new Set(['ReplicaSet', 'ReplicationController'])
+const REPLACING = ['ReplicaSet', 'ReplicationController']
 /** The fields of a volume that holds nothing for longer than its pod lives. */
 const WITHOUT_DATA: ReadonlySet<string> = new Set([
   'name',
@@ -52,14 +58,22 @@ const WITHOUT_DATA: ReadonlySet<string> = new Set([
 /** Kubernetes gives this toleration to every pod that has none of its own. */
 const DEFAULT_SECONDS = 300
 
-export function mayMove({ metadata, spec, status }: LostPod): boolean {
-  const isOver = metadata.deletionTimestamp != null || ['Succeeded', 'Failed'].includes(status.phase)
-  return (
-    !isOver &&
-    metadata.ownerReferences.some(({ kind, controller }) => controller === true && REPLACING.has(kind)) &&
-    mayRunElsewhere(spec)
+const isRunBy = ({ metadata, status }: LostPod, kinds: readonly string[]): boolean =>
+  metadata.deletionTimestamp == null &&
+  !['Succeeded', 'Failed'].includes(status.phase) &&
+  metadata.ownerReferences.some(({ kind, controller }) => controller === true && kinds.includes(kind))
+
+export const mayMove = (pod: LostPod): boolean => isRunBy(pod, REPLACING) && mayRunElsewhere(pod.spec)
+
+export const claimsOf = ({ metadata, spec }: LostPod): string[] =>
+  spec.volumes.flatMap(({ persistentVolumeClaim: claim }) =>
+    claim ? `${metadata.namespace}/${claim.claimName}` : [],
   )
-}
+
+/** If its claims can come along. */
+export const mayMoveWithClaims = (pod: LostPod): boolean =>
+  isRunBy(pod, [...REPLACING, 'StatefulSet']) &&
+  mayRunElsewhere({ ...pod.spec, volumes: pod.spec.volumes.filter((one) => !one.persistentVolumeClaim) })
 
 interface Toleration {
   readonly key?: string | null | undefined

@@ -1,6 +1,8 @@
 /** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
 import * as z from 'zod'
+import type { Lacking } from '../../../core/rollouts/apps-wait.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
+import { readLonghornVolumes } from '../longhorn/longhorn-volumes.ts'
 import { type KubernetesObject, listObjects, metadataSchema, type Requests } from './objects.ts'
 
 const count = z.number().optional()
@@ -31,9 +33,21 @@ async function shortBudgets(api: Requests): Promise<KubernetesObject[]> {
   )
 }
 
-/** Null if Kubernetes does not say. */
-export const shortApps = (own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<string[] | null> =>
-  withOwnApi(own, shortAppsIn).catch(() => null)
+export const shortApps = (own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<Lacking> =>
+  withOwnApi(own, lackingIn).catch(() => ({ short: null }))
+
+export async function lackingIn(api: Requests): Promise<Lacking> {
+  const [apps, volumes] = await Promise.all([shortAppsIn(api), readLonghornVolumes(api)])
+  const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
+  // One that wants three replicas on two machines is always degraded, so its failed ones count apart.
+  const short = degraded.flatMap(({ claim, failed }) =>
+    ['', ...failed.map((machine) => ` on ${machine}`)].map((where) => `the volume ${claim}${where}`),
+  )
+  const rebuilding = degraded.flatMap(({ claim, rebuilding }) =>
+    rebuilding.map((machine) => `the volume ${claim} (rebuilding on ${machine})`),
+  )
+  return { short: [...apps, ...short], rebuilding }
+}
 
 export async function shortAppsIn(api: Requests): Promise<string[]> {
   const lists = await Promise.all(

@@ -12,6 +12,7 @@ import type { Backups } from '../../distribution/backups/backups.ts'
 import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
 import type { Requests } from '../../distribution/kubernetes/objects.ts'
+import { readLonghornVolumes } from '../../distribution/longhorn/longhorn-volumes.ts'
 import { InquiryError } from '../inquiry/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
@@ -82,9 +83,17 @@ export function localHealth({
     },
     async volumes() {
       const saved = new Map(volumeAges?.().map(({ claim, at }) => [claim, at]))
-      return (await withApi(own, readVolumes)).map((volume) => {
-        const at = saved.get(volume.claim ?? '') ?? null
-        return at === null ? volume : { ...volume, backupAgeMs: Date.now() - at }
+      const [volumes, ofLonghorn] = await withApi(own, (api) =>
+        Promise.all([readVolumes(api), readLonghornVolumes(api)]),
+      )
+      const good = new Map(ofLonghorn.map((volume) => [volume.name, volume.good]))
+      return volumes.map((volume) => {
+        const [at = null, replicas] = [saved.get(volume.claim ?? ''), good.get(volume.name)]
+        return {
+          ...volume,
+          ...(at !== null && { backupAgeMs: Date.now() - at }),
+          ...(replicas && { replicas }),
+        }
       })
     },
   }

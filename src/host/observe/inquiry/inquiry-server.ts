@@ -35,6 +35,7 @@ const OF_MACHINES: readonly InquiryQuestion['about'][] = [
   'health',
   'apps',
   'app-remarks',
+  'app-images',
   'outages',
   'manifests',
   'holding',

@@ -71,6 +71,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('manifests'), objects: z.boolean(), checked: z.string().max(253).optional() }),
   /** Has this server's k3s or k0s apply a manifest again. Only servers may ask. */
   z.object({ about: z.literal('apply-again'), name: fileNameSchema, sha256: artefactSchema.shape.sha256 }),
+  /** One item: which archives of `muster app apply --image` this machine has. */
+  z.object({ about: z.literal('app-images') }),
   /** Whether Kubernetes has objects of an app that is not in the plan. */
   z.object({ about: z.literal('leftovers'), name: fileNameSchema }),
   /** Which k3s or k0s a server has. The file itself comes as all files do. */

@@ -10,6 +10,7 @@ import type { Outage } from '../../../core/status/apps/outages.ts'
 import type { OnBug } from '../../../core/status/guard.ts'
 import type { Notice } from '../../../core/status/notices.ts'
 import type { Log } from '../../base/log/log.ts'
+import type { ImageReport } from '../../distribution/app-images/app-images.ts'
 import type { ProgramOffer, ProgramRequest } from '../../distribution/kubernetes/program/from-servers.ts'
 import type { Holding, HoldingRequest } from '../../distribution/kubernetes/program/holdings.ts'
 import type { Content } from '../../downloads/content.ts'
@@ -53,6 +54,7 @@ export interface InquiryOptions {
   /** How the mesh's datagrams reached each peer lately. */
   readonly paths: () => object
   readonly health: LocalHealth
+  readonly appImages: () => ImageReport
   /** @until 15 */
   answerPower(question: PowerQuestion, from: NodeId): Promise<unknown>
   readonly manifests: (withObjects: boolean, checked?: string) => AsyncIterable<unknown>
@@ -149,6 +151,8 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'apply-again':
         requireServer(from)
         return parts.applyAgain(question)
+      case 'app-images':
+        return yield parts.appImages()
       case 'leftovers':
         return yield { hasLeftovers: await parts.hasLeftovers(question.name) }
       case 'program': {

@@ -11,8 +11,8 @@ const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 export const uploadRequestSchema = z.strictObject({
   sha256: sha256Schema,
   size: z.number().int().min(1).max(ARTEFACT_BYTES_MAX),
-  /** `other` is for a system's own tool, such as a bundle of RAUC. */
-  form: z.enum(['file-system', 'container', 'other']),
+  /** `other` is for a system's own tool, such as a bundle of RAUC. `app` is for `muster app apply --image`. */
+  form: z.enum(['file-system', 'container', 'other', 'app']),
   isSigned: z.boolean(),
 })
 export type UploadRequest = z.infer<typeof uploadRequestSchema>

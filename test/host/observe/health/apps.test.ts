@@ -236,6 +236,15 @@ describe('what one machine would take away', () => {
     ])
   })
 
+  it('is not said while the only other machine is a witness', async () => {
+    const nodes = [
+      kubernetesNode('rack-2'),
+      kubernetesNode('rack-3', 'True', [{ key: 'witness', effect: 'NoSchedule' }]),
+    ]
+    expect(risksOf(await indexOf({ ...SHOP, nodes }))).toEqual([])
+    expect(risksOf(await indexOf({ ...SHOP, nodes: [...nodes, kubernetesNode('rack-1')] }))).not.toEqual([])
+  })
+
   it('is not said in a cluster of one', async () => {
     expect(risksOf(await indexOf({ ...SHOP, nodes: [kubernetesNode('rack-2')] }))).toEqual([])
   })

@@ -37,6 +37,7 @@ async function startSmall(
   })
   await content.keep([], 'os')
   await content.keep([], 'distribution')
+  await content.keep([], 'apps')
   const bundles = startBundles({
     ...report,
     room,

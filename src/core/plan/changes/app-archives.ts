@@ -1,0 +1,23 @@
+import { appArchivesSchema } from '../../kubernetes/app-archives.ts'
+import type { Command } from '../commands.ts'
+import type { Plan } from '../plan.ts'
+import { type CommandRefusal, refusal } from './refusal.ts'
+
+/** An archive that is added again becomes the newest. */
+export function changeArchives(
+  { settings, archives = [] }: Plan,
+  { app, add, drop }: Extract<Command, { verb: 'archives' }>,
+): Pick<Plan, 'archives'> | CommandRefusal {
+  if (settings.k3s === null)
+    return refusal(
+      `the distribution is ${settings.distribution}, which runs no containers`,
+      'create a cluster with k3s or k0s for them',
+    )
+  const staying = archives.filter((one) => one.app !== app || ![...drop, add?.sha256].includes(one.sha256))
+  const changed = add === null ? staying : [...staying, { ...add, app }]
+  if (appArchivesSchema.safeParse(changed).success) return { archives: changed }
+  return refusal(
+    'the cluster has no room for the names of more images',
+    'remove an app that has some, or take images from a registry',
+  )
+}
