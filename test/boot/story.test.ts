@@ -6,7 +6,7 @@
  */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect } from 'vitest'
 import { parseDocument } from 'yaml'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
 import { Laptop, PERSON } from '../../lab/boot/laptop.ts'
@@ -16,6 +16,7 @@ import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
 import { until } from '../../lab/machines/until.ts'
 import { filled } from '../../lab/manual/pages.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { stepsOf } from './steps.ts'
 import { SHOP_FILE, STORY } from './story-script.ts'
 
 /** The laptop's terminal, the machine's console and pictures of its screen. They stay after the run. */
@@ -31,8 +32,6 @@ let directory: string
 let lan: InstallLan
 let laptop: Laptop
 let machine: QemuMachine
-/** Each step needs those before it. */
-let hasFailed = false
 
 beforeAll(async () => {
   rmSync(RECORDS, { recursive: true, force: true })
@@ -53,14 +52,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-function step(claim: string, play: () => Promise<void>): void {
-  it(claim, { timeout: STEP_MS }, async () => {
-    expect(hasFailed, 'an earlier step has failed').toBe(false)
-    hasFailed = true
-    await play()
-    hasFailed = false
-  })
-}
+const step = stepsOf(STEP_MS)
 
 const status = async (): Promise<StatusDocument> =>
   JSON.parse(await laptop.shell('muster --cluster shop-12 status --json'))

@@ -22,7 +22,7 @@ function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<stri
   const api: Partial<KubernetesApi> = {
     nodes: async () => nodes.map((each) => ({ ready: true, ...each }) as KubernetesNode),
     pods: async (name) => pods[name] ?? [],
-    request: async () => JSON.stringify({ items: [{ webhooks }, {}] }),
+    request: async (_, path) => JSON.stringify({ items: path.includes('webhook') ? [{ webhooks }, {}] : [] }),
     patchNode: async (name, patch) => void changes.push([name, patch]),
     delete: async (path) => changes.push(path) > 0,
   }
