@@ -50,9 +50,9 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
       everyMs: 5_000,
       describe: () => kubectl('get pods -A -o wide'),
     })
-  const page = (path: string) =>
+  const page = (path: string, address = ADDRESS) =>
     eventually(`${path} answers`, () =>
-      outputOf(client.exec(['curl', '-fsS', '--max-time', '5', `http://${ADDRESS}${path}`])),
+      outputOf(client.exec(['curl', '-fsS', '--max-time', '5', `http://${address}${path}`])),
     )
 
   /** Waits until it has so many pods, all of them new and ready. */
@@ -87,9 +87,33 @@ describeNeeds(['containerd', 'images'], 'k3s with its own add-ons', () => {
     await apply('till', TILL_APP)
     expect(await machinesOf('traefik', 1)).toEqual(new Set([cluster.host(1).name]))
     expect(await machinesOf('coredns', 1)).toEqual(new Set([cluster.host(1).name]))
-    // As docs/network.md says: the shared address may be at a server with the taint.
-    const tolerations = 'svccontroller.k3s.cattle.io/tolerations=[{"key":"dedicated","operator":"Exists"}]'
-    await kubectl(`-n kube-system annotate svc traefik ${tolerations}`)
+    // The shared address may be at any server.
+    for (const index of [2, 3])
+      expect(await page('/', cluster.host(index).address)).toBe('Welcome to the shop.')
     expect(await page('/till/')).toMatch(/^[\da-f-]{36}$/)
+  })
+
+  it('leaves a person’s own Traefik as it is', async () => {
+    const spec = JSON.parse(await get('helmchart/traefik', '.spec'))
+    spec.valuesContent += '\nadditionalArguments: [--accesslog]'
+    const metadata = { name: 'traefik', namespace: 'kube-system' }
+    await kubectl(`taint node ${cluster.host(2).name} ${cluster.host(3).name} dedicated-`)
+    // k3s applies its own chart again only when it starts.
+    await kubectl('-n kube-system delete helmchart traefik --wait=false')
+    await eventually(
+      'k3s’ chart is gone',
+      async () => (await get('helmchart', '.items[*].metadata.name')) === 'traefik-crd',
+    )
+    await apply(
+      'ingress',
+      JSON.stringify({ apiVersion: 'helm.cattle.io/v1', kind: 'HelmChart', metadata, spec }),
+    )
+    await eventually(
+      'muster’s values are gone',
+      async () => (await get('helmchartconfig', '.items')) === '[]',
+    )
+    await machinesOf('traefik', 1)
+    expect(await get('deploy/traefik', '..args')).toContain('"--accesslog"')
+    expect(await page('/')).toBe('Welcome to the shop.')
   })
 })
