@@ -17,6 +17,9 @@ spec:
     synchronous: {method: any, number: 1, dataDurability: required, failoverQuorum: true}
     # The new primary confirms nothing until the other replica has found it.
     parameters: {wal_retrieve_retry_interval: 500ms}
+  # Else the operator may wait 30 s for an answer of the dead primary.
+  inheritedMetadata:
+    annotations: {muster.dev/end-when-lost: 'true'}
   # The new primary waits this long for the old one, which cannot confirm a commit alone anyway.
   primaryLease: {leaseDurationSeconds: 3, renewDeadlineSeconds: 2, retryPeriodSeconds: 1}
   # An idle client would hold up `muster shutdown` for three minutes.

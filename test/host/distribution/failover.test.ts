@@ -137,6 +137,18 @@ describe('giving a machine up', () => {
   })
   const [ALONE, BOTH] = [['rack-1'], ['rack-1', 'rack-2']]
 
+  it('deletes a pod that asks for it before its operator sees it fail, but not the last one', async () => {
+    const pod = podOf('Cluster', { annotations: { 'muster.dev/end-when-lost': 'true' } })
+    for (const [r, changes] of [
+      [BOTH, ['DELETE pod', 'PATCH pod/status']],
+      [ALONE, []],
+    ] as const) {
+      const api = kubernetes({ ...serving(pod, { r }), pod })
+      await giveUp(api, machine, false)
+      expect(api.changes.filter((change) => change.includes('pod'))).toEqual(changes)
+    }
+  })
+
   it.each([
     ['leaves a database that has no second pod as it is', 'StatefulSet', { db: ALONE }, []],
     [

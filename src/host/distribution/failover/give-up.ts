@@ -14,7 +14,7 @@ import { listObjects, metadataSchema, patchObject, type Requests, readObject } f
 import { lastPodsOn, leaveSlice, readSlices } from './endpoints.ts'
 import { hasReportedSince, readNode, type TaintedNode, taintAsLost } from './lost-taint.ts'
 import { type LostPod, mayMove, podSchema, UNREACHABLE } from './movable-pods.ts'
-import { podPath, replacePod } from './released-pods.ts'
+import { deletePod, podPath, replacePod } from './released-pods.ts'
 import { moveReplicatedPods } from './replicated-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
@@ -45,7 +45,7 @@ async function emptyNode(api: Requests, node: TaintedNode, tainting: Promise<voi
   ])
   const last = lastPodsOn(name, slices)
   const isLast = ({ metadata }: LostPod): boolean => last.has(metadata.uid)
-  const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => markNotReady(api, pod)))
+  const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => retire(api, pod)))
   // A step waits for those before it, but not for their success: a webhook whose pod has died may refuse one.
   await all([
     marking,
@@ -57,6 +57,20 @@ async function emptyNode(api: Requests, node: TaintedNode, tainting: Promise<voi
       all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
     ),
   ])
+}
+
+const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
+
+/**
+ * An operator asks a pod that is only not ready, and CloudNativePG's waited 30 s for that answer. So one that says so is
+ * deleted first. Its object stays until the kubelet has ended it, so nothing starts on its data meanwhile.
+ */
+async function retire(api: Requests, pod: LostPod): Promise<void> {
+  const { annotations, deletionTimestamp } = pod.metadata
+  if (annotations[ENDS_WHEN_LOST] !== 'true' || deletionTimestamp != null) return await markNotReady(api, pod)
+  await deletePod(api, pod)
+  const ending = await readObject(api, podPath(pod), podSchema)
+  if (ending?.metadata.uid === pod.metadata.uid) await markNotReady(api, ending)
 }
 
 async function markNotReady(api: Requests, pod: LostPod): Promise<void> {

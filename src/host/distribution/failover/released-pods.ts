@@ -18,7 +18,7 @@ const RELEASED = 'muster.dev/released'
 
 export const podPath = ({ metadata }: LostPod): string => pathOf('/api/v1', 'pods', metadata)
 
-const deletePod = (api: Requests, pod: LostPod): Promise<unknown> =>
+export const deletePod = (api: Requests, pod: LostPod): Promise<unknown> =>
   api.request('DELETE', podPath(pod), { preconditions: { uid: pod.metadata.uid } })
 
 /** Has the pod's controller start another one. */
