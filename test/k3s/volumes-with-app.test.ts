@@ -3,6 +3,7 @@
  * both writing all the time. The bucket is SeaweedFS, from WEED_BIN. Each test builds on those before it.
  */
 import { readFileSync } from 'node:fs'
+import { basename, dirname } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
@@ -56,7 +57,7 @@ const workload = (kind: string, name: string, script: string, volumes: object[],
     },
   },
 })
-/** A busy computer must not decide the test. */
+/** A busy computer must not decide the test. The benchmark has the pause. */
 const annotations = { 'muster.dev/backup-pause': '30s' }
 const SHOP = [
   {
@@ -198,6 +199,33 @@ function story(): void {
     expect(await kubectl('get', 'pods', '-l', 'app=till', '-o', 'wide')).toContain(agent.name)
   })
 
+  it.each([
+    ['the data is on its way', 'its machine', '.muster/$name/incoming/part/*'],
+    ['the app is being stopped', 'all machines', '.muster/$name/incoming/*-*/*'],
+    ['the directories are swapped', 'all machines', '$name.aside-*'],
+  ])('are whole, old or new, after a cut during a restore while %s, of %s', async (_, whose, landmark) => {
+    const { path } = await listedOn(server, TILL.claim)
+    const mark = (word: string) => inPod(TILL, `echo ${word} | tee a z; sync a z .`)
+    await mark('saved')
+    await muster('volume save till')
+    const at = new Date((await listedOn(server, TILL.claim)).backup?.at ?? 0).toISOString()
+    await mark('later')
+    await sh(agent, `rm -rf ${path}.aside-*`)
+    const restore = `volume restore till --at ${at} --yes`
+    const restoring = tries(restore)
+    const reached = `cd ${dirname(path)}; name=${basename(path)}; until [ -e ${landmark} ]; do sleep 0.01; done`
+    await sh(agent, reached)
+    const victims = whose === 'all machines' ? [agent, server] : [agent]
+    await Promise.all(victims.map((host) => cluster.lab.powerOff(host)))
+    for (const host of victims) await cluster.lab.powerOn(host)
+    await Promise.all([form([server, agent]), restoring])
+    await expect.poll(() => listedOn(server, TILL.claim), SOON).toMatchObject({ order: null })
+    await untilAnswers(TILL)
+    expect(await inPod(TILL, 'cat a z')).toMatch(/^(saved|later)\n\1$/)
+    await muster(restore)
+    await expect.poll(() => inPod(TILL, 'cat a z'), SOON).toBe('saved\nsaved')
+  })
+
   it('make a dump if an annotation says so', async () => {
     const annotate = (rest: string) =>
       kubectl('annotate', '--overwrite', 'pvc', 'till', `muster.dev/backup-command${rest}`)
@@ -212,6 +240,7 @@ function story(): void {
   })
 
   it('are back after a fire, from the token and the bucket, on machines with other names', async () => {
+    await untilAnswers(BOOKS)
     await muster('snapshot save last')
     const sale = await lastSale()
     await inPod(BOOKS, 'echo before > fire')

@@ -16,7 +16,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import { inMebibytes } from '../../base/files/free-space.ts'
 import { Unanswered } from '../calls.ts'
 import { faultOf, VolumeError } from '../errors.ts'
-import { bindVolume, withdrawVolume } from '../kubernetes/binding.ts'
+import { bindVolume, wakeClaim, withdrawVolume } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { copySnapshots, listSnapshots, type Repository } from '../restic.ts'
@@ -187,6 +187,8 @@ export class OrderRun {
     this.#work.say('starting the app')
     await this.#note({ step: 'bind' })
     await bindVolume(keeper.api, object, machine, to)
+    // It only saves time.
+    await wakeClaim(keeper.api, claim).catch(() => undefined)
     const former =
       aside !== null
         ? `; what was there is in ${aside}`

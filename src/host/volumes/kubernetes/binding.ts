@@ -3,6 +3,7 @@
  * so the object must be made anew anyway. While it is gone no pod of the claim can start, whatever controls that pod,
  * and no number of replicas has to be changed or remembered.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import type { KubernetesApi } from '../../distribution/kubernetes/api.ts'
 import { metadataSchema, patchObject, readObject } from '../../distribution/kubernetes/objects.ts'
@@ -72,4 +73,20 @@ export async function bindVolume(api: Api, object: unknown, from: string, to: st
     },
     spec: { ...spec, nodeAffinity },
   })
+}
+
+const claimSchema = z.object({ metadata: metadataSchema, status: z.object({ phase: z.string() }) })
+const WAKE_MS = 250
+
+/** Kubernetes looks at a claim that has lost its volume only every 15 s, or when the claim changes. */
+export async function wakeClaim(api: Api, claim: string): Promise<void> {
+  const path = `/api/v1/namespaces/${claim.split('/').map(encodeURIComponent).join('/persistentvolumeclaims/')}`
+  for (let steps = 0; steps < STEPS_MAX; steps++) {
+    await sleep(WAKE_MS)
+    const now = await readObject(api, path, claimSchema)
+    if (now?.status.phase !== 'Lost') return
+    await patchObject(api, path, now, {
+      metadata: { annotations: { 'muster.dev/rebound': new Date().toISOString() } },
+    })
+  }
 }
