@@ -35,6 +35,12 @@ export function chooseCard(name: string | null): Card {
       `${name} has no IPv4 address here`,
       `network cards with one: ${known}. On a switch of its own: \`ip address add 192.0.2.1/24 dev ${name}\``,
     )
+  if (all.length === 0)
+    throw new ServeError(
+      'MUSTER_E_SERVE_CARD',
+      'no network card of this computer has an IPv4 address',
+      'connect it to the machines by cable. On a switch of its own: `ip address add 192.0.2.1/24 dev CARD`',
+    )
   throw new ServeError(
     'MUSTER_E_SERVE_CARD',
     `it is not clear which network card leads to the machines: ${known}`,
