@@ -53,6 +53,10 @@ done
 
 [ -z "${FILES:-}" ] ||
 	tar -C "$FILES" --owner=0 --group=0 --mode=go-w -c . | tar -C / --keep-directory-symlink --no-overwrite-dir -x
+# For files/usr/lib/muster/own-files.
+mkdir -p /usr/share/muster
+(if [ -n "${FILES:-}" ] && [ -d "$FILES/var" ]; then cd "$FILES" && find var -type f -exec sha256sum --zero {} +; fi) |
+	tr '\0' '\n' | LC_ALL=C sort >/usr/share/muster/own-files.sha256
 
 echo 'step: initrd'
 version=$(readlink /boot/vmlinuz)

@@ -11,6 +11,8 @@ export interface Board {
   readonly nvmeSerial?: string
   /** A monitor and a keyboard. */
   readonly hasScreen?: boolean
+  /** An x64 without SSSE3 and AVX. Emulating those makes SHA-256 three times slower, and ChaCha20 nine times. */
+  readonly hasPlainProcessor?: boolean
 }
 
 const ARCHITECTURES = {
@@ -40,7 +42,7 @@ export function boardArguments(board: Board, directory: string, disk: string): r
   const { machine, screen } = ARCHITECTURES[board.arch ?? 'x64']
   const drive = `file=${disk},format=qcow2`
   return [
-    ...machine,
+    ...(board.hasPlainProcessor === true ? ['-cpu', 'qemu64,+rdrand'] : machine),
     ...firmwareArguments(board, directory),
     ...(board.nvmeSerial === undefined
       ? ['-drive', `${drive},if=virtio`]

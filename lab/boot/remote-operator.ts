@@ -30,9 +30,13 @@ export class RemoteOperator {
 
   /** @returns what `muster` prints */
   async muster(...args: readonly string[]): Promise<string> {
+    return (await this.run(args)).stdout.trim()
+  }
+
+  run(args: readonly string[]): Promise<{ stdout: string; stderr: string }> {
     const [program, ...first] = this.#muster
     const env = { MUSTER_CONTEXTS: join(this.#directory, 'contexts.yaml') }
-    return (await execa(program, [...first, ...args], { env, stdin: 'ignore' })).stdout.trim()
+    return execa(program, [...first, ...args], { env, stdin: 'ignore' })
   }
 
   /**
@@ -59,6 +63,21 @@ export class RemoteOperator {
 
   order(...args: readonly string[]): Promise<string> {
     return this.muster('--cluster', CLUSTER, ...args)
+  }
+
+  /** Orders a rollout. @returns it when it is done or halted */
+  async rollOut(...command: readonly string[]): Promise<StatusDocument['rollout']> {
+    const nameOf = ({ rollout }: StatusDocument): string =>
+      `${rollout?.number} ${rollout?.target} ${rollout?.isBack}`
+    const before = nameOf(await this.until('an answer', () => true))
+    // A busy machine may not answer in time. An order that it did not take changes nothing.
+    await until('the order', () => this.order(...command).then(() => true), {
+      timeoutMs: PATIENCE_MS,
+      everyMs: PAUSE_MS,
+    })
+    const hasEnded = (status: StatusDocument) =>
+      nameOf(status) !== before && ['done', 'halted'].includes(status.rollout?.state ?? '')
+    return (await this.until(command.join(' '), hasEnded)).rollout
   }
 
   /** Waits for a status for which `holds` is true. */

@@ -17,7 +17,8 @@ export function addCloudConfig(program: Command, context: Context): void {
       'Writes this machine’s part of /oem/90_custom.yaml where netplan and cloud-init read it. The system of `muster image build` runs this at each boot.',
     )
     .option('--network', 'only the network, for a card that has just appeared')
-    .action(async ({ network }: { readonly network?: true }) => {
+    .option('--last-network', 'take the network of the last boot, because netplan refuses this one')
+    .action(async ({ network, lastNetwork }: { readonly network?: true; readonly lastNetwork?: true }) => {
       if (!appliesCloudConfig('/'))
         throw new UsageError(
           'this is a step in the boot of the system that `muster image build` makes',
@@ -25,6 +26,7 @@ export function addCloudConfig(program: Command, context: Context): void {
         )
       const machine = {
         root: '/',
+        takesLastNetwork: lastNetwork,
         cards: (await readLinks()).filter(({ kind }) => kind === null),
         isKnown: () => existsSync(join(stateDirectory(context), 'identity')),
       }

@@ -38,6 +38,9 @@ export function locationText({ file, line, key }: ConfigLocation): string {
   return [where, key].filter((part) => part !== null).join(': ')
 }
 
+export const faultLine = (fault: ConfigFault): string =>
+  `${locationText(fault)}: ${fault.message}; ${fault.hint}`
+
 function faultText(fault: ConfigFault): string {
   const place = locationText(fault)
   return `${place}${place === '' ? '' : ': '}${fault.message}\n  hint: ${fault.hint}`

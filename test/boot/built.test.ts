@@ -2,8 +2,10 @@
  * The real `muster image build` in this checkout, and one machine as PCs are sold, with Secure Boot and Microsoft's keys.
  * The system is that for virtual machines and has no Kubernetes, which saves minutes. built-whole.test.ts builds the rest.
  */
-import { mkdtempSync, rmSync } from 'node:fs'
-import { afterAll, beforeAll, expect, it, onTestFailed } from 'vitest'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, describe, expect, it, onTestFailed } from 'vitest'
 import {
   BUNDLED,
   type BuiltDisk,
@@ -15,7 +17,12 @@ import {
 } from '../../lab/boot/built-disk.ts'
 import { Rack } from '../../lab/boot/rack.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
+import { faultLine } from '../../src/config/config-error.ts'
+import { readDiskConfig } from '../../src/config/image/disk-config.ts'
+import { judge } from '../../src/config/machine/judges.ts'
 import { hasName } from '../../src/host/os/images/debugfs.ts'
+import { HEAD } from '../config/machine/examples.ts'
+import { JUDGED } from './judged-files.ts'
 
 const SLOW_MS = 3_600_000
 
@@ -41,6 +48,25 @@ it('the system has nothing of the computer that built it, and nothing that machi
   ]
   for (const path of paths) expect(await hasName(system, `/etc/${path}`), path).toBe(false)
   expect(await textIn(system, '/etc/machine-id')).toBe('')
+})
+
+describe('its netplan and cloud-init', () => {
+  const root = () => join(directory, 'root')
+  beforeAll(async () => {
+    mkdirSync(root())
+    await execa('mount', ['-o', 'loop,ro', await systemOf(built), root()])
+    return () => execa('umount', ['--lazy', root()])
+  }, SLOW_MS)
+
+  it.each(JUDGED)('judge %j', async (text, fault) => {
+    const file = join(directory, 'judged.yaml')
+    writeFileSync(file, HEAD + text)
+    const { review, machineFaults } = readDiskConfig(file, true, {})
+    const { faults, remarks } = await judge(review, root())
+    expect([...machineFaults, ...remarks]).toEqual([])
+    expect(faults.map(faultLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
+    expect(JSON.stringify(faults)).not.toContain('s3cret')
+  })
 })
 
 it(

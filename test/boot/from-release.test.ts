@@ -14,12 +14,10 @@ import { makeReleasedDisk } from '../../lab/boot/released-disk.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { DEBIAN_12_RELEASE, release } from '../../lab/machines/released.ts'
-import { until } from '../../lab/machines/until.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { sha256Of } from '../../src/host/base/files/checksum.ts'
 
 const SLOW_MS = 4 * 3_600_000
-const PAUSE_MS = 20_000
 /** One in each kind of place that machines keep. */
 const FILES = ['/var/lib/longhorn/replica', '/home/notes', '/usr/local/orders']
 /** Every turn of a rollout ends with this check, whichever system runs then. */
@@ -61,19 +59,8 @@ afterAll(() => ending.disposeAsync())
 
 /** Orders a rollout. @returns the status when it is done */
 async function rolledOut(...command: readonly string[]): Promise<StatusDocument> {
-  const nameOf = ({ rollout }: StatusDocument): string =>
-    `${rollout?.number} ${rollout?.target} ${rollout?.isBack}`
-  const before = nameOf(await rack.ready())
-  // A busy machine may not answer in time. An order that it did not take changes nothing.
-  await until('the order', () => person.order(...command).then(() => true), {
-    timeoutMs: SLOW_MS,
-    everyMs: PAUSE_MS,
-  })
-  const { rollout } = await person.until(
-    command.join(' '),
-    (status) => nameOf(status) !== before && ['done', 'halted'].includes(status.rollout?.state ?? ''),
-  )
-  expect(rollout).toMatchObject({ state: 'done', reason: null })
+  await rack.ready()
+  expect(await person.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
   return rack.ready()
 }
 

@@ -40,19 +40,25 @@ beforeAll(async () => {
   mkdirSync(at('state/cOS'), { recursive: true })
   mkdirSync(at('oem'))
   writeFileSync(at('state/cOS/active.img'), system)
-  writeFileSync(at('oem/90_custom.yaml'), `muster: {token: ${TOKEN}}`)
-  writeFileSync(at('shop-12.img'), '')
-  truncateSync(at('shop-12.img'), 40 * 2 ** 20)
+  makeDisk(at('shop-12.img'), `muster: {token: ${TOKEN}}`)
+  writeFileSync(at('oem/.carries-config'), '')
+})
+
+function makeDisk(path: string, cloudConfig: string): string {
+  writeFileSync(at('oem/90_custom.yaml'), cloudConfig)
+  writeFileSync(path, '')
+  truncateSync(path, 40 * 2 ** 20)
   const input = 'label: gpt\nstart=1MiB, size=2MiB, name=oem\nstart=3MiB, size=32MiB, name=state\n'
-  execFileSync('sfdisk', ['-q', at('shop-12.img')], { input })
+  execFileSync('sfdisk', ['-q', path], { input })
   for (const [name, offset, size] of [
     ['oem', 1, '2M'],
     ['state', 3, '32M'],
   ] as const) {
     const options = ['-L', `COS_${name.toUpperCase()}`, '-E', `offset=${offset * 2 ** 20}`, '-d', at(name)]
-    execFileSync('mke2fs', ['-q', '-F', ...options, at('shop-12.img'), size])
+    execFileSync('mke2fs', ['-q', '-F', ...options, path, size])
   }
-})
+  return path
+}
 afterAll(() => rmSync(shared, { recursive: true, force: true }))
 
 let work: string
@@ -289,5 +295,40 @@ describe('a member with an older system in a slot', () => {
       errorResponse(403, { code: 'MUSTER_E_API_RIGHT', message, hint: 'log in' })
     expect((await upgrade(written('next.img', next), '--yes')).stderr).not.toContain('of changes')
     expect(targets()).toMatchObject([{ images: [{ digest: sumOf(next) }] }])
+  })
+})
+
+describe('with --with-config', () => {
+  async function diskWith(keys: string, network = member.daemon.status().cluster.network): Promise<string> {
+    const token = (await computer.type(['token', 'new', '--expect', '3', '--network', network])).stdout.trim()
+    return makeDisk(
+      join(work, 'disk.img'),
+      `#cloud-config\nmuster: {token: ${token}}\n${keys.replace('PACKED', gzipSync(token).toString('base64'))}`,
+    )
+  }
+
+  it('says first what changes, and sends the keys without the token, as `image extract` gives them to sign', async () => {
+    const disk = await diskWith('users: [{name: anna, passwd: s3cret}]')
+    const { stderr } = await upgrade(disk, '--with-config', '--yes')
+    expect(stderr).toMatch(/also what was edited there.*adds the account anna.*sent 0 MiB/s)
+    expect(stderr).not.toContain('s3cret')
+    await computer.type(['image', 'extract', disk, join(work, 'signed.img'), '--with-config'])
+    const sent = readFileSync(join(work, 'signed.img'))
+    expect(targets()).toMatchObject([{ images: [{ digest: sumOf(sent) }] }])
+    expect([sent.includes('s3cret'), sent.includes('muster1')]).toEqual([true, false])
+  })
+
+  it.each([
+    ['another cluster’s file', () => diskWith('', 'other'), 'the network of other, and this cluster is'],
+    [
+      'a token in a packed file',
+      () => diskWith('write_files: [{path: /etc/a, encoding: gz+b64, content: PACKED}]'),
+      'never travels',
+    ],
+    ['a disk of 0.2.0', async () => at('shop-12.img'), 'of this release'],
+    ['a container', async () => 'docker://registry.example.org/os:2', 'goes with a disk image'],
+  ])('refuses %s before it sends anything', async (_, image, words) => {
+    expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)
+    expect([offsets, targets()]).toEqual([[], []])
   })
 })

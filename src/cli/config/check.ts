@@ -1,16 +1,22 @@
 import { statSync } from 'node:fs'
 import type { Command } from 'commander'
-import { locationText } from '../../config/config-error.ts'
-import { machineFaultsIn } from '../../config/image/disk-config.ts'
-import { appliesCloudConfig, cloudConfigFaults } from '../../config/machine/at-boot.ts'
+import { type ConfigFault, faultLine } from '../../config/config-error.ts'
+import { readDiskConfig } from '../../config/image/disk-config.ts'
+import { readSystemRecipe } from '../../config/image/system-recipe.ts'
+import { KAIROS_BLOCKS } from '../../config/kairos/kairos.ts'
+import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
+import { CLOUD_CONFIG } from '../../config/machine/carried.ts'
+import { judge } from '../../config/machine/judges.ts'
+import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
+import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 
 const HELP = `
 Without a file, in the system of \`muster image build\`, it also checks the rest of /oem/90_custom.yaml, such as \`network:\`.
-For a cloud-config that you name, it lists the mistakes in such keys ("imageFaults"). They do not change the exit code,
-because the file may be for another system.
+For a cloud-config that you name, it lists what the build refuses before it begins ("imageFaults"), and what only the
+build can check ("notChecked"). They do not change the exit code, because the file may be for another system.
 
 Exit codes: 0 it is valid, 2 it has errors. With --json {"ok": true, "sources", "warnings"}, or
 {"error": {…}, "faults": [{"file", "line", "key", "message", "hint"}]}.
@@ -30,20 +36,58 @@ export function addConfigCheck(config: Command, context: Context): void {
     .action((files: string[], options: JsonOption) => check(files, options, context))
 }
 
-function check(
+/** As the next boot would take it. @returns what is no fault */
+async function checkOwnFile(): Promise<string[]> {
+  const faults: ConfigFault[] = []
+  readMachineFile(`/${CLOUD_CONFIG}`, faults)
+  const document = ConfigDocument.read(`/${CLOUD_CONFIG}`, [])
+  const judged = document && (await judge(reviewMachineConfig(document), '/'))
+  faults.push(...(judged?.faults ?? []))
+  if (faults.length > 0) throw new ConfigError(faults)
+  return judged?.remarks.map(faultLine) ?? []
+}
+
+function isAboutMachines(file: string): boolean {
+  // A pipe cannot be read twice.
+  const document = statSync(file, { throwIfNoEntry: false })?.isFile() ? ConfigDocument.read(file, []) : null
+  return (
+    document?.isCloudConfig === true &&
+    document.topKeys().some((key) => !['muster', ...KAIROS_BLOCKS].includes(key))
+  )
+}
+
+function buildFaults(file: string, isAlone: boolean): readonly ConfigFault[] {
+  try {
+    readSystemRecipe(file)
+    return readDiskConfig(file, isAlone, {}).machineFaults
+  } catch (error) {
+    if (error instanceof ConfigError) return error.faults
+    throw error
+  }
+}
+
+const ONLY_THE_BUILD = 'its packages, and what netplan and cloud-init say: only `muster image build` has them'
+
+async function check(
   files: readonly string[],
   { json }: JsonOption,
   { io, terminal, print, printJson }: Context,
-): void {
-  const { sources, warnings } = readConfig({ files, env: io.env, flags: {} })
-  const faults = files.length === 0 && appliesCloudConfig('/') ? cloudConfigFaults('/') : []
-  if (faults.length > 0) throw new ConfigError(faults)
-  // A pipe cannot be read twice.
-  const imageFaults = files
-    .filter((file) => statSync(file, { throwIfNoEntry: false })?.isFile())
-    .flatMap(machineFaultsIn)
+): Promise<void> {
+  const { sources, warnings, settings } = readConfig({ files, env: io.env, flags: {} })
+  const forImages = files.filter(isAboutMachines)
+  const imageFaults = forImages.flatMap((file) => buildFaults(file, settings.expect === 1))
+  const notChecked =
+    files.length === 0 && appliesCloudConfig('/')
+      ? await checkOwnFile()
+      : forImages.map((file) => `${file}: ${ONLY_THE_BUILD}`)
   if (json) {
-    printJson({ ok: true, sources, warnings, ...(imageFaults.length > 0 && { imageFaults }) })
+    printJson({
+      ok: true,
+      sources,
+      warnings,
+      ...(imageFaults.length > 0 && { imageFaults }),
+      ...(notChecked.length > 0 && { notChecked }),
+    })
     return
   }
   print(`${terminal.good('ok')}: ${sources.length === 0 ? 'no files' : sources.map(plain).join(', ')}`)
@@ -51,5 +95,6 @@ function check(
     print(`${terminal.warn(`${severity}:`)} ${message}\n  hint: ${hint}`)
   }
   if (imageFaults.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
-  for (const fault of imageFaults) print(plain(`  ${locationText(fault)}: ${fault.message}; ${fault.hint}`))
+  for (const fault of imageFaults) print(plain(`  ${faultLine(fault)}`))
+  for (const what of notChecked) print(plain(`not checked: ${what}`))
 }

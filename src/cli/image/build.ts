@@ -1,10 +1,11 @@
 import { rm } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { ConfigError, type ConfigFault } from '../../config/config-error.ts'
+import { ConfigError, type ConfigFault, faultLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { RECIPE_KEYS, readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { readReleaseSource } from '../../config/local/k3s-release.ts'
+import { judge } from '../../config/machine/judges.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
 import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
@@ -88,7 +89,15 @@ async function build(file: string, options: DiskOptions, context: Context): Prom
       run.progress(`${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
   }
   const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true }
-  await run.toItsEnd(() => withSystem(system, (root) => run.makeDisk(root, wanted)))
+  await run.toItsEnd(() =>
+    withSystem(system, async (root) => {
+      run.step('letting netplan and cloud-init check the cloud-config')
+      const judged = await judge(disk.review, root)
+      if (judged.faults.length > 0) throw new ConfigError(judged.faults)
+      for (const remark of judged.remarks) run.warn(faultLine(remark))
+      return await run.makeDisk(root, wanted)
+    }),
+  )
 }
 
 function refuseWithoutRoot({ io }: Context): void {

@@ -1,7 +1,7 @@
 /** What `muster image build` and `make` share: their options, making the disk, and what they say about it. */
 import { basename, dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { locationText } from '../../config/config-error.ts'
+import { faultLine } from '../../config/config-error.ts'
 import type { readDiskConfig } from '../../config/image/disk-config.ts'
 import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/image/system-recipe.ts'
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
@@ -106,9 +106,7 @@ export class DiskRun {
         program: programOf(config),
         blocks,
         others,
-        machineFaults: [...this.#disk.machineFaults, ...this.#disk.machineRemarks].map(
-          (fault) => `${locationText(fault)}: ${fault.message}; ${fault.hint}`,
-        ),
+        machineFaults: [...this.#disk.machineFaults, ...this.#disk.machineRemarks].map(faultLine),
         files,
       },
       slotBytes: this.#slotBytes,
@@ -149,6 +147,12 @@ export class DiskRun {
       remark(
         'Its manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
       )
+    if (
+      /passw|PRIVATE KEY/i.test(
+        JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
+      )
+    )
+      remark('Every machine has all passwords and keys that the cloud-config names.')
     const file = plain(shellWord(nearby(output)))
     const next = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],

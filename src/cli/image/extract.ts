@@ -10,6 +10,11 @@ import { openImageFile } from '../../tools/disk-images/image-file.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
+import { withConfig } from './with-config.ts'
+
+interface Options extends JsonOption {
+  readonly withConfig?: true
+}
 
 const HELP = `
 The new file has neither the token nor the cloud-config. \`muster upgrade\` takes the disk image itself, so you need this
@@ -26,16 +31,21 @@ export function addImageExtract(image: Command, context: Context): void {
     .description('Copies the operating system out of a disk image, into a file that holds no token.')
     .argument('<disk>', 'the disk image')
     .argument('<file>', 'the file to write, which must not exist')
+    .option(
+      '--with-config',
+      'as `muster upgrade --with-config` sends it, to sign it: the file then has your passwords',
+    )
     .addHelpText('after', HELP)
-    .action((disk: string, file: string, options: JsonOption) => extract(disk, file, options, context))
+    .action((disk: string, file: string, options: Options) => extract(disk, file, options, context))
 }
 
-async function extract(disk: string, file: string, options: JsonOption, context: Context): Promise<void> {
+async function extract(disk: string, file: string, options: Options, context: Context): Promise<void> {
   const system = await openImageFile(disk)
   if (!system.isInDisk)
     throw new UsageError(`${disk} is not a disk image`, '`muster upgrade` takes this file as it is')
+  const { read } = options.withConfig ? await withConfig(system) : system
   try {
-    await pipeline(system.read(), createWriteStream(file, { flags: 'wx' }))
+    await pipeline(read(), createWriteStream(file, { flags: 'wx', mode: options.withConfig ? 0o600 : 0o666 }))
   } catch (error) {
     if (errorCode(error) === 'EEXIST')
       throw new UsageError(`${file} already exists`, 'move it away, or name another file')
@@ -45,6 +55,10 @@ async function extract(disk: string, file: string, options: JsonOption, context:
   }
   const sha256 = await sha256Of(file)
   if (options.json) return context.printJson({ file, sha256 })
+  if (options.withConfig)
+    return context.print(
+      plain(`${file} has the system and the cloud-config’s passwords: sign it, and delete it.`),
+    )
   context.print(plain(`${file} has the system. On a web server, it is this to \`muster upgrade\`:`))
   context.print(`  ${plain(`http://SERVER/${basename(file)}@sha256:${sha256}`)}`)
 }

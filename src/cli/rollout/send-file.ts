@@ -28,7 +28,7 @@ export async function sendFile(
 ): Promise<string> {
   context.remark(
     file.isInDisk
-      ? `reading the system in ${file.name}; its token and its cloud-config stay here`
+      ? `reading the system in ${file.name}; its token ${'config' in file ? 'stays' : 'and its cloud-config stay'} here`
       : `reading ${file.name}`,
   )
   const { sha256, size } = measured ?? (await measure(file))
@@ -57,10 +57,13 @@ export async function sendFile(
   return `upload:${wanted.sha256}`
 }
 
-function arrived(answer: UploadAnswer, { name, isInDisk }: ImageFile): number {
+function arrived(answer: UploadAnswer, file: ImageFile): number {
+  const { name, isInDisk } = file
   if (answer.ok) return answer.bytes
   const isToSign = isInDisk && answer.hint.includes('minisign')
-  const before = isToSign ? `get the system by \`muster image extract ${shellWord(name)} FILE\`, then ` : ''
+  const before = isToSign
+    ? `get the system by \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
+    : ''
   throw new VerbError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
 }
 

@@ -23,9 +23,11 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError, VerbError } from '../framework/errors.ts'
+import { withConfig } from '../image/with-config.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plain } from '../terminal/plain.ts'
+import { configChanges, configChangesLines } from './config-changes.ts'
 import { DOWNTIME_HELP } from './rollout-commands.ts'
 import { sendFile } from './send-file.ts'
 
@@ -39,6 +41,7 @@ export interface UpgradeOptions extends CommandOptions {
   readonly window?: string
   readonly acceptDowntime?: true
   readonly snapshot?: true
+  readonly withConfig?: true
 }
 
 interface Options extends UpgradeOptions {
@@ -51,7 +54,8 @@ const HELP = `
 IMAGE is one of these:
 
 A file of this computer, also with --cluster: [ARCH=]PATH. That is the disk image of \`muster image build\`, of which only
-the system is sent, never the token; an archive of \`docker save\`; or a file system with kernel and initrd in it. The last
+the system is sent, with --with-config also the machine's keys of the cloud-config, and never the token;
+an archive of \`docker save\`; or a file system with kernel and initrd in it. The last
 two may be packed with gzip or zstd. It is sent to one machine, and the others get it from there. After a cut the command
 goes on where it stopped, also if you run it again within a day.
 
@@ -84,10 +88,11 @@ Servers go one by one, each only while the others are a healthy majority, the le
 not healthy within --health-deadline boots what it ran before, and the rollout halts.
 ${COMMAND_HELP}
 --dry-run does everything but start the rollout: it sends the file or makes the image, and says what delays the upgrade,
-or why it would be refused (exit code 1); with --json {"order": [{"name", "role", "runs", "canary"}], "target", "message"}.
+or why it would be refused (exit code 1); with --json {"order": [{"name", "role", "runs", "canary"}], "target", "message"},
+and with --with-config "config": [{"machines", "isKnown", "changes"}].
 
 Examples:
-  muster --cluster shop-12 upgrade shop-12.img
+  muster --cluster shop-12 upgrade shop-12.img --with-config
   muster upgrade https://files.example.org/os-v2.img@sha256:$SUM --named v2 --canary 1
   muster upgrade docker://registry.example.org/shop/os:v2 --arch amd64 arm64
   muster rollout status
@@ -116,6 +121,10 @@ export function addUpgrade(program: Verb, context: Context): void {
     .option('--max-unavailable <n>', MAX_UNAVAILABLE_HELP, parseWholeNumber, DEFAULT_POLICY.maxUnavailable)
     .option('--health-deadline <time>', DEADLINE_HELP, '10m')
     .option('--window <hours>', WINDOW_HELP)
+    .option(
+      '--with-config',
+      'also bring accounts, keys, time, files, commands and network of the disk image’s cloud-config',
+    )
     .option('--snapshot', SNAPSHOT_HELP)
     .option('--accept-downtime', DOWNTIME_HELP)
     .option(
@@ -137,7 +146,7 @@ function parseVersionName(version: string): string {
 }
 
 async function upgrade(words: readonly string[], options: Options, context: Context): Promise<void> {
-  const planned = await planUpgrade(words, options, context)
+  const { planned, config } = await withConfigs(await planUpgrade(words, options, context), options, context)
   const { order, policy } = planned
   if (options.dryRun !== true && options.yes !== true) requireTerminalOrYes(context.io)
   // Checked before the image is sent or made, which may take minutes.
@@ -147,8 +156,27 @@ async function upgrade(words: readonly string[], options: Options, context: Cont
   if (options.dryRun !== true)
     return await confirmSendPrint({ verb: 'upgrade', target, policy }, lines.join('\n'), options, context)
   const message = await dryRun({ ...planned, target }, options, context)
-  if (options.json === true) context.printJson({ order, target, message })
+  if (options.json === true) context.printJson({ order, target, message, config })
   else context.print([...lines, plain(message)].join('\n'))
+}
+
+/** Says what changes, before anything is sent. */
+async function withConfigs(planned: PlannedUpgrade, options: Options, context: Context) {
+  if (options.withConfig !== true) return { planned }
+  if (planned.files.length === 0)
+    throw new UsageError(
+      '--with-config goes with a disk image on this computer',
+      'name the file that `muster image build` made',
+    )
+  const files = await Promise.all(
+    planned.files.map(async (one) => ({ ...one, file: await withConfig(one.file) })),
+  )
+  const config = await configChanges(
+    files.map(({ file }) => file),
+    context.connect(options),
+  )
+  for (const line of configChangesLines(config)) context.remark(line)
+  return { planned: { ...planned, files }, config }
 }
 
 interface FileToSend {

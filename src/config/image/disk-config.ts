@@ -6,7 +6,7 @@ import { manifestEntry } from '../cluster/distribution.ts'
 import { ConfigError, type ConfigFault, NOWHERE } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { proxiesIn } from '../local/host-settings.ts'
-import { hasLogin, reviewMachineConfig } from '../machine/machine-config.ts'
+import { hasLogin, type MachineReview, reviewMachineConfig } from '../machine/machine-config.ts'
 import { checkAddresses } from '../machine/network.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
@@ -21,6 +21,8 @@ interface ForDisk {
   readonly machineFaults: readonly ConfigFault[]
   /** What has no effect there, or not the one that was meant. */
   readonly machineRemarks: readonly ConfigFault[]
+  /** For netplan and cloud-init to judge. */
+  readonly review: MachineReview
   /** There somebody can log in, with a key or a password. */
   readonly hasLogin: boolean
   /** To be read on each machine. */
@@ -76,7 +78,8 @@ export function readDiskConfig(
   }
   if (faults.length > 0) throw new ConfigError(faults)
   const ours = ['muster', ...KAIROS_BLOCKS]
-  const { config: machine, faults: machineFaults, remarks: machineRemarks } = reviewMachineConfig(document)
+  const review = reviewMachineConfig(document)
+  const { config: machine, faults: machineFaults, remarks: machineRemarks } = review
   if (machine.network !== undefined && !isAlone)
     checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
       machineFaults.push({ ...document.place(['network', ...at]), message, hint })
@@ -84,6 +87,7 @@ export function readDiskConfig(
   return {
     machineFaults: machineFaults.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
     machineRemarks,
+    review,
     hasLogin: hasLogin(machine),
     config,
     text,
@@ -97,13 +101,6 @@ export function readDiskConfig(
         config.advice.every((told) => told.message !== message),
       ),
   }
-}
-
-/** The faults in a cloud-config's keys about the machine. Empty for another kind of file. */
-export function machineFaultsIn(path: string): readonly ConfigFault[] {
-  const source = readConfigFile(path, false, [])
-  const document = source === null ? null : ConfigDocument.parse(source, ['muster'], [])
-  return document?.isCloudConfig === true ? reviewMachineConfig(document).faults : []
 }
 
 const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'token_file'

@@ -8,15 +8,22 @@ import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import type { ConfigFault } from '../config-error.ts'
-import { readConfigFile } from '../reading/config-files.ts'
-import { ConfigDocument } from '../reading/document.ts'
-import { type MachineConfig, type MachinePart, readMachineConfig } from './machine-config.ts'
+import { machineFileOf, unpackCarried } from './carried.ts'
+import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
 import { cloudInitOf, type NetworkCard, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 
-const CLOUD_CONFIG = 'oem/90_custom.yaml'
 /** What lets people in. The script brings it from the recovery partition, and takes it back there. */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
-const LOGIN_KEYS = ['users', 'ssh_authorized_keys', 'ssh_pwauth', 'network', 'timezone', 'ntp']
+const LOGIN_KEYS = [
+  'users',
+  'groups',
+  'chpasswd',
+  'ssh_authorized_keys',
+  'ssh_pwauth',
+  'network',
+  'timezone',
+  'ntp',
+]
 const NETPLAN = 'run/netplan/50-cloud-config.yaml'
 const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
 const KEPT_NAME = 'usr/local/etc/hostname'
@@ -24,18 +31,13 @@ const KEPT_NAME = 'usr/local/etc/hostname'
 /** Whether this is muster's own Debian, where the script has begun. */
 export const appliesCloudConfig = (root: string): boolean => existsSync(join(root, dirname(LOGIN_COPY)))
 
-/** What the next boot would leave out. */
-export function cloudConfigFaults(root: string): readonly ConfigFault[] {
-  const faults: ConfigFault[] = []
-  read(join(root, CLOUD_CONFIG), faults)
-  return faults
-}
-
 export interface Machine {
   readonly root: string
   readonly cards: readonly NetworkCard[]
   /** muster has run here, so a cluster may know the machine by its name. */
   isKnown(): boolean
+  /** netplan has refused the file's network. */
+  readonly takesLastNetwork?: boolean | undefined
 }
 
 /** @returns the faults of the file; all that has none is applied */
@@ -43,34 +45,29 @@ export function applyCloudConfig(machine: Machine): readonly ConfigFault[] {
   const { root } = machine
   const faults: ConfigFault[] = []
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
-  const { config, written } = readBoth(root, faults)
+  unpackCarried(root)
+  const { config, written } = readBoth(machine, faults)
   write(join(root, LOGIN_COPY), loginPart(written))
   writeNetwork(machine, config)
   // In recovery no files are written and no commands run: they may be what broke the machine.
-  write(
-    join(root, CLOUD_INIT),
-    cloudInitOf(isRecovery ? loginPart(config) : config, userIds(root), groupNames(root)),
-  )
+  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
   if (!isRecovery) rename(machine, config)
   return faults
 }
 
 /** For a card that appears after the boot. */
-export const applyNetwork = (machine: Machine): void =>
-  writeNetwork(machine, readBoth(machine.root, []).config)
+export const applyNetwork = (machine: Machine): void => writeNetwork(machine, readBoth(machine, []).config)
 
 /** A slip in the file must not lock people out: what it then lacks stays as in the last boot. */
-function readBoth(root: string, faults: ConfigFault[]): MachinePart {
-  const now = read(join(root, CLOUD_CONFIG), faults)
-  if (faults.length === 0) return now
-  const last = read(join(root, LOGIN_COPY), [])
-  return { config: { ...last.config, ...now.config }, written: { ...last.written, ...now.written } }
-}
-
-function read(file: string, faults: ConfigFault[]): MachinePart {
-  const source = readConfigFile(file, false, faults)
-  const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
-  return document === null ? { config: {}, written: {} } : readMachineConfig(document, faults)
+function readBoth({ root, takesLastNetwork }: Machine, faults: ConfigFault[]): MachinePart {
+  const now = readMachineFile(machineFileOf(root), faults)
+  const last = readMachineFile(join(root, LOGIN_COPY), [])
+  const merged = <Keys extends { readonly network?: unknown }>(before: Keys, after: Keys): Keys => ({
+    ...(faults.length > 0 && before),
+    ...after,
+    ...(takesLastNetwork && { network: before.network }),
+  })
+  return { config: merged(last.config, now.config), written: merged(last.written, now.written) }
 }
 
 const loginPart = (all: object): MachineConfig =>
@@ -82,11 +79,19 @@ function writeNetwork({ root, cards }: Machine, { network = {} }: MachineConfig)
   else write(join(root, NETPLAN), netplan)
 }
 
-/** Only root reads it: there are passwords in it. cloud-init reads YAML 1.1, where more words need quotes. */
+/** cloud-init reads YAML 1.1, where more words need quotes. */
+export const yamlFor = (content: object): string =>
+  stringify(content, {
+    version: '1.1',
+    defaultStringType: 'QUOTE_DOUBLE',
+    lineWidth: 0,
+    aliasDuplicateObjects: false,
+  })
+
+/** Only root reads it: there are passwords in it. */
 function write(path: string, content: object): void {
   mkdirSync(dirname(path), { recursive: true })
-  const style = { version: '1.1', defaultStringType: 'QUOTE_DOUBLE', lineWidth: 0 } as const
-  writeDurablySync(path, stringify(content, { ...style, aliasDuplicateObjects: false }))
+  writeDurablySync(path, yamlFor(content))
 }
 
 /** Replaces only the name that the initrd made up, and not one that a person chose. */
@@ -97,6 +102,8 @@ function rename({ root, cards, isKnown }: Machine, config: MachineConfig): void 
   if (name === null || !isMadeUp || isKnown()) return
   for (const file of [KEPT_NAME, 'etc/hostname']) writeDurablySync(join(root, file), `${name}\n`, 0o644)
 }
+
+export const accountsIn = (root: string) => [userIds(root), groupNames(root)] as const
 
 const groupNames = (root: string): string[] =>
   readPart(join(root, 'etc/group'), 0)

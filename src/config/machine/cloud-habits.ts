@@ -3,6 +3,9 @@ import type { Refuse } from './values.ts'
 
 const BUILT = 'each build takes that day’s packages'
 const GROWS = 'the last partition grows by itself'
+const NO_DEFAULT = 'there is no default account: write one into `users:`, with its `passwd` or keys'
+const FORMATS = 'it could format a disk at every boot: do that once by hand, and mount it in `bootcmd`'
+export const NO_IMPORTS = 'machines fetch no keys: copy them into `ssh_authorized_keys`'
 
 /** These are left out with a remark. */
 export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
@@ -13,15 +16,20 @@ export const NEEDLESS_KEYS: ReadonlyMap<string, string> = new Map([
   ['resize_rootfs', GROWS],
   ['manage_etc_hosts', 'muster writes the machines’ names into /etc/hosts'],
   ['preserve_hostname', 'a machine gets its name once, and keeps it'],
+  ['fqdn', 'a machine’s name is its `hostname`, without a domain'],
+  ['disable_root', 'only `ssh_authorized_keys` at the top level let root in by SSH'],
   ['final_message', 'the machine’s screen says when it is ready'],
 ])
 
 /** These are refused, because a machine would lack what they ask for. */
 export const WHAT_INSTEAD: ReadonlyMap<string, string> = new Map([
-  ['chpasswd', 'give the account in `users:` a `passwd`'],
-  ['password', 'there is no default account: write one into `users:`, with a `passwd`'],
-  ['ssh_import_id', 'machines fetch no keys: copy them into `ssh_authorized_keys`'],
-  ['fqdn', 'write its first part as `hostname`'],
+  ['user', NO_DEFAULT],
+  ['password', NO_DEFAULT],
+  ['ssh_import_id', NO_IMPORTS],
+  ['disk_setup', FORMATS],
+  ['fs_setup', FORMATS],
+  ['mounts', 'the root is read-only: make a folder below /srv in `bootcmd`, and mount it there'],
+  ['stages', 'it is for Kairos: write `users:`, `write_files:` and `runcmd:` at the top level'],
   ['power_state', 'take it out: it would end every boot'],
   ['autoinstall', 'it is for Ubuntu’s installer: write `users:` and `network:` at the top level'],
 ])

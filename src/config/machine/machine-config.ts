@@ -1,13 +1,13 @@
 /** The keys of a cloud-config that are about the machine, in muster's own Debian: accounts, name, time, files, network. */
 import { posix } from 'node:path'
 import * as z from 'zod'
-import type { ConfigFault } from '../config-error.ts'
+import { type ConfigFault, KEYS_TOLD } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
-import type { ConfigDocument } from '../reading/document.ts'
+import { ConfigDocument } from '../reading/document.ts'
 import { holdsToken } from '../reading/secrecy.ts'
-import { checkCommands, NEEDLESS_KEYS, WHAT_INSTEAD } from './cloud-habits.ts'
+import { checkCommands, NEEDLESS_KEYS, NO_IMPORTS, WHAT_INSTEAD } from './cloud-habits.ts'
 import { networkSchema } from './network.ts'
 import { isShadowField, passwordOf } from './password.ts'
 import {
@@ -18,13 +18,13 @@ import {
   listOf,
   mapOf,
   matching,
+  meantFor,
   named,
-  oneOf,
   type Refuse,
   refusing,
   text,
   textThat,
-  unknownKeys,
+  UNREAD,
 } from './values.ts'
 
 /** Options such as `from="…"` may come first. Every public key begins with the length of its type: AAAA. */
@@ -37,21 +37,13 @@ const sshKey = matching(
 const oneOrMore = <Item extends z.ZodType>(item: Item) =>
   z.preprocess((given) => (typeof given === 'string' ? [given] : (given ?? [])), listOf(item))
 
-const accountName = matching(
-  /^[a-z_][a-z0-9_.-]{0,31}$/i,
-  'cannot be the name of an account',
-  'begin with a letter, and use at most 32 letters, digits and dashes',
-)
-
 const account = mapOf({
-  name: accountName,
+  name: text,
   gecos: text.optional(),
   groups: oneOrMore(text).optional(),
-  primary_group: accountName.optional(),
+  primary_group: text.optional(),
   shell: text.optional(),
-  sudo: oneOrMore(
-    matching(/=|^false$/, 'is not a rule for sudo', 'write "ALL=(ALL) NOPASSWD:ALL", or leave it out'),
-  ).nullish(),
+  sudo: oneOrMore(text).nullish(),
   uid: between(1, 60_000).transform(Number).optional(),
   system: flag.optional(),
   passwd: text.optional(),
@@ -63,20 +55,22 @@ const account = mapOf({
   plain_text_passwd: text.optional(),
   lock_passwd: flag.optional(),
   ssh_authorized_keys: oneOrMore(sshKey).optional(),
+  ssh_import_id: oneOrMore(
+    textThat((given) => given === 'None', 'would let nobody in', NO_IMPORTS),
+  ).optional(),
 })
 
 export type Account = z.output<typeof account>
 
-const accounts = listOf(
-  z
-    .unknown()
-    .refine((given) => given !== 'default', {
-      message: 'names the default account, which this system does not have',
-      params: { hint: 'write `- name: anna`; the keys in `ssh_authorized_keys` at the top level are root’s' },
-      abort: true,
-    })
-    .transform((given): unknown => (typeof given === 'string' ? { name: given } : given))
-    .pipe(account),
+/** cloud-init also takes a name alone, and dashes in the keys. This system has no default account. */
+function inOneForm(given: unknown): unknown {
+  if (given === 'default') return null
+  if (typeof given !== 'object' || given === null) return { name: given }
+  return Object.fromEntries(Object.entries(given).map(([key, value]) => [key.replaceAll('-', '_'), value]))
+}
+
+const accounts = listOf(z.preprocess(inOneForm, account.nullable())).transform((all) =>
+  all.filter((one) => one !== null),
 )
 
 /** How Kairos' examples tell machines apart. muster adds these four digits anyway. */
@@ -104,16 +98,6 @@ const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First
     return z.NEVER
   })
 
-function isTimeZone(name: string): boolean {
-  try {
-    const known = new Intl.DateTimeFormat('en', { timeZone: name }).resolvedOptions().timeZone
-    // Intl ignores case and takes offsets. The machine looks for a file of this name.
-    return /^[A-Z]/.test(name) && (known === name || known.toLowerCase() !== name.toLowerCase())
-  } catch {
-    return false
-  }
-}
-
 /** config/debian/initramfs-tools/scripts/slots mounts all else read-only. */
 const WRITABLE = ['/etc', '/home', '/oem', '/opt', '/root', '/run', '/srv', '/tmp', '/usr/local', '/var']
 
@@ -124,9 +108,7 @@ const writtenFile = mapOf({
     `write an absolute path below ${WRITABLE.join(', ')}; or build the file into the system`,
   ),
   content: z.union([text, z.instanceof(Uint8Array)], 'must be text: begin it with `content: |`').nullish(),
-  encoding: oneOf(
-    ...'b64 base64 gz gzip gz+b64 gz+base64 gzip+b64 gzip+base64 text/plain'.split(' '),
-  ).optional(),
+  encoding: text.optional(),
   owner: text.optional(),
   permissions: matching(/^(0o)?[0-7]{3,5}$/, 'is not a file mode', 'write it such as "0644"').optional(),
   append: flag.optional(),
@@ -140,15 +122,16 @@ const commands = listOf(
   z.union([text, listOf(text)], 'is not a command: if it has a colon and a space, put it in quotes'),
 )
 
-const timeServers = listOf(matching(/^[\w.:-]+$/, 'is not a host', 'write a name or an IP address'))
-
 const KEYS = {
   users: accounts,
   ssh_authorized_keys: oneOrMore(sshKey),
   ssh_pwauth: flag,
   hostname: textOr(commonName, namesByCard),
-  timezone: textThat(isTimeZone, 'is not a time zone', 'write it such as Europe/Berlin, or UTC'),
-  ntp: mapOf({ enabled: flag.optional(), servers: timeServers.optional(), pools: timeServers.optional() }),
+  groups: z.unknown(),
+  chpasswd: mapOf({ expire: flag.optional() }),
+  timezone: text,
+  ntp: mapOf({}),
+  ca_certs: mapOf({}),
   write_files: listOf(writtenFile),
   bootcmd: commands,
   runcmd: commands,
@@ -165,19 +148,34 @@ export interface MachinePart {
   readonly written: Readonly<Record<string, unknown>>
 }
 
+/** Top-level keys that no table of muster has. */
+function otherKeys(document: ConfigDocument): { key: string; cure: string | null }[] {
+  const ours = [...MACHINE_KEYS, ...RECIPE_KEYS, 'muster']
+  const known = [...ours, ...KAIROS_BLOCKS, ...NEEDLESS_KEYS.keys()]
+  const unknown = [...new Set(document.topKeys())].filter((key) => !known.includes(key)).slice(0, KEYS_TOLD)
+  const misplaced = musterKeys().flatMap((key) =>
+    unknown.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [],
+  )
+  return unknown.map((key) => ({
+    key,
+    cure: WHAT_INSTEAD.get(key) ?? meantFor(key, [...ours, ...misplaced]),
+  }))
+}
+
+export function readMachineFile(path: string, faults: ConfigFault[]): MachinePart {
+  const document = ConfigDocument.read(path, faults)
+  return document === null ? { config: {}, written: {} } : readMachineConfig(document, faults)
+}
+
 /** A key with a fault anywhere below it is left out as a whole: half a list of commands may do harm. */
-export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): MachinePart {
-  const top = [...new Set(document.topKeys())]
-  const known = [...Object.keys(KEYS), ...RECIPE_KEYS, 'muster', ...KAIROS_BLOCKS, ...NEEDLESS_KEYS.keys()]
-  const unknown = top.filter((key) => !known.includes(key))
-  const meant = [
-    ...Object.keys(KEYS),
-    ...RECIPE_KEYS,
-    'muster',
-    ...musterKeys().flatMap((key) => (unknown.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [])),
-  ]
-  for (const fault of unknownKeys(unknown, meant, [], document))
-    faults.push({ ...fault, hint: WHAT_INSTEAD.get(fault.key ?? '') ?? fault.hint })
+function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): MachinePart {
+  for (const { key, cure } of otherKeys(document))
+    if (cure !== null)
+      faults.push({
+        ...document.place([key]),
+        message: WHAT_INSTEAD.has(key) ? 'cannot work in muster’s image' : UNREAD,
+        hint: cure,
+      })
   const written = Object.fromEntries(
     Object.entries(KEYS).flatMap(([key, schema]) => {
       const given = document.texts(key, faults)
@@ -190,27 +188,47 @@ export function readMachineConfig(document: ConfigDocument, faults: ConfigFault[
   return { config: machineSchema.parse(written), written }
 }
 
-/** As the build reads it, which is stricter than a boot. */
-export function reviewMachineConfig(document: ConfigDocument): {
-  readonly config: MachineConfig
+export interface MachineReview extends MachinePart {
+  readonly document: ConfigDocument
   readonly faults: ConfigFault[]
   readonly remarks: ConfigFault[]
-} {
+  /** Top-level keys without an effect, which cloud-init may or may not know. */
+  readonly unread: readonly string[]
+}
+
+/** As the build reads it before it begins, which is stricter than a boot. */
+export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const faults: ConfigFault[] = []
   const remarks: ConfigFault[] = []
   const into =
     (list: ConfigFault[]): Refuse =>
     (path, message, hint) =>
       void list.push({ ...document.place(path), message, hint })
-  const { config } = readMachineConfig(document, faults)
-  for (const [key, why] of NEEDLESS_KEYS)
-    if (document.topKeys().includes(key)) into(remarks)([key], 'has no effect in muster’s image', why)
+  const { config, written } = readMachineConfig(document, faults)
+  const unread = otherKeys(document).flatMap(({ key, cure }) => (cure === null ? key : []))
+  const idle = (path: readonly PropertyKey[], why: string) =>
+    into(remarks)(path, 'has no effect in muster’s image', why)
+  for (const [key, why] of NEEDLESS_KEYS) if (document.topKeys().includes(key)) idle([key], why)
+  for (const key of unread)
+    idle([key], 'what you need of it can go into `packages`, `write_files` and `runcmd`')
+  const usual = [written.users].flat().indexOf('default')
+  if (usual !== -1)
+    idle(['users', usual], 'there is no default account; `ssh_authorized_keys` at the top level are root’s')
+  if (config.chpasswd?.expire === true)
+    idle(['chpasswd', 'expire'], 'a password that somebody changes lasts only for one boot')
+  if (flag.safeParse(document.texts('disable_root', [])).data === true && config.ssh_authorized_keys?.length)
+    into(faults)(
+      ['disable_root'],
+      'contradicts `ssh_authorized_keys` at the top level, which are root’s',
+      'give those keys to an account in `users:`',
+    )
   checkCommands(config, into(faults), into(remarks))
-  return { config, faults, remarks }
+  return { document, config, written, faults, remarks, unread }
 }
 
 /** Whether somebody can log in, by SSH or at the machine. */
-export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [] }: MachineConfig): boolean =>
+export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [], chpasswd }: MachineConfig): boolean =>
+  (chpasswd?.users ?? chpasswd?.list) !== undefined ||
   keys.length > 0 ||
   users.some(
     (user) =>

@@ -1,187 +1,134 @@
 /**
- * The `network:` block, in netplan's form: cards, and the bonds, VLANs and bridges on top of them. The laptop has no
- * netplan, so the names of its keys (1.1) and the usual mistakes are checked here. netplan has the last word at the boot.
+ * The `network:` block, in netplan's form. netplan judges it (judges.ts). muster reads only what tells the machines'
+ * entries apart, and finds the mistakes that netplan lets pass.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import type * as z from 'zod'
+import * as z from 'zod'
 import {
-  between,
   cardAddress,
   flag,
   listOf,
-  mapOf,
   matching,
   named,
-  oneOf,
+  openMapOf,
   type Refuse,
   refusing,
   text,
   textThat,
-  unchecked,
 } from './values.ts'
 
 const isRange = (given: string): boolean => isIP(given.split('/')[0] ?? '') !== 0 && ipaddr.isValidCIDR(given)
 
-const ip = textThat((given) => isIP(given) !== 0, 'is not an IP address', 'write it such as 192.0.2.1')
-const ownAddress = textThat(
-  isRange,
-  'is not an address with the length of its network',
-  'write it such as 192.0.2.11/24',
-)
-const texts = (keys: string) => unchecked(text.optional(), keys)
-const flags = (keys: string) => unchecked(flag.optional(), keys)
+/** An address with options, such as a label, is the key of a map. */
+const rangeIn = (given: unknown): string =>
+  typeof given === 'string' ? given : (Object.keys(given ?? {})[0] ?? '')
 
-const route = mapOf({
-  ...texts('from metric mtu scope table type advertised-mss advertised-receive-window congestion-window'),
-  to: textThat(
-    (given) => given === 'default' || isRange(given) || isIP(given) !== 0,
-    'is not a network',
-    'write default, or a network such as 198.51.100.0/24',
-  ),
-  via: ip.optional(),
-  'on-link': flag.optional(),
+const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
+  message: 'is not an address with the length of its network',
+  params: { hint: 'write it such as 192.0.2.11/24' },
+  abort: true,
 })
 
-const dhcpOverrides = mapOf({
-  ...flags('use-dns use-ntp use-hostname use-mtu use-routes send-hostname'),
-  ...texts('hostname route-metric use-domains'),
-})
-
-const ANY_LINK = {
-  ...flags('accept-ra critical emit-lldp ignore-carrier ipv6-privacy optional'),
-  ...texts('activation-mode dhcp-identifier ipv6-address-generation ipv6-address-token ipv6-mtu macaddress'),
-  addresses: listOf(ownAddress).optional(),
-  dhcp4: flag.optional(),
-  dhcp6: flag.optional(),
-  'dhcp4-overrides': dhcpOverrides.optional(),
-  'dhcp6-overrides': dhcpOverrides.optional(),
-  gateway4: ip.optional(),
-  gateway6: ip.optional(),
-  'link-local': listOf(oneOf('ipv4', 'ipv6')).optional(),
-  mtu: between(68, 65_535).optional(),
-  nameservers: mapOf({ addresses: listOf(ip).optional(), search: listOf(text).optional() }).optional(),
-  routes: listOf(route).optional(),
-  'routing-policy': listOf(mapOf(texts('from to table priority mark type-of-service'))).optional(),
-}
-
-const CARD = {
-  ...ANY_LINK,
-  ...flags(`wakeonlan receive-checksum-offload transmit-checksum-offload tcp-segmentation-offload
-    tcp6-segmentation-offload generic-segmentation-offload generic-receive-offload large-receive-offload`),
-}
-
-/** The kernel's limit. */
+/** The kernel's limit, of which netplan only warns. */
 const linkName = matching(
-  /^[\w.-]{1,15}$/,
+  /^[^\s/:]{1,15}$/,
   'cannot be the name of a network interface',
   'use at most 15 letters, digits, dots and dashes',
 )
 
-const ethernet = mapOf({
-  ...CARD,
-  match: mapOf({ ...texts('name driver'), macaddress: cardAddress.optional() }).optional(),
-  'set-name': linkName.optional(),
-})
+/** This system has only networkd. netplan refuses what would need NetworkManager. */
+const withoutRenderer = <Rest extends z.ZodType>(rest: Rest) =>
+  z.preprocess((given) => {
+    if (typeof given !== 'object' || given === null || !('renderer' in given)) return given
+    const { renderer: _, ...others } = given
+    return others
+  }, rest)
 
-const accessPoint = mapOf({
-  ...texts('band bssid channel'),
-  hidden: flag.optional(),
-  password: matching(
-    /^([ -~]{8,63}|[0-9a-f]{64})$/i,
-    'cannot be the password of a Wi-Fi',
-    'it has 8 to 63 characters of ASCII, or 64 hexadecimal digits',
-  ).optional(),
-  auth: mapOf(
-    texts(`key-management method password identity anonymous-identity ca-certificate client-certificate client-key
-      client-key-password phase2-auth`),
-  ).optional(),
-})
-
-const wifi = mapOf({
-  ...CARD,
-  ...texts('regulatory-domain'),
-  match: mapOf({ macaddress: cardAddress }).optional(),
-  'access-points': named(text, accessPoint),
-})
-
-const bond = mapOf({
-  ...ANY_LINK,
-  interfaces: listOf(text),
-  parameters: mapOf({
-    ...texts(`lacp-rate mii-monitor-interval min-links transmit-hash-policy ad-select all-members-active arp-interval
-      arp-validate arp-all-targets up-delay down-delay fail-over-mac-policy gratuitous-arp packets-per-member
-      primary-reselect-policy resend-igmp learn-packet-interval`),
-    'arp-ip-targets': listOf(ip).optional(),
-    mode: oneOf(
-      ...['active-backup', '802.3ad', 'balance-rr', 'balance-xor', 'balance-tlb', 'balance-alb', 'broadcast'],
-    ).optional(),
-    primary: text.optional(),
-  }).optional(),
-})
-
-const bridge = mapOf({
-  ...ANY_LINK,
-  interfaces: listOf(text),
-  parameters: mapOf(texts('ageing-time priority forward-delay hello-time max-age stp')).optional(),
-})
-
-const vlan = mapOf({ ...ANY_LINK, id: between(0, 4_094), link: text })
-
-const entryName = matching(
-  /^[\w.-]+$/,
-  'cannot be the name of an entry',
-  'use letters, digits, dots and dashes',
+const entrySchema = withoutRenderer(
+  openMapOf({
+    match: openMapOf({ macaddress: cardAddress }),
+    'set-name': linkName,
+    interfaces: listOf(text),
+    link: text,
+    parameters: openMapOf({ primary: text }),
+    dhcp4: flag,
+    addresses: listOf(ownAddress),
+    gateway4: text,
+    routes: listOf(openMapOf({ to: text, via: text, 'on-link': flag })),
+  }),
 )
 
-const sections = mapOf({
-  version: oneOf('2').optional(),
-  renderer: oneOf('networkd').optional(),
-  ethernets: named(entryName, ethernet).optional(),
-  wifis: named(entryName, wifi).optional(),
-  bonds: named(linkName, bond).optional(),
-  bridges: named(linkName, bridge).optional(),
-  vlans: named(linkName, vlan).optional(),
+const cards = withoutRenderer(named(text, entrySchema))
+const links = withoutRenderer(named(linkName, entrySchema))
+const SECTIONS = {
+  ethernets: cards,
+  wifis: cards,
+  bonds: links,
+  bridges: links,
+  vlans: links,
+  tunnels: links,
+  vrfs: links,
+  'dummy-devices': links,
+}
+
+const sections = openMapOf({
+  ...SECTIONS,
+  version: textThat(
+    (given) => given !== '1',
+    'is cloud-init’s older format, and muster takes netplan’s, which is version 2',
+    'convert it: `cloud-init devel net-convert -p FILE -k yaml -D debian -O netplan -d out`',
+  ),
 })
 
 export type Network = z.output<typeof sections>
 
-export const networkSchema = sections.superRefine((network, context) => {
+export const networkSchema = withoutRenderer(sections).superRefine((network, context) => {
   const entries = entriesOf(network)
   checkNames(entries, refusing(context))
   for (const entry of entries) checkGateways(entry, refusing(context))
 })
 
-type Settings = z.output<z.ZodObject<typeof ANY_LINK>>
-
 export interface NetworkEntry {
-  readonly section: 'ethernets' | 'wifis' | 'bonds' | 'bridges' | 'vlans'
+  readonly section: keyof typeof SECTIONS
   readonly name: string
-  readonly settings: Settings
+  readonly settings: z.output<typeof entrySchema>
+  readonly addresses: readonly string[]
   /** The address of its card, if it names one. */
   readonly card: string | null
   /** The entries that it lies on. */
   readonly lower: readonly string[]
+  /** It leads to no other machine, as a bridge without a card. */
+  readonly isInternal: boolean
 }
 
-export function entriesOf(network: Network): NetworkEntry[] {
-  const all = <Given extends Settings>(
-    section: NetworkEntry['section'],
-    given: Readonly<Record<string, Given>> = {},
-    more: (settings: Given) => { readonly card?: string | undefined; readonly lower?: readonly string[] },
-  ): NetworkEntry[] =>
-    Object.entries(given).map(([name, settings]) => {
-      const { card = null, lower = [] } = more(settings)
-      return { section, name, settings, card, lower }
-    })
-  return [
-    ...all('ethernets', network.ethernets, ({ match }) => ({ card: match?.macaddress })),
-    ...all('wifis', network.wifis, ({ match }) => ({ card: match?.macaddress })),
-    ...all('bonds', network.bonds, ({ interfaces }) => ({ lower: interfaces })),
-    ...all('bridges', network.bridges, ({ interfaces }) => ({ lower: interfaces })),
-    ...all('vlans', network.vlans, ({ link }) => ({ lower: [link] })),
-  ]
-}
+export const entriesOf = (network: Network): NetworkEntry[] =>
+  z
+    .object(SECTIONS)
+    .keyof()
+    .options.flatMap((section) =>
+      Object.entries(network[section] ?? {}).map(([name, settings]) => {
+        const { match, link, interfaces = [], addresses = [] } = settings
+        const lower = link === undefined ? interfaces : [link]
+        const isInternal =
+          (match?.name ?? name) === 'lo' ||
+          section === 'dummy-devices' ||
+          (section === 'bridges' && lower.length === 0)
+        return {
+          section,
+          name,
+          settings,
+          addresses: addresses.map(rangeIn),
+          card: match?.macaddress ?? null,
+          lower,
+          isInternal,
+        }
+      }),
+    )
+
+/** The keys that are for all machines, as they are written. */
+export const besideEntries = (network: Network): object =>
+  Object.fromEntries(Object.entries(network).filter(([key]) => !Object.hasOwn(SECTIONS, key)))
 
 /** The names of the entries that count on a machine with these cards. A bond needs only one of its cards. */
 export function namesOn(entries: readonly NetworkEntry[], cards: readonly string[]): ReadonlySet<string> {
@@ -198,7 +145,7 @@ export function namesOn(entries: readonly NetworkEntry[], cards: readonly string
 
 function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   const names = entries.map(({ name }) => name)
-  for (const [index, { section, name, card, lower }] of entries.entries()) {
+  for (const [index, { section, name, card, lower, settings }] of entries.entries()) {
     const earlier = entries.slice(0, index)
     if (earlier.some((other) => other.name === name))
       refuse([section, name], 'is also the name of another entry', 'give each entry a name of its own')
@@ -211,7 +158,7 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
       )
     for (const [place, each] of lower.entries()) {
       if (each !== name && names.includes(each)) continue
-      const path = section === 'vlans' ? ['link'] : ['interfaces', place]
+      const path = settings.link === undefined ? ['interfaces', place] : ['link']
       const others = names.filter((other) => other !== name).join(', ')
       const hint = others === '' ? 'add an entry for the card below `ethernets:`' : `name one of ${others}`
       refuse([section, name, ...path], 'is not the name of another entry', hint)
@@ -220,12 +167,19 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
 }
 
 /** The kernel takes no route through a gateway that it cannot reach, and nothing else would say so. */
-function checkGateways({ section, name, settings }: NetworkEntry, refuse: Refuse): void {
-  const { addresses = [], routes = [], gateway4, dhcp4 } = settings
-  if (dhcp4 === true) return
-  const ranges = addresses.filter((each) => !each.includes(':')).map((each) => ipaddr.IPv4.parseCIDR(each))
+function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: Refuse): void {
+  const { routes = [], gateway4, dhcp4 } = settings
+  // netplan aborts on this one, and names no line.
+  const aimless = routes.findIndex(({ to, via, from }) => to === 'default' && (via ?? from) === undefined)
+  if (aimless !== -1)
+    refuse([section, name, 'routes', aimless], 'has no gateway', 'add `via`, or write `to: 0.0.0.0/0`')
+  if (dhcp4 === true || section === 'vrfs') return
+  const onLink = routes.flatMap(({ to = '', via = '0.0.0.0' }) => (via === '0.0.0.0' ? [to, `${to}/32`] : []))
+  const ranges = [...addresses, ...onLink]
+    .filter((each) => isRange(each) && !each.includes(':'))
+    .map((each) => ipaddr.IPv4.parseCIDR(each))
   const check = (gateway: string | undefined, ...path: readonly PropertyKey[]): void => {
-    if (gateway === undefined || isIP(gateway) !== 4) return
+    if (gateway === undefined || gateway === '0.0.0.0' || isIP(gateway) !== 4) return
     if (ranges.some((range) => ipaddr.IPv4.parse(gateway).match(range))) return
     const hint = 'correct the gateway or `addresses`; if both are right, give the route `on-link: true`'
     refuse([section, name, ...path], 'is in none of the networks of this entry’s addresses', hint)
@@ -243,8 +197,8 @@ export function checkAddresses(network: Network, shared: string | null, refuse: 
   const entries = entriesOf(network)
   const everywhere = namesOn(entries, [])
   const holders = new Map(shared === null ? [] : [[shared, 'the servers, as muster.address']])
-  for (const { section, name, settings } of entries) {
-    for (const [index, range] of (settings.addresses ?? []).entries()) {
+  for (const { section, name, addresses } of entries.filter(({ isInternal }) => !isInternal)) {
+    for (const [index, range] of addresses.entries()) {
       const path = [section, name, 'addresses', index]
       const address = ipaddr.parseCIDR(range)[0].toString()
       const holder = holders.get(address)

@@ -1,6 +1,6 @@
 /** What a cloud-config for all machines means for one of them: its name, and what netplan and cloud-init get. */
 import type { Account, MachineConfig } from './machine-config.ts'
-import { entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
+import { besideEntries, entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
 import { passwordOf } from './password.ts'
 
 export interface NetworkCard {
@@ -43,30 +43,33 @@ export function netplanOf(network: Network, cards: readonly NetworkCard[]): obje
     entries.filter(({ name }) => here.has(name)).map((entry) => [entry.name, cardName(entry) ?? entry.name]),
   )
   const sections: Record<string, Record<string, object>> = {}
-  for (const [index, { section, name, settings, lower }] of entries.entries()) {
+  for (const [index, { section, name, settings, lower, addresses, card, isInternal }] of entries.entries()) {
     const called = names.get(name)
     if (called === undefined) continue
-    const { addresses = [], dhcp4 = false, routes = [] } = settings
+    const { dhcp4 = false, routes = [], parameters, link } = settings
     const below = lower.flatMap((each) => names.get(each) ?? [])
-    const parameters = network.bonds?.[name]?.parameters
     sections[section] = {
       ...sections[section],
       [called]: {
         // Without an answer from DHCP the machine chooses an address itself.
         ...(dhcp4 && addresses.length === 0 && { 'link-local': ['ipv4', 'ipv6'] }),
         ...settings,
-        ...((dhcp4 || addresses.some((each) => !each.includes(':'))) && {
-          routes: [...routes, lastRoute(index)],
-        }),
-        ...(section === 'wifis' && { match: undefined }),
-        ...(section === 'vlans' ? { link: below[0] } : below.length > 0 && { interfaces: below }),
-        ...(parameters?.primary !== undefined && {
-          parameters: { ...parameters, primary: names.get(parameters.primary) },
-        }),
+        ...(!isInternal &&
+          section !== 'tunnels' &&
+          (dhcp4 || addresses.some((each) => !each.includes(':'))) && {
+            routes: [...routes, lastRoute(index)],
+          }),
+        ...(section === 'wifis' && card !== null && { match: undefined }),
+        ...(link === undefined ? below.length > 0 && { interfaces: below } : { link: below[0] }),
+        ...(parameters?.primary !== undefined &&
+          lower.includes(parameters.primary) && {
+            parameters: { ...parameters, primary: names.get(parameters.primary) },
+          }),
       },
     }
   }
-  return names.size === 0 ? null : { network: { version: 2, ...sections } }
+  const own = { version: 2, ...besideEntries(network), ...sections }
+  return Object.keys(own).length === 1 ? null : { network: own }
 }
 
 export interface UserIds {
@@ -96,27 +99,40 @@ export function cloudInitOf(
     return free
   }
   // useradd makes a group of the account's name, and fails if there is one. Joining that one could give rights: `admin`.
-  const groups = new Set(systemGroups)
+  const groups = new Set([...systemGroups, ...groupNames(config.groups)])
   const groupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())
     return user.primary_group ?? (groups.has(user.name) && !ids.system.has(user.name) ? 'users' : undefined)
   }
   return {
-    ...rest,
+    ...withoutEmpty(rest),
+    ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),
+    // Else each boot would demand a new password, and forget it.
+    ...(rest.chpasswd && { chpasswd: { ...rest.chpasswd, expire: false } }),
     users: users.map((user) => ({ ...accountOf(user), uid: idOf(user), primary_group: groupOf(user) })),
   }
 }
+
+/** cloud-init takes a text with commas, a map of groups to members, or a list of both. */
+const groupNames = (given: unknown): string[] =>
+  [given ?? []]
+    .flat()
+    .flatMap((each) => (typeof each === 'string' ? each.split(/\s*,\s*/) : Object.keys(each ?? {})))
+
+/** cloud-init's schema refuses an empty list, and a key without a value. */
+const withoutEmpty = (keys: object): object =>
+  Object.fromEntries(Object.entries(keys).filter(([, value]) => [value ?? []].flat().length > 0))
 
 /** By itself cloud-init would lock a password. An account without one is always locked, and its SSH keys still work. */
 function accountOf(account: Account): object {
   const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account
   const password = passwordOf(account)
-  return {
+  return withoutEmpty({
     shell: '/bin/bash',
     lock_passwd: password === null || lock_passwd === true,
     ...password,
     ...rest,
     groups: groups?.join(','),
-    sudo: sudo?.filter((rule) => rule !== 'false'),
-  }
+    sudo: sudo?.filter((rule) => rule.toLowerCase() !== 'false'),
+  })
 }

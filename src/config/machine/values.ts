@@ -3,7 +3,7 @@
  * versions disagree on `0600`, `no` and `52:54:00:12:34:56`. No message quotes a value: it may be a password.
  */
 import * as z from 'zod'
-import { type ConfigFault, KEYS_TOLD } from '../config-error.ts'
+import type { ConfigFault } from '../config-error.ts'
 import { inManual } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
@@ -21,10 +21,11 @@ export const textThat = (isRight: (given: string) => boolean, message: string, h
 export const matching = (form: RegExp, message: string, hint: string) =>
   textThat((given) => form.test(given), message, hint)
 
-const YES = /^(true|yes|on)$/i
+const YES = /^(true|y|yes|on)$/i
+const NO = /^(false|n|no|off)$/i
 
 export const flag = textThat(
-  (given) => YES.test(given) || /^(false|no|off)$/i.test(given),
+  (given) => YES.test(given) || NO.test(given),
   'is neither true nor false',
   'write true or false',
 ).transform((given) => YES.test(given))
@@ -35,9 +36,6 @@ export const between = (least: number, most: number) =>
     `is not a number from ${least} to ${most}`,
     'write only digits',
   )
-
-export const oneOf = (...words: readonly string[]) =>
-  textThat((given) => words.includes(given), 'is none of the known values', `write ${words.join(', or ')}`)
 
 export const cardAddress = matching(
   /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/i,
@@ -50,16 +48,28 @@ export const listOf = <Item extends z.ZodType>(item: Item) => z.array(item, must
 export const named = <Value extends z.ZodType>(name: z.ZodType<string, string>, value: Value) =>
   z.record(name, value, mustBe('a map'))
 
-/** The message for an unknown key carries the known ones to {@link faultsOf}. */
-export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
-  z.strictObject(shape, {
-    error: (issue) =>
-      issue.code === 'unrecognized_keys' ? Object.keys(shape).join(' ') : mustBe('a map').error(issue),
-  })
+/** For netplan, to which every value is text. No key is needed, and others go to it as they are written. */
+export const openMapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
+  z.looseObject(shape, mustBe('a map')).partial()
 
-/** Keys that go to their program as they are written. */
-export const unchecked = <Value extends z.ZodType>(value: Value, keys: string): Record<string, Value> =>
-  Object.fromEntries(keys.split(/\s+/).map((key) => [key, value]))
+/** For cloud-init, which judges the other keys. Only a slip of one of these is refused at once. */
+export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
+  z
+    .object(shape, mustBe('a map'))
+    .catchall(z.unknown().transform((given): unknown => flag.safeParse(given).data ?? given))
+    .superRefine((given, context) => {
+      for (const key of Object.keys(given).filter((each) => !Object.hasOwn(shape, each))) {
+        const hint = meantFor(key, Object.keys(shape))
+        if (hint !== null) refusing(context)([key], UNREAD, hint)
+      }
+    })
+
+export const UNREAD = 'nothing reads this key'
+
+export function meantFor(key: string, known: readonly string[]): string | null {
+  const hint = suggestion([key], known, '')
+  return hint.startsWith('did you mean') ? hint : null
+}
 
 export type Refuse = (path: readonly PropertyKey[], message: string, hint: string) => void
 
@@ -74,22 +84,8 @@ export function faultsOf(
   document: ConfigDocument,
 ): ConfigFault[] {
   const path = [...below, ...issue.path]
-  if (issue.code === 'unrecognized_keys')
-    return unknownKeys(issue.keys, issue.message.split(' '), path, document)
   if (issue.code === 'invalid_key') return issue.issues.flatMap((inner) => faultsOf(inner, path, document))
   const hint: unknown = issue.code === 'custom' ? issue.params?.hint : undefined
   const usual = `${inManual('docs/cloud-config.md')} has an example`
   return [{ ...document.place(path), message: issue.message, hint: typeof hint === 'string' ? hint : usual }]
 }
-
-export const unknownKeys = (
-  keys: readonly string[],
-  known: readonly string[],
-  below: readonly PropertyKey[],
-  document: ConfigDocument,
-): ConfigFault[] =>
-  keys.slice(0, KEYS_TOLD).map((key) => ({
-    ...document.place([...below, key]),
-    message: 'nothing reads this key',
-    hint: suggestion([key], known, ''),
-  }))

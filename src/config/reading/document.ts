@@ -14,7 +14,7 @@ import {
 } from 'yaml'
 import { type ConfigFault, type ConfigLocation, keyText } from '../config-error.ts'
 import { isTemplate, otherForm } from './cloud-init.ts'
-import { type ConfigFile, otherEncoding } from './config-files.ts'
+import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
 
 /** cloud-init's, and Kairos' variants. Text may follow only in the first line. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
@@ -56,6 +56,12 @@ export class ConfigDocument {
     this.almostHeader = almost === -1 ? null : almost + 1
     this.#document = document
     this.#lines = lines
+  }
+
+  /** Null, with a fault, if it cannot be read. */
+  static read(path: string, faults: ConfigFault[]): ConfigDocument | null {
+    const source = readConfigFile(path, false, faults)
+    return source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
   }
 
   /** Null: does not concern muster or, with a fault, cannot be read. */

@@ -90,6 +90,7 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
       inquire(view, node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal),
     support: ({ node }, signal) => inquire(view, node, { about: 'support' }, signal),
     errandOutput: ({ node }, signal) => inquire(view, node, { about: 'errand-output' }, signal),
+    machineFile: ({ node }, signal) => inquire(view, node, { about: 'machine-file' }, signal),
     prepareReset: (wanted, signal) => preparedReset(view, wanted, signal),
     events: () => logStream(view),
     traffic: async () => ({ apiVersion, traffic: await view.traffic() }),

@@ -47,6 +47,14 @@ export const PERMISSIONS = {
     'no',
     'no',
   ]),
+  compare: may('compare the cloud-config of other machines with a new one', [
+    'yes',
+    'no',
+    'yes',
+    'no',
+    'no',
+    'no',
+  ]),
   prepare: may(
     'read and upload what a command needs: all settings, images, manifests, which servers survived',
     ['yes', 'yes', 'yes', 'no', 'no', 'no'],

@@ -133,6 +133,12 @@ export const ROUTES = {
     lines: errandOutputSchema,
     needsServer: true,
   }),
+  /** Names and checksums of what a machine's cloud-config has. */
+  machineFile: get('/v1/machine-file', 'compare', {
+    request: nodeQuerySchema,
+    lines: z.object({ name: text(256), sum: text(64) }),
+    needsServer: true,
+  }),
   /** Has the machine erase itself once it is removed with this mark. Without one it only says whether it could. */
   prepareReset: post('/v1/factory-reset', 'others', {
     request: z.strictObject({ node: text(128), mark: resetMarkSchema.nullable() }),

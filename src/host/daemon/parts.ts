@@ -1,5 +1,7 @@
 /** The parts that take the core's orders. */
+
 import { join } from 'node:path'
+import { carriedFault, keepCarried, undoCarried } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -222,6 +224,15 @@ export function startSystemParts(
   const notes = notesOf(config)
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
+    carried: {
+      fault: () =>
+        carriedFault(
+          '/',
+          core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
+        ),
+      keep: () => keepCarried('/'),
+      undo: () => undoCarried('/'),
+    },
     root: '/',
     env,
     os: config.os,

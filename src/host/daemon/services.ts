@@ -1,7 +1,7 @@
 /** What a node does besides the core's orders. */
 
 import { join } from 'node:path'
-import { manifestObjects, settingsAsFiles } from '../../config.ts'
+import { machineOutline, manifestObjects, settingsAsFiles } from '../../config.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
@@ -117,6 +117,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   base.problems.push(longhorn.problems)
 
   const inquiry: Inquiry = startInquiry({
+    machineFile: () => machineOutline('/'),
     answerPower: (question, from) => power.answerInquiry(question, from),
     config,
     version: base.version,

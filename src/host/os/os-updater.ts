@@ -35,8 +35,10 @@ import { startHealthChecks } from './turn/health-checks.ts'
 import { isWindowOpen } from './turn/maintenance-window.ts'
 import { rebootMachine } from './turn/reboot.ts'
 import { stagedImageFault } from './turn/staged-image-check.ts'
+import type { CarriedConfig } from './turn/steps.ts'
 
 export interface OsUpdaterOptions {
+  readonly carried?: CarriedConfig
   /** Outlives the daemon and reboots. */
   readonly directory: string
   readonly root: string
@@ -198,6 +200,7 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
   return new SlotController({
     engine,
     name: kind,
+    carried: options.carried,
     levelsOf: trackSlotLevels(directory, options.isNew === true),
     directory,
     drainer,

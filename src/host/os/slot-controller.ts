@@ -151,7 +151,7 @@ export class SlotController {
       isOrdered: isTrial && turn.isOrdered,
       isLeaving,
       trialForMs: isTrial ? Math.round(upMs()) : 0,
-      failedCheck: health.failure(),
+      failedCheck: health.failure() ?? ((isTrial && this.#options.carried?.fault()) || null),
       fallback:
         turn.kind === 'refused' || turn.kind === 'fallen'
           ? { attempt: turn.attempt, reason: turn.reason }

@@ -14,11 +14,11 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { tooLarge } from '../../host/downloads/errors.ts'
-import { findInode } from '../../host/os/images/debugfs.ts'
+import { findInode, hasName } from '../../host/os/images/debugfs.ts'
 import { FORM_BYTES, imageFormAt, imageFormOf } from '../../host/os/images/image-form.ts'
 import { unpackedFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
-import { readDiskImage } from '../pxe/disk-image.ts'
+import { type DiskImage, readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
 
 export interface ImageFile {
@@ -28,6 +28,11 @@ export interface ImageFile {
   /** Starts at the beginning each time. */
   read(): AsyncIterable<Uint8Array>
 }
+
+/** On the partition COS_OEM: the disk's system applies the cloud-config that an upgrade carries. */
+export const CARRIES_MARK = '.carries-config'
+export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
+  hasName(`${path}?offset=${begins.get('oem')}`, CARRIES_MARK)
 
 const READ_BYTES = 1024 ** 2
 const SYSTEM_IN_STATE = '/cOS/active.img'

@@ -1,4 +1,5 @@
 /** `muster image make`: a disk image that all machines boot, from a container image and a cloud-config. */
+
 import { constants, existsSync } from 'node:fs'
 import { copyFile, mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
@@ -14,6 +15,7 @@ import type { RegistrySettings } from '../../host/os/images/registry/reference.t
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { ARCHITECTURES, bootProgramsOf, NEEDS_SECURE_BOOT_OFF } from './boot-programs.ts'
 import { DiskError } from './errors.ts'
+import { CARRIES_MARK } from './image-file.ts'
 import { ANOTHER_PLACE, refuseAllButDisk, refuseExisting, unwritten, workBeside } from './output.ts'
 import {
   diskBytes,
@@ -187,6 +189,9 @@ async function fill(
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
+  // Both came with the same release.
+  if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null)
+    await writeFile(join(trees.oem, CARRIES_MARK), '')
   for (const [name, text] of oemFiles) {
     await mkdir(dirname(join(trees.oem, name)), { recursive: true })
     // Manifests may hold Secrets.

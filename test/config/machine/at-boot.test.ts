@@ -2,6 +2,7 @@ import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
+import { carriedFault, keepCarried, trailerOf, undoCarried } from '../../../src/config/machine/carried.ts'
 import { cloudInitOf } from '../../../src/config/machine/one-machine.ts'
 import { type Files, makeFiles, TOKEN } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
@@ -20,13 +21,14 @@ beforeEach(() => {
 })
 afterEach(() => files.remove())
 
-function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = false) {
+function boot(text: string | null, address = '52:54:00:00:00:02', isKnown = false, takesLastNetwork = false) {
   if (text === null) rmSync(files.path('oem'), { recursive: true, force: true })
   else files.write('oem/90_custom.yaml', text)
   return applyCloudConfig({
     root: files.directory,
     cards: [{ name: 'wlp2s0', address }],
     isKnown: () => isKnown,
+    takesLastNetwork,
   })
 }
 const textOf = (name: string): string => readFileSync(files.path(name), 'utf8')
@@ -180,6 +182,13 @@ describe('people still get in', () => {
     expect(written(NETPLAN).network.ethernets.two.addresses).toEqual(['192.0.2.12/24'])
   })
 
+  it('when netplan refuses the network', () => {
+    boot(THREE_MACHINES)
+    boot(THREE_MACHINES.replaceAll('routes:', 'ruotes:'), undefined, true, true)
+    for (const file of [NETPLAN, COPY])
+      expect(written(file).network.ethernets.two.routes[0].via).toBe('192.0.2.1')
+  })
+
   it('but not after their account was taken out', () => {
     boot(THREE_MACHINES)
     boot(HEAD)
@@ -191,5 +200,85 @@ describe('people still get in', () => {
     boot(`${THREE_MACHINES}runcmd: [reboot]`)
     expect(written(CLOUD_INIT).users).toMatchObject(anna)
     expect(written(CLOUD_INIT)).not.toHaveProperty('runcmd')
+  })
+})
+
+describe('the keys that an upgrade carries', () => {
+  const OEM = 'oem/90_custom.yaml'
+  const CARL = { users: ['carl'] }
+  /** @returns the accounts */
+  function bootSystem(build: number, keys: object | null, slot = 'active'): string[] {
+    for (const gone of ['run/cos', 'run/muster-cloud-config/carried.yaml'])
+      rmSync(files.path(gone), { recursive: true, force: true })
+    files.write(`run/cos/${slot}_mode`, '1')
+    files.write(
+      'run/initramfs/cos-state/cOS/active.img',
+      Buffer.concat([Buffer.alloc(4096, build), ...(keys === null ? [] : [trailerOf(keys)])]),
+    )
+    expect(boot(textOf(OEM))).toEqual([])
+    return written(CLOUD_INIT).users.map(({ name }: { name: string }) => name)
+  }
+  beforeEach(() => void boot(THREE_MACHINES))
+
+  it('count on trial, and are gone after a fallback', () => {
+    expect(bootSystem(1, CARL)).toEqual(['carl'])
+    expect(textOf(OEM)).toBe(THREE_MACHINES)
+    expect(bootSystem(1, CARL, 'passive')).toEqual(['anna'])
+  })
+
+  it('can take out the last account', () => {
+    expect(bootSystem(1, {})).toEqual([])
+  })
+
+  it('go into the machine’s file beside its token, and outlast an upgrade that carries none', () => {
+    bootSystem(1, CARL)
+    keepCarried(files.directory)
+    expect(written(OEM)).toEqual({ muster: { token: TOKEN, address: '192.0.2.10' }, ...CARL })
+    expect(statSync(files.path(OEM)).mode & 0o777).toBe(0o600)
+    expect(bootSystem(2, null)).toEqual(['carl'])
+    undoCarried(files.directory)
+    expect(bootSystem(2, null, 'passive')).toEqual(['carl'])
+  })
+
+  it('give way to an edit on the machine, until the next upgrade carries them', () => {
+    bootSystem(1, CARL)
+    keepCarried(files.directory)
+    files.write(OEM, textOf(OEM).replace('carl', 'dora'))
+    keepCarried(files.directory)
+    expect(bootSystem(1, CARL)).toEqual(['dora'])
+    expect(bootSystem(2, CARL)).toEqual(['carl'])
+  })
+
+  it('are undone by a rollback, also if a cut came before they were noted as written', () => {
+    bootSystem(1, CARL)
+    keepCarried(files.directory)
+    files.write('oem/carried.json', JSON.stringify({ ...written('oem/carried.json'), isWritten: false }))
+    keepCarried(files.directory)
+    undoCarried(files.directory)
+    expect(parse(textOf(OEM))).toEqual(parse(THREE_MACHINES))
+    expect(bootSystem(1, CARL)).toEqual(['carl'])
+  })
+
+  it('replace no file that cannot be read', () => {
+    bootSystem(1, CARL)
+    files.write(OEM, `${HEAD}[`)
+    expect(() => keepCarried(files.directory)).toThrow('not valid YAML')
+    expect(textOf(OEM)).toBe(`${HEAD}[`)
+  })
+
+  it('fail the trial if they change the network, and no other member is heard', () => {
+    const fault = (...heard: boolean[]) =>
+      carriedFault(
+        files.directory,
+        heard.map((alive) => ({ alive })),
+      )
+    bootSystem(1, CARL)
+    expect([fault(false), fault(false, true), fault()]).toEqual([
+      expect.stringContaining('no other machine'),
+      null,
+      null,
+    ])
+    bootSystem(2, { network: parse(THREE_MACHINES).network })
+    expect(fault(false)).toBeNull()
   })
 })

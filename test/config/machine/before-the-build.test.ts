@@ -29,26 +29,18 @@ describe('the machine’s part of a cloud-config', () => {
       'users:\n- name: anna\n  ssh_authorised_keys: []',
       '5: users.0.ssh_authorised_keys: nothing reads this key; did you mean ssh_authorized_keys?',
     ],
-    [
-      'network:\n  ethernets:\n    a:\n      adresses: []',
-      '6: network.ethernets.a.adresses: nothing reads this key; did you mean addresses?',
-    ],
   ])('names the key that nothing reads in %j, with its line and the nearest one', (text, fault) => {
     expect(faults(`${HEAD}${text}`)).toEqual([fault])
   })
 
   it.each([
-    ['stages: {}', 'stages: nothing reads this key; known keys here: users,'],
-    ['users: [default]', 'users.0: names the default account'],
+    ['stages: {}', 'stages: cannot work in muster’s image; it is for Kairos'],
     ['users: {anna: {}}', 'users: must be a list'],
     ['users: [{groups: [admin]}]', 'users.0.name: is missing'],
-    ['users: [{name: anna, sudo: true}]', 'is not a rule for sudo'],
     ['ssh_authorized_keys: ["github:anna"]', 'is not a public SSH key'],
     ['hostname: Shop.example', 'hostname: cannot be the name of a machine'],
     ['hostname: {52-54-00-00-00-01: a}', 'hostname.52-54-00-00-00-01: is not the address of a network card'],
     ['hostname: {52:54:00:00:00:01: a, 52:54:00:00:00:02: a}', 'has the same name as another card'],
-    ['timezone: Europe/Berln', 'is not a time zone'],
-    ['timezone: Europe/berlin', 'is not a time zone'],
     ['write_files: [{path: /etc/../usr/bin/x}]', 'is not where a machine can write'],
     [
       `write_files: [{path: /etc/x, content: ${TOKEN}}]`,
@@ -58,21 +50,18 @@ describe('the machine’s part of a cloud-config', () => {
     ['runcmd: [date, reboot]', 'runcmd.1: runs at every boot'],
     ['bootcmd: [[/sbin/shutdown, -r, now]]', 'bootcmd.0: runs at every boot'],
     ['runcmd: [sleep 5 && sudo systemctl reboot]', 'runs at every boot'],
-    ['chpasswd: {expire: false}', 'give the account in `users:` a `passwd`'],
-    ['network: {version: 1}', 'network.version: is none of the known values; write 2'],
-    ['network: {tunnels: {}}', 'network.tunnels: nothing reads this key'],
+    ['password: open', 'there is no default account'],
+    ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines fetch no keys'],
+    [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
+    ['network: {version: 1}', 'network.version: is cloud-init’s older format'],
     [card('addresses: [192.0.2.11]'), 'is not an address with the length of its network'],
     [card('addresses: 192.0.2.11/24'), 'addresses: must be a list'],
+    [card('routes: [{to: default}]'), 'routes.0: has no gateway'],
     [card('dhcp4: ja'), 'is neither true nor false'],
     [card('addresses: [192.0.2.11/24], gateway4: 192.0.3.1'), 'gateway4: is in none of the networks'],
     ['network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}', 'would be the address of every machine'],
     ['network: {ethernets: {a: {}}, vlans: {v: {id: 7, link: b}}}', 'link: is not the name of another entry'],
-    ['network: {ethernets: {a: {}}, vlans: {v: {id: 5000, link: a}}}', 'is not a number from 0 to 4094'],
     ['network: {ethernets: {a: {}}, bonds: {bond-of-machine-1: {interfaces: [a]}}}', 'at most 15'],
-    [
-      'network: {wifis: {w: {access-points: {Shop: {password: short}}}}}',
-      'cannot be the password of a Wi-Fi',
-    ],
   ])('finds the mistake in %j', (text, fault) => {
     expect(faults(`${HEAD}${text}`)).toEqual([expect.stringContaining(fault)])
   })
@@ -86,6 +75,14 @@ describe('the machine’s part of a cloud-config', () => {
   })
 
   it.each([
+    ['locale: de_DE.UTF-8\nusers: [default]', ['locale', 'users.0']],
+    [
+      card(
+        'addresses: [192.0.2.11/32], routes: [{to: 192.0.3.1, scope: link}, {to: default, via: 192.0.3.1}]',
+      ),
+      [],
+    ],
+    ['network: {bridges: {vms: {addresses: [{10.1.0.1/24: {lifetime: 0}}]}}}', []],
     ['package_update: true', ['package_update']],
     ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
@@ -102,7 +99,10 @@ describe('the machine’s part of a cloud-config', () => {
     expect(stdout).toMatch(
       /`muster image build` would refuse the file:\n.*a.yaml:3: runcmd.0: runs at every boot/,
     )
+    expect(stdout).toMatch(/not checked: .*what netplan and cloud-init say/)
     expect(code).toBe(0)
+    const twice = files.write('b.yaml', THREE_MACHINES.replace('.12/24', '.11/24'))
+    expect((await run(['config', 'check', twice])).stdout).toContain('is also the address of one')
   })
 
   it('needs no card’s address for the only machine', () => {

@@ -85,6 +85,8 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('file'), ...artefactSchema.pick({ sha256: true }).shape }),
   /** What the last command of `muster act run --all` printed. Only servers may ask. */
   z.object({ about: z.literal('errand-output') }),
+  /** The outline of this machine's cloud-config. Only servers may ask. */
+  z.object({ about: z.literal('machine-file') }),
   ...powerQuestionSchema.options,
   z.object({ about: z.literal('support') }),
 ])

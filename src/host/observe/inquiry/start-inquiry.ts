@@ -54,6 +54,7 @@ export interface InquiryOptions {
   /** How the mesh's datagrams reached each peer lately. */
   readonly paths: () => object
   readonly health: LocalHealth
+  readonly machineFile: () => readonly object[]
   readonly appImages: () => ImageReport
   /** @until 15 */
   answerPower(question: PowerQuestion, from: NodeId): Promise<unknown>
@@ -169,6 +170,9 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'file':
         if (await parts.content.isShared(question.sha256)) yield question.sha256
         return
+      case 'machine-file':
+        requireServer(from)
+        return yield* parts.machineFile()
       case 'errand-output': {
         requireServer(from)
         const censor = new Redactor(await secrets())

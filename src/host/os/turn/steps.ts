@@ -11,12 +11,21 @@ import { RecoveryRenewal } from './recovery.ts'
 import { isOnTrial, type OffTrial, type Turn, type TurnRecord, withdrawn } from './turn.ts'
 import { armedIn, drainedFor, inSlot, isLeftArmed, stagedIn } from './turn-facts.ts'
 
+export interface CarriedConfig {
+  /** Why it must not pass its trial. */
+  fault(): string | null
+  keep(): void
+  undo(): void
+}
+
 export interface TurnStepsOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
   reboot(): Promise<void>
   /** Null if muster would judge the staged image, or nobody can tell. */
   stagedImageFault(): Promise<SlotError | null>
+  /** The cloud-config that the running image may have brought. */
+  readonly carried?: CarriedConfig | undefined
   readonly log: WriteLog
   readonly downMs?: number
 }
@@ -54,10 +63,12 @@ export class TurnSteps {
             'the image of a turn that has ended boots next, and only another reboot can undo that on this system',
             'do not reboot this machine, or go back to the former image with `muster upgrade`',
           )
+        this.#keepCarried(status)
         await this.#recovery.renew()
         return
       case 'stage':
         await this.#withdraw()
+        this.#keepCarried(status)
         if (target !== null) await this.#stage(number, target, ordered)
         return
       case 'drain':
@@ -91,6 +102,11 @@ export class TurnSteps {
           await this.#goingDown.order(step.attempt, engine.declares.rollbackReboots)
         return
     }
+  }
+
+  /** Only of an image that has passed its trial, and boots next time too. */
+  #keepCarried({ trial, reversible, booted, next }: SlotStatus): void {
+    if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
   }
 
   // --- before the reboot -----------------------------------------------------------------------------------
@@ -170,6 +186,7 @@ export class TurnSteps {
 
   async #goBack(attempt: number, undone: number): Promise<boolean> {
     try {
+      this.#options.carried?.undo()
       await this.#options.engine.rollback(undone, 'all machines went back')
       return true
     } catch (error) {

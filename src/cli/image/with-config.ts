@@ -1,0 +1,72 @@
+/** The system of a disk image together with the machine's keys of its cloud-config. The `muster:` block stays behind. */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { unzipSync } from 'node:zlib'
+import { ConfigError, type ConfigFault } from '../../config/config-error.ts'
+import { keysText, trailerOf } from '../../config/machine/carried.ts'
+import { type MachineConfig, readMachineFile } from '../../config/machine/machine-config.ts'
+import { holdsToken } from '../../config/reading/secrecy.ts'
+import { readConfig } from '../../config.ts'
+import { DiskError } from '../../tools/disk-images/errors.ts'
+import { carriesConfig, type ImageFile } from '../../tools/disk-images/image-file.ts'
+import { copyCloudConfig, readDiskImage } from '../../tools/pxe/disk-image.ts'
+
+export interface WithConfig extends ImageFile {
+  readonly config: MachineConfig
+  /** The name in its token. */
+  readonly network: string
+}
+
+export async function withConfig(system: ImageFile): Promise<WithConfig> {
+  const { name } = system
+  const disk = system.isInDisk ? await readDiskImage(resolve(name)) : null
+  if (disk === null || !(await carriesConfig(disk)))
+    throw new DiskError(
+      'MUSTER_E_DISK_FILE',
+      `${name} is not a disk image whose system can bring a cloud-config`,
+      'build it with `muster image build` of this release, or leave out --with-config',
+    )
+  const work = await mkdtemp(join(tmpdir(), 'muster-config-'))
+  try {
+    const file = await copyCloudConfig(disk, work)
+    const faults: ConfigFault[] = []
+    const { config, written } = readMachineFile(file, faults)
+    if (faults.length > 0)
+      throw new ConfigError(faults.map((fault) => ({ ...fault, file: `the cloud-config in ${name}` })))
+    if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken))
+      throw new DiskError(
+        'MUSTER_E_DISK_FILE',
+        `a file or command in the cloud-config of ${name} has a token, which never travels`,
+        'keep it in the `muster:` block alone, and build again',
+      )
+    const { network } = readConfig({
+      files: [file],
+      env: {},
+      flags: {},
+      isForOthers: true,
+      inImage: new Map(),
+    }).settings
+    return {
+      ...system,
+      config,
+      network,
+      async *read() {
+        yield* system.read()
+        yield trailerOf(written)
+      },
+    }
+  } finally {
+    await rm(work, { recursive: true })
+  }
+}
+
+function contentOf({ content, encoding = '' }: NonNullable<MachineConfig['write_files']>[number]): string {
+  const given = Buffer.from(content ?? '')
+  const bytes = encoding.endsWith('64') ? Buffer.from(given.toString(), 'base64') : given
+  try {
+    return unzipSync(bytes).toString()
+  } catch {
+    return bytes.toString()
+  }
+}

@@ -1,0 +1,57 @@
+/** What `muster upgrade --with-config` changes in each machine's file. */
+import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
+import { joinNames } from '../../core/base/join-names.ts'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { UsageError } from '../framework/errors.ts'
+import type { WithConfig } from '../image/with-config.ts'
+import { plain } from '../terminal/plain.ts'
+
+export interface ConfigChanges {
+  readonly machines: readonly string[]
+  /** False if they are silent or older: then `changes` is all that the file has. */
+  readonly isKnown: boolean
+  readonly changes: readonly string[]
+}
+
+const ALONE = 'A machine alone falls back from a wrong network only if a check in its os.health fails.'
+const ANSWER_MS = 30_000
+
+export async function configChanges(
+  files: readonly WithConfig[],
+  client: DaemonClient,
+): Promise<ConfigChanges[]> {
+  const { cluster, nodes } = await client.status()
+  const foreign = files.find(({ network }) => network !== cluster.network)
+  if (foreign !== undefined)
+    throw new UsageError(
+      `${foreign.name} has the accounts and the network of ${foreign.network}, and this cluster is ${cluster.network}`,
+      'build an image from this cluster’s file, or leave out --with-config',
+    )
+  const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
+  if (others.some((other) => changesBetween(other, after).length > 0))
+    throw new UsageError('these images have different cloud-configs', 'build them all from one file')
+  const groups = new Map<string, ConfigChanges>()
+  for (const { id, name } of nodes.filter(({ role }) => role !== 'pending')) {
+    const ask = async () =>
+      Array.fromAsync(await client.machineFile({ node: id }, AbortSignal.timeout(ANSWER_MS)))
+    const before = await ask().catch(() => null)
+    const found = { isKnown: before !== null, changes: changesBetween(before ?? [], after) }
+    const key = JSON.stringify(found)
+    groups.set(key, { machines: [...(groups.get(key)?.machines ?? []), name], ...found })
+  }
+  return [...groups.values()]
+}
+
+export const configChangesLines = (all: readonly ConfigChanges[]): string[] => [
+  'The image’s accounts, keys, time, files, commands and network replace those in each /oem/90_custom.yaml, also what was edited there.',
+  ...all.flatMap(({ machines, isKnown, changes }) => {
+    const names = plain(joinNames(machines))
+    const head = isKnown
+      ? `On ${names} that`
+      : `The present file of ${names} is not known. There that takes out all of them, and`
+    if (changes.length === 0) return [`${head} ${isKnown ? 'changes' : 'adds'} nothing.`]
+    const isAtRisk =
+      all.length === 1 && machines.length === 1 && changes.some((change) => / network\./.test(change))
+    return [head, ...changes.map((change) => `  ${plain(change)}`), ...(isAtRisk ? [ALONE] : [])]
+  }),
+]

@@ -1,0 +1,134 @@
+/**
+ * The machine's keys of a cloud-config, as `muster upgrade --with-config` carries them: behind the end of the system's
+ * file system, which ignores them. So checksum and signature cover them, and they fall back with their slot.
+ *
+ * A system on trial applies them and leaves /oem alone. Once it is confirmed they go into the machine's file, where
+ * people can edit them and later systems find them.
+ */
+import { existsSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { stringify } from 'yaml'
+import * as z from 'zod'
+import { writeDurablySync } from '../../host/base/files/durable-file.ts'
+import { readPart } from '../../host/base/files/file-part.ts'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import { ConfigError, type ConfigFault } from '../config-error.ts'
+import { ConfigDocument } from '../reading/document.ts'
+import { MACHINE_KEYS, readMachineFile } from './machine-config.ts'
+import { outlineOf } from './outline.ts'
+
+export const CLOUD_CONFIG = 'oem/90_custom.yaml'
+/** Which system's keys went into that file last, and what they replaced. */
+const RECORD = 'oem/carried.json'
+/** What the running system brought. Its slot's file may be replaced while it runs. */
+const BROUGHT = 'run/muster-cloud-config/carried.yaml'
+const ACTIVE = 'run/initramfs/cos-state/cOS/active.img'
+
+const BLOCK_BYTES = 4096
+const FOOT_BYTES = 32
+const FOOT = /^muster cloud-config 1 (\d{10})$/
+/** Of the file system. Staging makes it from the checksum of the whole file. */
+const UUID_AT = 1_128
+
+export const keysText = (keys: object): string =>
+  Object.keys(keys).length === 0
+    ? ''
+    : stringify(keys, { customTags: ['binary'], lineWidth: 0, aliasDuplicateObjects: false })
+
+export function trailerOf(keys: object): Buffer {
+  const text = keysText(keys)
+  const end = Buffer.from(`${text}muster cloud-config 1 ${String(Buffer.byteLength(text)).padStart(10, '0')}`)
+  return Buffer.concat([Buffer.alloc(BLOCK_BYTES - (end.length % BLOCK_BYTES)), end])
+}
+
+/** Once in each boot. Passive and recovery take the machine's file: their own keys may let in somebody who has left. */
+export function unpackCarried(root: string): void {
+  const slot = join(root, ACTIVE)
+  if (!existsSync(join(root, 'run/cos/active_mode')) || !existsSync(slot)) return
+  const end = statSync(slot).size - FOOT_BYTES
+  const [, length] = FOOT.exec(readPart(slot, end).toString()) ?? []
+  if (length === undefined) return
+  const text = readPart(slot, end - Number(length), Number(length)).toString()
+  writeDurablySync(
+    join(root, BROUGHT),
+    `# ${readPart(slot, UUID_AT, 16).toString('hex')}\n${text || NO_KEYS}`,
+  )
+}
+
+/** An empty file would be a fault, after which the last boot's accounts stay. */
+const NO_KEYS = 'users: []\n'
+
+const recordSchema = z
+  .object({
+    system: z.string(),
+    isWritten: z.boolean(),
+    before: z.object({ system: z.string(), keys: z.string() }),
+  })
+  .catch({ system: '', isWritten: true, before: { system: '', keys: '' } })
+type CarriedRecord = z.infer<typeof recordSchema>
+
+function stateOf(root: string) {
+  const [head = '', ...lines] = readPart(join(root, BROUGHT), 0).toString().split('\n')
+  const system = head.slice(2)
+  const record = recordSchema.parse(system && jsonOrNull(readPart(join(root, RECORD), 0).toString()))
+  const isPending = system !== '' && !(record.system === system && record.isWritten)
+  return { system, keys: lines.join('\n'), record, isPending }
+}
+
+const note = (root: string, record: CarriedRecord): void =>
+  writeDurablySync(join(root, RECORD), JSON.stringify(record))
+
+/** The file whose keys about the machine count now. */
+export const machineFileOf = (root: string): string =>
+  join(root, stateOf(root).isPending ? BROUGHT : CLOUD_CONFIG)
+
+export const machineOutline = (root: string) => outlineOf(readMachineFile(machineFileOf(root), []).config)
+
+/**
+ * A cluster's only server is its own leader, so it would pass the usual trial with any network.
+ * @param others the other members
+ */
+export function carriedFault(root: string, others: readonly { readonly alive: boolean }[]): string | null {
+  if (others.length === 0 || others.some(({ alive }) => alive) || !stateOf(root).isPending) return null
+  const [before, after] = [CLOUD_CONFIG, BROUGHT].map(
+    (file) => readMachineFile(join(root, file), []).config.network,
+  )
+  return isDeepStrictEqual(before, after) ? null : 'with its new network it reaches no other machine'
+}
+
+/** For a system that has passed its trial. It can be repeated after a cut anywhere. */
+export function keepCarried(root: string): void {
+  const { system, keys, record, isPending } = stateOf(root)
+  if (!isPending) return
+  const { machine, rest } = partsOf(root)
+  const before = record.system === system ? record.before : { system: record.system, keys: machine }
+  note(root, { system, isWritten: false, before })
+  writeDurablySync(join(root, CLOUD_CONFIG), rest + keys)
+  note(root, { system, isWritten: true, before })
+}
+
+/** Before a rollback: the previous system gets the keys that it had. */
+export function undoCarried(root: string): void {
+  const { system, record } = stateOf(root)
+  if (system === '' || record.system !== system) return
+  note(root, { ...record, isWritten: false })
+  writeDurablySync(join(root, CLOUD_CONFIG), partsOf(root).rest + record.before.keys)
+  note(root, { ...record, system: record.before.system, isWritten: true })
+}
+
+/** @throws ConfigError: a file that cannot be read must not be replaced, for it has the token */
+function partsOf(root: string): { machine: string; rest: string } {
+  const faults: ConfigFault[] = []
+  const document = ConfigDocument.read(join(root, CLOUD_CONFIG), faults)
+  if (document === null) throw new ConfigError(faults)
+  const { machine = [], rest = [] } = Object.groupBy(document.topKeys(), (key) =>
+    MACHINE_KEYS.includes(key) ? 'machine' : 'rest',
+  )
+  const parts = {
+    machine: keysText(Object.fromEntries(machine.map((key) => [key, document.texts(key, [])]))),
+    rest: `#cloud-config\n${keysText(Object.fromEntries(rest.map((key) => [key, document.block(key, faults)])))}`,
+  }
+  if (faults.length > 0) throw new ConfigError(faults)
+  return parts
+}

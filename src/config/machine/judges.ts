@@ -1,0 +1,119 @@
+/** Lets a system's own netplan and cloud-init judge what each machine would get, and leads their words back to the file's lines. */
+import { execa } from 'execa'
+import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
+import * as z from 'zod'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import { type ConfigFault, NOWHERE } from '../config-error.ts'
+import { accountsIn, yamlFor } from './at-boot.ts'
+import type { MachineReview } from './machine-config.ts'
+import { entriesOf, type Network, namesOn } from './network.ts'
+import { cloudInitOf, type NetworkCard, netplanOf } from './one-machine.ts'
+
+const JUDGE = '/usr/lib/muster/judge'
+
+/** Without a network, and with all changes in memory. */
+const APART = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']
+const IN_A_COPY = `cd "$1"; mount -t tmpfs tmpfs tmp; mkdir -m 755 tmp/upper tmp/work tmp/root
+mount -t overlay -o lowerdir=.,upperdir=tmp/upper,workdir=tmp/work overlay tmp/root
+mount -t proc proc tmp/root/proc; exec chroot tmp/root ${JUDGE}`
+
+const answerSchema = z.object({
+  netplan: z.array(z.string().nullable()),
+  cloudInit: z.array(z.object({ path: z.array(z.union([z.string(), z.number()])), words: z.string() })),
+  keys: z.array(z.string()),
+})
+
+const NETPLAN = 'netplan.readthedocs.io describes its keys'
+const CLOUD_INIT = 'correct it or take it out; docs.cloud-init.io describes its keys'
+const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
+
+/** Needs root. @param root of the system */
+export async function judge(
+  { document, config, written, unread }: MachineReview,
+  root: string,
+): Promise<Pick<MachineReview, 'faults' | 'remarks'>> {
+  const { network = {} } = config
+  const netplans = machinesIn(network)
+    .flatMap((cards) => netplanOf(network, cards) ?? [])
+    .map(yamlFor)
+  const { stdout, stderr } = await execa('unshare', [...APART, 'sh', '-ec', IN_A_COPY, 'sh', root], {
+    input: JSON.stringify({ netplans, cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root))) }),
+    env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C.UTF-8' },
+    extendEnv: false,
+    reject: false,
+  })
+  const { data: answer } = answerSchema.safeParse(jsonOrNull(stdout))
+  if (answer === undefined) {
+    const message = `netplan and cloud-init could not check it: ${stderr.split('\n').at(-1)}`
+    return {
+      faults: [],
+      remarks: [
+        { ...NOWHERE, file: document.file, message, hint: 'that needs root, and a kernel with overlayfs' },
+      ],
+    }
+  }
+  const fault = (path: readonly PropertyKey[], message: string, hint: string): ConfigFault => ({
+    ...document.place(path),
+    message,
+    hint,
+  })
+  const ofNetplan = answer.netplan.flatMap((said, index) => {
+    if (said === null) return []
+    const { path, words } = readNetplan(said, netplans[index] ?? '', network)
+    return fault(path, `netplan: ${words}`, NETPLAN)
+  })
+  const accounts = [written.users].flat().flatMap((user, index) => (user === 'default' ? [] : index))
+  const ofCloudInit = answer.cloudInit.map(({ path, words }) =>
+    fault(
+      path.map((step, at) => (at === 1 && path[0] === 'users' ? (accounts[Number(step)] ?? 0) : step)),
+      `cloud-init: ${words}`,
+      CLOUD_INIT,
+    ),
+  )
+  const unknown = unread
+    .filter((key) => !answer.keys.includes(key))
+    .map((key) => fault([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
+  // The trial runs no commands, and these may make what it misses.
+  const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
+  const all = [...unknown, ...ofNetplan, ...(isSure ? ofCloudInit : [])]
+  const faults = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
+  return { faults, remarks: isSure ? [] : ofCloudInit }
+}
+
+/** A machine that the file does not name, and one for each card, with the cards that share a bond or bridge with it. */
+function machinesIn(network: Network): NetworkCard[][] {
+  const entries = entriesOf(network)
+  const everywhere = namesOn(entries, [])
+  const cards = entries.flatMap(({ name, card }) =>
+    card === null ? [] : { name, address: card, own: namesOn(entries, [card]).difference(everywhere) },
+  )
+  return [[], ...cards.map(({ own }) => cards.filter((other) => !own.isDisjointFrom(other.own)))]
+}
+
+/** The lines after netplan's first quote the file, which may have the password of a Wi-Fi. */
+function readNetplan(said: string, text: string, network: Network): { path: PropertyKey[]; words: string } {
+  const first =
+    /^.*(Error in network definition|ERROR).*/m.exec(said)?.[0] ?? said.trim().split('\n').at(-1) ?? ''
+  const words = first.replace(/^.*(Error in network definition|ERROR): ?/, '')
+  const entry = entriesOf(network).find(({ name, settings }) =>
+    [name, ...Object.keys(settings['access-points'] ?? {})].some((each) => words.startsWith(`${each}:`)),
+  )
+  const [, line] = /\.yaml:(\d+):\d+:/.exec(first) ?? []
+  if (line !== undefined) return { path: pathAt(text, Number(line)), words }
+  return { path: entry === undefined ? ['network'] : ['network', entry.section, entry.name], words }
+}
+
+function pathAt(text: string, line: number): PropertyKey[] {
+  const lineCounter = new LineCounter()
+  let path: PropertyKey[] = ['network']
+  visit(parseDocument(text, { lineCounter }), {
+    Scalar(_, scalar, above) {
+      if (lineCounter.linePos(scalar.range?.[0] ?? 0).line !== line) return
+      path = above.flatMap((node, at): PropertyKey[] => {
+        if (isSeq(node)) return [node.items.indexOf(above[at + 1] ?? scalar)]
+        return isPair(node) ? [String(node.key)] : []
+      })
+    },
+  })
+  return path
+}

@@ -1,0 +1,40 @@
+/** The machine's keys of cloud-configs from line 3 on, each with the fault that the real programs find, or null. */
+import { BOND_AND_WIFI, HEAD, SSH_KEY } from '../config/machine/examples.ts'
+
+const card = (...lines: string[]): string => ['network:\n  ethernets:\n    a:', ...lines].join('\n      ')
+
+export const JUDGED: readonly (readonly [string, RegExp | null])[] = [
+  [BOND_AND_WIFI.replace(HEAD, ''), null],
+  [card('dhcp4: y', 'match: {driver: [e1000e, igb]}', 'auth: {key-management: 802.1x, method: peap}'), null],
+  [
+    'network: {renderer: NetworkManager, bridges: {br0: {}}, bonds: {b: {parameters: {gratuitious-arp: 5}}}}',
+    null,
+  ],
+  [
+    'timezone: US/Eastern\nntp: {enabled: true, ntp_client: auto}\nlocale: C\nruncmd: []\nwrite_files: [{path: /etc/a, content: }]',
+    null,
+  ],
+  [
+    'groups: [till]\nusers: [admin, {name: till, no_create_home: yes, sudo: False}]\nchpasswd: {list: ["till:s3cret"]}',
+    null,
+  ],
+  [card('dhcp4: true', 'adresses: []'), /:7: network.ethernets.a.adresses: netplan: unknown key/],
+  [card('gateway6: 192.0.2.1'), /:6: network.ethernets.a.gateway6: netplan: /],
+  [card('dhcp4: true', 'dhcp6: true', 'dhcp4-overrides: {route-metric: 1}'), /:5: .*same value in both/],
+  [
+    BOND_AND_WIFI.replace(HEAD, '').replace('correct horse', 's3cret'),
+    /:12: network.wifis.two: netplan: .*passphrase/,
+  ],
+  [
+    BOND_AND_WIFI.replace(HEAD, '').replace('mode: active-backup', 'lacp-rate: 1'),
+    /:8: .*lacp-rate: netplan: /,
+  ],
+  ['timezone: Europe/berlin', /:3: timezone: cloud-init: Invalid timezone/],
+  ['colour: blue', /:3: colour: neither muster nor cloud-init knows/],
+  ['users:\n- default\n- {name: a, passwd: s3cret, colour: blue}', /:5: users.1: cloud-init: .*'colour'/],
+  ['users: [{name: a, sudo: true}]', /users.0: cloud-init: sudo: syntax error/],
+  ['users: [{name: a, shell: /bin/fish}]', /has no \/bin\/fish/],
+  ['users: [{name: a, uid: 1500}, {name: b, uid: 1500}]', /users.1: cloud-init: useradd: UID 1500/],
+  [`users: [{name: a, system: true, ssh_authorized_keys: [${SSH_KEY}]}]`, /cannot be provided with system/],
+  ['write_files: [{path: /etc/a, owner: nobody-here}]', /write_files.0: cloud-init: Unknown user/],
+]

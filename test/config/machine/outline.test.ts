@@ -1,0 +1,21 @@
+import { expect, it } from 'vitest'
+import { changesBetween, outlineOf } from '../../../src/config/machine/outline.ts'
+import { SSH_KEY } from './examples.ts'
+
+it('names what an upgrade changes, without a password and whatever the order of the keys', () => {
+  const before = outlineOf({
+    users: [{ name: 'anna', passwd: 's3cret', ssh_authorized_keys: [SSH_KEY] }],
+    ntp: { pools: [], servers: [] },
+  })
+  const after = outlineOf({
+    users: [{ name: 'anna', passwd: 'other' }],
+    ntp: { servers: [], pools: [] },
+    write_files: [{ path: '/etc/a', content: Buffer.from('s3cret') }],
+  })
+  expect(changesBetween(before, after)).toEqual([
+    'takes out the SSH key …dGFsbDEy anna@laptop of anna',
+    'changes the account anna',
+    'adds the file /etc/a',
+  ])
+  expect(JSON.stringify([before, after])).not.toContain('s3cret')
+})
