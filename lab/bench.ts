@@ -4,7 +4,7 @@
  */
 import { cpus, release } from 'node:os'
 import { flagsOf, runCommand, UsageError, wholeNumber } from '../sim/flags.ts'
-import { apps } from './bench/apps.ts'
+import { apps, longhorn } from './bench/apps.ts'
 import { crowd } from './bench/crowd.ts'
 import { failover } from './bench/failover.ts'
 import { type Figure, formatFigure, isMet, ratio, spread } from './bench/figure.ts'
@@ -18,6 +18,8 @@ import { ready } from './bench/ready.ts'
 import type { Bench } from './bench/setting.ts'
 import { staging } from './bench/staging.ts'
 import { throughput } from './bench/throughput.ts'
+import { updates } from './bench/updates.ts'
+import { volumes } from './bench/volumes.ts'
 import { installMissing } from './machines/packages.ts'
 import { findProgram } from './machines/program.ts'
 import { cleanStale } from './machines/registry.ts'
@@ -37,10 +39,13 @@ const BENCHES: Readonly<Record<string, (bench: Bench) => Promise<Figure[]>>> = {
   staging,
   pods,
   apps,
+  longhorn,
+  volumes,
+  updates,
   crowd,
 }
-/** Only run by name: a hundred daemons keep both cores busy for minutes. */
-const BY_NAME: ReadonlySet<string> = new Set(['crowd'])
+/** Only run by name: a hundred daemons keep both cores busy for minutes, the volumes need 35 GB of disk, and the updates build Debian twice. */
+const BY_NAME: ReadonlySet<string> = new Set(['crowd', 'volumes', 'updates'])
 
 const NAMES = Object.keys(BENCHES).join(', ')
 const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [--link MBIT] [--machines N] [--json]
@@ -53,7 +58,8 @@ const USAGE = `usage: npm run bench -- [--only NAME] [--runs R] [--image MIB] [-
   --json        one JSON document on standard output
 
 K3S_BIN=/path/to/k3s, or K0S_BIN with K0S_IMAGES, puts the real program under \`k3s\`, and \`pods\` needs it.
-\`apps\` needs K3S_BIN, and the release's archive of images in K3S_IMAGES.
+\`apps\` needs K3S_BIN, and the release's archive of images in K3S_IMAGES. With CloudNativePG's images there, and its
+packed chart in CNPG_CHART, it measures PostgreSQL too. \`longhorn\` needs its images there, and LONGHORN_CHART.
 EDGEVPN_BIN=/path/to/edgevpn measures that program too, beside \`idle\` and \`throughput\`.`
 
 interface Options extends Omit<Bench, 'program' | 'say'> {

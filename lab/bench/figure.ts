@@ -8,6 +8,13 @@ export interface Figure {
   readonly target: { readonly bound: 'below' | 'at-least'; readonly value: number } | null
 }
 
+export const inSeconds = (name: string, samples: readonly number[], below?: number): Figure => ({
+  name,
+  unit: 's',
+  samples,
+  target: below === undefined ? null : { bound: 'below', value: below },
+})
+
 export interface Spread {
   readonly min: number
   readonly median: number

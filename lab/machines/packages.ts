@@ -4,7 +4,17 @@ import { isAbsolute, join } from 'node:path'
 import { execa } from 'execa'
 import * as z from 'zod'
 
-const PURPOSES = ['lab', 'demo', 'bench', 'boot', 'compose', 'nemesis', 'pods', 'databases'] as const
+const PURPOSES = [
+  'lab',
+  'demo',
+  'bench',
+  'boot',
+  'compose',
+  'nemesis',
+  'pods',
+  'databases',
+  'longhorn',
+] as const
 export type Purpose = (typeof PURPOSES)[number]
 
 export interface DebianPackage {

@@ -1,11 +1,13 @@
-/** Three servers with the real k3s, the example app, one with a single replica, and a customer at the shared address. */
+/** Three servers with the real k3s, the example app, one with a single replica, one with a volume, and a customer at the shared address. */
 import { spawn } from 'node:child_process'
-import { constants } from 'node:fs'
+import { chmodSync, constants } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import * as z from 'zod'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../k3s/with-add-ons.ts'
+import { ADMINS, callAs } from '../../kubernetes/administrator.ts'
 import type { LabHost } from '../../machines/host.ts'
+import type { Lab } from '../../machines/lab.ts'
 import { fileIn } from '../../machines/real-program.ts'
 import { until } from '../../machines/until.ts'
 import { isReady } from '../../machines/view.ts'
@@ -14,14 +16,37 @@ import type { Request } from './client.ts'
 
 const ADDRESS = '10.77.0.100'
 export const TRAEFIK = 'app.kubernetes.io/name=traefik'
-export const PATIENCE_MS = 900_000
-/** The example's Ingress takes every name that no other has. Each page says the first word of its site. */
-export const SITES = { replicas: 'shop.test', single: 'single.test' } as const
+const PATIENCE_MS = 900_000
+export const eventually = <T>(what: string, look: () => T | Promise<T>) =>
+  until(what, look, { timeoutMs: PATIENCE_MS, everyMs: 2_000 })
 
-const SINGLE = EXAMPLE_APP.replaceAll(/(name|app): shop/g, '$1: single')
-  .replace('the shop.', 'the single.')
-  .replace('replicas: 3', 'replicas: 1')
-  .replace('- http:', `- host: ${SITES.single}\n      http:`)
+export const SITES = {
+  shop: 'replicas',
+  single: 'one pod',
+  till: 'a volume',
+  books: 'PostgreSQL',
+  ledger: 'Longhorn',
+} as const
+export type Site = keyof typeof SITES
+
+/** The example's Ingress takes every name that no other has. */
+const onePod = (site: Site): string =>
+  EXAMPLE_APP.replaceAll(/(name|app): shop/g, `$1: ${site}`)
+    .replace('the shop.', `the ${site}.`)
+    .replace('replicas: 3', 'replicas: 1')
+    .replace('- http:', `- host: ${site}.test\n      http:`)
+
+const TILL = `${onePod('till')
+  .replace(/( +)- \{name: pages, mountPath.*/, '$&\n$1- {name: data, mountPath: /data}')
+  .replace(/( +)volumes:/, '$&\n$1  - {name: data, persistentVolumeClaim: {claimName: till}}')}---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: till, namespace: default}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
+`
+
+/** A machine that muster would power off or reboot makes this file instead. */
+export const WANTS_OFF = '/run/off'
 
 export interface RealParts {
   readonly k3s: string
@@ -56,31 +81,58 @@ export class Shop {
   readonly servers: readonly LabHost[]
   /** All that have ended, in that order. */
   readonly requests: Request[] = []
+  readonly sites: Site[] = []
+  readonly lab: Lab
+  readonly #env: Readonly<Record<string, string>>
   readonly #setting: Setting
   readonly #parts: RealParts
+  #atBoot: ((host: LabHost) => Promise<void>) | null = null
 
   constructor(setting: Setting, parts: RealParts) {
     this.servers = [...setting.lab.hosts]
+    this.lab = setting.lab
+    this.#env = { MUSTER_POWEROFF: this.lab.share('poweroff', `#!/bin/sh\n: >${WANTS_OFF}\n`) }
+    chmodSync(join(this.lab.directory, 'shared/poweroff'), 0o755)
     this.#setting = setting
     this.#parts = parts
   }
 
-  async open(): Promise<void> {
-    const { lab } = this.#setting
-    await supplyAddOns(lab, this.#parts.images)
-    await startAll(this.#setting)
+  async start(): Promise<void> {
+    await supplyAddOns(this.lab, this.#parts.images)
+    await startAll(this.#setting, this.servers, { env: this.#env })
     await this.#untilReady()
-    await until('there are two Traefiks', async () => (await this.machinesOf(TRAEFIK)).length === 2, {
-      timeoutMs: PATIENCE_MS,
-      everyMs: 2_000,
-    })
-    await this.kubectl(['apply', '-f', '-'], `${EXAMPLE_APP}---\n${SINGLE}`)
-    const customer = await lab.addHost()
+  }
+
+  async open(): Promise<void> {
+    await eventually('there are two Traefiks', async () => (await this.machinesOf(TRAEFIK)).length === 2)
+    await this.apply('shop', [EXAMPLE_APP, onePod('single'), TILL].join('---\n'))
+    await this.addCustomer(['shop', 'single', 'till'])
+  }
+
+  async addCustomer(sites: readonly Site[], env: NodeJS.ProcessEnv = {}): Promise<void> {
+    const customer = await this.lab.addHost()
+    this.lab.favour(customer)
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]
-    const [file, ...args] = customer.place.inside([...script, ADDRESS, ...Object.values(SITES)])
-    const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+    const [file, ...args] = customer.place.inside([...script, ADDRESS, ...sites])
+    const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'], env: { ...process.env, ...env } })
     createInterface(client.stdout).on('line', (line) => this.requests.push(JSON.parse(line)))
+    this.sites.push(...sites)
     await this.untilWell()
+  }
+
+  async apply(name: string, text: string): Promise<void> {
+    await this.muster('app', 'apply', this.lab.share(`${name}.yaml`, text), '--yes')
+  }
+
+  /** For what is asked again and again: kubectl takes a core for half a second. */
+  async read<T>(path: string, schema: z.ZodType<T>): Promise<T> {
+    return schema.parse(JSON.parse((await callAs(this.#anyServer(), ADMINS.k3s, 'GET', path)).text))
+  }
+
+  serverCalled(name: string | undefined): LabHost {
+    const found = this.servers.find((host) => host.name === name)
+    if (found === undefined) throw new Error(`no server is called ${name}`)
+    return found
   }
 
   async kubectl(words: readonly string[], input = ''): Promise<string> {
@@ -99,42 +151,51 @@ export class Shop {
 
   /** @param selector of labels. @returns a name for each pod that stays */
   async machinesOf(selector: string): Promise<string[]> {
-    const pods = Pods.parse(
-      JSON.parse(await this.kubectl(['get', 'pods', '-A', '-l', selector, '-o', 'json'])),
-    )
+    const pods = await this.read(`/api/v1/pods?labelSelector=${encodeURIComponent(selector)}`, Pods)
     return pods.items.flatMap(({ metadata, spec }) =>
       metadata.deletionTimestamp ? [] : (spec.nodeName ?? []),
     )
   }
 
-  powerOff(host: LabHost): Promise<void> {
-    return this.#setting.lab.powerOff(host)
+  /** Also in the present one. */
+  async atEachBoot(prepare: (host: LabHost) => Promise<void>): Promise<void> {
+    this.#atBoot = prepare
+    for (const host of this.servers) await prepare(host)
   }
 
   async powerOn(host: LabHost): Promise<void> {
-    await this.#setting.lab.powerOn(host)
-    await host.startDaemon()
+    await this.lab.powerOn(host)
+    await this.#atBoot?.(host)
+    await host.startDaemon({ env: this.#env })
   }
 
-  /** All machines are ready, all Deployments are whole, and the customer is content. */
+  /** All machines are ready and take pods, all apps are whole, and the customer is content. */
   async untilWell(): Promise<void> {
     await this.#untilReady()
-    const isWhole = async (): Promise<boolean> => {
-      const { items } = Workloads.parse(JSON.parse(await this.kubectl(['get', 'deploy', '-A', '-o', 'json'])))
-      return items.every(
+    await eventually('all apps are whole', async () => {
+      const { items } = await this.read('/apis/apps/v1/deployments', Workloads)
+      const isWhole = items.every(
         ({ metadata, spec, status }) =>
           status.observedGeneration === metadata.generation &&
-          [status.replicas, status.updatedReplicas, status.readyReplicas].every((n) => n === spec.replicas),
+          [status.replicas, status.updatedReplicas, status.readyReplicas].every(
+            (n = 0) => n === spec.replicas,
+          ),
       )
-    }
-    await until('all Deployments are whole', isWhole, { timeoutMs: PATIENCE_MS, everyMs: 3_000 })
-    await this.untilQuiet(Date.now(), 5_000)
+      const nodes = JSON.stringify(await this.read('/api/v1/nodes', z.unknown()))
+      return isWhole && !nodes.includes('"taints"')
+    })
+    await this.untilQuiet(Date.now(), 3_000)
+  }
+
+  failuresSince(site: Site, from: number): Request[] {
+    return this.requests.filter((one) => one.site === site && one.at >= from && one.failure !== null)
   }
 
   /** Until requests have succeeded for `quietMs` on end, which began after `from`. */
-  async untilQuiet(from: number, quietMs: number): Promise<void> {
+  async untilQuiet(from: number, quietMs: number, sites: readonly string[] = this.sites): Promise<void> {
     const isQuiet = (): boolean => {
-      const failedAt = this.requests.findLast(({ failure }) => failure !== null)?.at ?? 0
+      const failedAt =
+        this.requests.findLast(({ failure, site }) => failure !== null && sites.includes(site))?.at ?? 0
       // A request that hangs is reported two seconds later.
       return (this.requests.at(-1)?.at ?? 0) - 2_000 >= Math.max(from, failedAt) + quietMs
     }
@@ -166,7 +227,7 @@ export function withShop<T>(bench: Bench, parts: RealParts, use: (shop: Shop) =>
     'k3s',
     async (setting) => {
       const shop = new Shop(setting, parts)
-      await shop.open()
+      await shop.start()
       return await use(shop)
     },
     { more: { address: ADDRESS }, settings: { bin: parts.k3s, args: WITH_ADD_ONS } },

@@ -1,0 +1,71 @@
+/** What the customer saw of a fault, and what the machine had that was hit. */
+import * as z from 'zod'
+import type { LabHost } from '../../machines/host.ts'
+import type { Figure } from '../figure.ts'
+import type { Bench } from '../setting.ts'
+import { eventually, type Shop, SITES, type Site, TRAEFIK } from './shop.ts'
+
+export type Say = Bench['say']
+
+/** Seconds from the fault to the start of the last request that failed. */
+export function outageOf(shop: Shop, site: Site, from: number, say: Say): number {
+  const spells: { first: number; last: number; count: number; failure: string | null }[] = []
+  for (const { at, failure } of shop.failuresSince(site, from).sort((a, b) => a.at - b.at)) {
+    const spell = spells.at(-1)
+    if (spell !== undefined && at - spell.last < 2_500)
+      Object.assign(spell, { last: at, count: spell.count + 1, failure })
+    else spells.push({ first: at, last: at, count: 1, failure })
+  }
+  const second = (at: number): number => Math.round((at - from) / 100) / 10
+  // One late failure is another matter than a long outage.
+  const words = spells.map(
+    ({ first, last, count, failure }) => `${second(first)}–${second(last)} s, ${count} × ${failure}`,
+  )
+  say(`  ${site}: ${words.slice(-8).join('; ').replaceAll('\n', '') || 'none failed'}`)
+  return second(spells.at(-1)?.last ?? from)
+}
+
+/** @param read gives a line for each row */
+export async function rowsLost(shop: Shop, site: Site, read: () => Promise<string>): Promise<Figure[]> {
+  const confirmed = shop.requests.filter((one) => one.site === site && one.failure === null)
+  const stored = new Set((await eventually('the rows are read', read)).match(/\d+/g)?.map(Number))
+  const samples = [confirmed.filter(({ at }) => !stored.has(at)).length]
+  return [
+    {
+      name: `${SITES[site]}, confirmed rows lost`,
+      unit: `of ${confirmed.length}`,
+      samples,
+      target: { bound: 'below', value: 1 },
+    },
+  ]
+}
+
+const Lease = z.object({ spec: z.object({ holderIdentity: z.string() }) })
+
+/** The name of a machine, or of a pod. */
+export async function holderOf(
+  shop: Shop,
+  lease: string,
+  namespace = 'kube-system',
+): Promise<string | undefined> {
+  const { spec } = await shop.read(
+    `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${lease}`,
+    Lease,
+  )
+  return spec.holderIdentity.split('_')[0]
+}
+
+export async function dutiesOf(shop: Shop, { name }: LabHost): Promise<string> {
+  const { cluster, nodes } = shop.status()
+  const duties = {
+    'a replica': (await shop.machinesOf('app=shop')).includes(name),
+    Traefik: (await shop.machinesOf(TRAEFIK)).includes(name),
+    'the shared address': cluster.address?.holder === name,
+    'muster’s leader': nodes.some((node) => node.name === name && node.id === cluster.leader),
+    'the controllers': (await holderOf(shop, 'kube-controller-manager')) === name,
+    'the scheduler': (await holderOf(shop, 'kube-scheduler')) === name,
+  }
+  return Object.entries(duties)
+    .flatMap(([duty, has]) => (has ? duty : []))
+    .join(', ')
+}

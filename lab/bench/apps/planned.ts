@@ -1,0 +1,58 @@
+/** What a person does on purpose: all machines reboot in turn, or are shut down. */
+import { existsSync } from 'node:fs'
+import { type LabHost, pathOn } from '../../machines/host.ts'
+import { type Figure, inSeconds } from '../figure.ts'
+import { outageOf, type Say } from './outage.ts'
+import { eventually, type Shop, WANTS_OFF } from './shop.ts'
+
+async function haltEachWhenAsked(shop: Shop, then: (host: LabHost) => Promise<void>): Promise<void> {
+  for (const left = new Set(shop.servers); left.size > 0; ) {
+    const host = await eventually('a machine goes down', () =>
+      [...left].find((one) => existsSync(pathOn(one, WANTS_OFF))),
+    )
+    left.delete(host)
+    await shop.lab.halt(host)
+    await then(host)
+  }
+}
+
+export async function rebootAll(shop: Shop, say: Say): Promise<Figure[]> {
+  const from = Date.now()
+  await shop.muster('act', 'run', '--all', '--drain', '--reboots', '--', 'touch', WANTS_OFF)
+  await haltEachWhenAsked(shop, async (host) => {
+    say(`reboot of ${host.name} after ${Math.round((Date.now() - from) / 1_000)} s`)
+    await shop.powerOn(host)
+  })
+  await shop.muster('rollout', 'status', '--watch')
+  await shop.untilWell()
+  for (const site of shop.sites) outageOf(shop, site, from, say)
+  if (!shop.sites.includes('shop')) return []
+  const { length } = shop.requests.filter(({ site, at }) => site === 'shop' && at >= from)
+  const samples = [shop.failuresSince('shop', from).length]
+  return [
+    {
+      name: 'replicas, failed while all reboot',
+      unit: `of ${length}`,
+      samples,
+      target: { bound: 'below', value: 1 },
+    },
+  ]
+}
+
+export async function shutDownAndStart(shop: Shop, say: Say): Promise<Figure[]> {
+  const from = Date.now()
+  // The command ends with its machine.
+  const said = shop.muster('shutdown', '--yes').catch(String)
+  await haltEachWhenAsked(shop, async () => undefined)
+  const off = Date.now()
+  say(await said)
+  for (const host of shop.servers) await shop.powerOn(host)
+  await shop.untilQuiet(off, 5_000)
+  await shop.untilWell()
+  return [
+    inSeconds('muster shutdown to all off', [(off - from) / 1_000]),
+    inSeconds('power-on to all apps answering', [
+      Math.max(...shop.sites.map((site) => outageOf(shop, site, off, say))),
+    ]),
+  ]
+}

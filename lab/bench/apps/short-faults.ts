@@ -1,0 +1,70 @@
+/** Whether failover makes a fault worse that ends by itself: each is played with it and without. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { LabHost } from '../../machines/host.ts'
+import { type Figure, inSeconds } from '../figure.ts'
+import { dutiesOf, holderOf, outageOf, type Say } from './outage.ts'
+import { eventually, type Shop, SITES, TRAEFIK } from './shop.ts'
+
+const KINDS = ['cable fault', 'power cut'] as const
+const SECONDS = [3, 12, 60]
+const WEB = ['shop', 'single', 'till'] as const
+
+export async function shortFaults(shop: Shop, say: Say): Promise<Figure[]> {
+  const figures: Figure[] = []
+  for (const kind of KINDS)
+    for (const seconds of SECONDS) figures.push(...(await bothWays(shop, kind, seconds, say)))
+  return figures
+}
+
+async function bothWays(
+  shop: Shop,
+  kind: (typeof KINDS)[number],
+  seconds: number,
+  say: Say,
+): Promise<Figure[]> {
+  const figures: Figure[] = []
+  for (const after of ['never', '6s']) {
+    await eventually('the setting is taken', () =>
+      shop.muster('config', 'set', 'failover_after', after, '--yes'),
+    )
+    // That is the worst case: its k3s ends when it cannot renew their lease.
+    const host = await eventually('the controllers run', async () =>
+      shop.serverCalled(await holderOf(shop, 'kube-controller-manager')),
+    )
+    await placeAppsOn(shop, host)
+    const name = `${kind} of ${seconds} s, failover_after ${after}`
+    say(`${name}: ${host.name}, which has ${await dutiesOf(shop, host)}`)
+    const { lab } = shop
+    const from = Date.now()
+    await (kind === 'power cut'
+      ? lab.powerOff(host)
+      : lab.cut(
+          [host],
+          lab.hosts.filter((other) => other !== host),
+        ))
+    await sleep(Math.max(0, from + 1_000 * seconds - Date.now()))
+    await (kind === 'power cut' ? shop.powerOn(host) : lab.heal())
+    await shop.untilQuiet(Date.now(), 10_000)
+    await shop.untilWell()
+    figures.push(
+      ...WEB.map((site) => inSeconds(`${SITES[site]}, ${name}`, [outageOf(shop, site, from, say)])),
+    )
+  }
+  return figures.sort((a, b) => a.name.localeCompare(b.name))
+}
+
+async function placeAppsOn(shop: Shop, { name }: LabHost): Promise<void> {
+  const isThere = async (selector: string) => (await shop.machinesOf(selector)).includes(name)
+  const others = shop.servers.flatMap((host) => (host.name === name ? [] : host.name))
+  await shop.kubectl(['cordon', ...others])
+  for (const selector of ['app=shop', 'app=single', TRAEFIK]) {
+    if (await isThere(selector)) continue
+    const first = 'jsonpath=-n {.items[0].metadata.namespace} {.items[0].metadata.name}'
+    const pod = await shop.kubectl(['get', 'pods', '-A', '-l', selector, '-o', first])
+    await shop.kubectl(['delete', 'pod', '--wait=false', ...pod.split(' ')])
+    await eventually(`${selector} is on ${name}`, () => isThere(selector))
+  }
+  await shop.kubectl(['uncordon', ...others])
+  if (!(await isThere('app=till'))) await shop.muster('volume', 'move', 'till', '--to', name, '--yes')
+  await shop.untilWell()
+}

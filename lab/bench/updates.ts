@@ -1,0 +1,98 @@
+/** What `muster upgrade` sends of the real system, from a laptop to a daemon, counted at the laptop's card. */
+import { cp, mkdtemp, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { buildDisk, SOURCES, systemOf, writeCloudConfig } from '../boot/built-disk.ts'
+import { makeOlderSystem } from '../boot/older-system.ts'
+import { RemoteOperator } from '../boot/remote-operator.ts'
+import type { LabHost } from '../machines/host.ts'
+import { DISK_PATH } from '../machines/lab-machine.ts'
+import { installMissing } from '../machines/packages.ts'
+import { fileIn } from '../machines/real-program.ts'
+import { until } from '../machines/until.ts'
+import { SLOTS_SETTINGS, slotMachines } from '../slots/slot-machines.ts'
+import { makeSystem } from '../slots/system-image.ts'
+import { type Figure, inSeconds } from './figure.ts'
+import { memory } from './process-cost.ts'
+import { type Bench, type Setting, withLab } from './setting.ts'
+
+const LAN_MEGABITS = 1_000
+const INTO_SLOT =
+  'mkdir -p /run/initramfs/cos-state/cOS && ln -s "$0" /run/initramfs/cos-state/cOS/active.img'
+
+/** The goals are for a system with k3s, as people build it. K3S_BIN brings that. */
+export async function updates(bench: Bench): Promise<Figure[]> {
+  await installMissing('boot', bench.say)
+  const directory = await mkdtemp('/var/tmp/muster-bench-updates-')
+  try {
+    const person = new RemoteOperator(SOURCES, directory)
+    const k3s = fileIn(process.env, 'K3S_BIN')
+    if (k3s !== null) await cp(k3s, join(directory, 'files/usr/bin/k3s'), { dereference: true })
+    const file = await writeCloudConfig(person, directory, k3s === null ? {} : { image: { files: 'files' } })
+    bench.say('updates: building the system twice')
+    const [today, older] = [await systemOf(await buildDisk(person, file)), join(directory, 'older.img')]
+    const { file: disk } = await buildDisk(person, file)
+    bench.say(`the older system has ${await makeOlderSystem(today, older)}`)
+    const sent = (slot: string | null) =>
+      withLab(bench, 1, 'none', (setting) => send(setting, disk, slot), {
+        more: { os: SLOTS_SETTINGS, remote: {} },
+      })
+    const whole = await sent(null)
+    const rows = [
+      ['the whole system', whole, null],
+      ['a rebuild of the same day', await sent(today), 5],
+      ['another kernel and ten packages', await sent(older), 35],
+    ] as const
+    return rows.flatMap(([name, { mebibytes, seconds, peak }, percent]): Figure[] => [
+      {
+        name: `${name}: sent`,
+        unit: 'MiB',
+        samples: [mebibytes],
+        target: percent && { bound: 'below', value: Math.floor((whole.mebibytes * percent) / 100) },
+      },
+      inSeconds(`${name}: on a LAN`, [seconds], percent === null ? undefined : Math.round(whole.seconds)),
+      { name: `${name}: the daemon’s peak`, unit: 'MiB', samples: [peak], target: null },
+    ])
+  } finally {
+    await rm(directory, { recursive: true, force: true })
+  }
+}
+
+async function type(host: LabHost, line: string): Promise<string> {
+  const { exitCode, stdout, stderr } = await host.muster(line.split(' '), {
+    env: { MUSTER_CONTEXTS: `${DISK_PATH}/contexts.yaml` },
+    timeoutMs: 1_800_000,
+  })
+  if (exitCode !== 0) throw new Error(stderr)
+  return stdout.trim() || 'done'
+}
+
+/** @param slot the system that the machine has. Without one it gets the whole file, as 0.2.0 does. */
+async function send({ lab }: Setting, disk: string, slot: string | null) {
+  const [member] = lab.hosts
+  if (member === undefined) throw new Error('the lab has no machine')
+  const laptop = await lab.addHost()
+  if (slot !== null) await member.exec(['sh', '-c', INTO_SLOT, slot])
+  const machines = slotMachines({
+    lab,
+    system: makeSystem(join(lab.directory, 'v1.img'), { version: 'v1', diesOn: [] }),
+  })
+  await machines.start(member)
+  await machines.stop()
+  const key = await type(laptop, `operator new ${DISK_PATH}/key.pem`)
+  await until('the key is let in', () => type(member, `operator add ${key} --yes`), {
+    timeoutMs: 300_000,
+    everyMs: 1_000,
+  })
+  await type(laptop, `context add shop ${member.address} --key ${DISK_PATH}/key.pem --yes`)
+  await lab.slow(lab.hosts, LAN_MEGABITS)
+  const sizes: number[] = []
+  using _sampling = setInterval(() => sizes.push(memory(member.daemonPid ?? 0).rss), 500)
+  const from = performance.now()
+  await type(laptop, `--cluster shop upgrade ${disk} --dry-run --accept-downtime`)
+  const { sent = 0, received = 0 } = laptop.bytes() ?? {}
+  return {
+    mebibytes: (sent + received) / 2 ** 20,
+    seconds: (performance.now() - from) / 1_000,
+    peak: Math.max(...sizes),
+  }
+}
