@@ -1,0 +1,39 @@
+/** Volumes use only Kubernetes' API, so test/k3s has the details. Here three controllers share the work. */
+import { expect } from 'vitest'
+import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { localVolume } from '../host/observe/health/kubernetes.ts'
+import { PATIENCE_MS } from '../k3s/machines.ts'
+import { itNeedsOn } from '../k3s/tested-program.ts'
+import { listedOn, SOON, succeeds } from '../k3s/volume-checks.ts'
+import { startAll } from '../lab/cluster.ts'
+import { createK0sCluster, expectControllers } from './clusters.ts'
+import { testedK0s } from './tested-program.ts'
+
+itNeedsOn(testedK0s)(
+  ['double'],
+  'a second controller saves a lost one’s volume, and a third gets it',
+  async (test) => {
+    const made = await createK0sCluster({ name: 'k0s-volumes', hosts: 3 })
+    const { cluster } = made
+    test.onTestFinished(() => cluster.lab.destroy())
+    await startAll(made.hosts)
+    await expectControllers(made, 3)
+    const [lost, keeper, heir] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+    const volume = localVolume('till', lost.name, 'default')
+    const { path } = volume.spec.local
+    await succeeds(lost.exec(['sh', '-ec', `mkdir -p ${path}; echo monday >${path}/books`]))
+    const claim = { metadata: { name: 'till' } }
+    await callAs(heir, ADMINS.k0s, 'POST', '/api/v1/namespaces/default/persistentvolumeclaims', claim)
+    await callAs(heir, ADMINS.k0s, 'POST', '/api/v1/persistentvolumes', volume)
+    const till = () => listedOn(heir, 'default/till')
+    await expect.poll(till, SOON).toMatchObject({ places: [keeper.name] })
+
+    await cluster.lab.powerOff(lost)
+    await expect.poll(till, SOON).toMatchObject({ isAlive: false })
+    await expect.poll(() => listedOn(keeper, 'default/till'), SOON).toMatchObject({ isAlive: false })
+    await succeeds(
+      heir.muster(['volume', 'restore', 'till', '--on', heir.name, '--yes'], { timeoutMs: PATIENCE_MS }),
+    )
+    expect(await succeeds(heir.exec(['cat', `${path}/books`]))).toBe('monday')
+  },
+)

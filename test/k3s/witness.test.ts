@@ -1,0 +1,42 @@
+/** The recipe of docs/servers.md for two machines and a small third. */
+import { expect } from 'vitest'
+import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
+import { until } from '../../lab/machines/until.ts'
+import { startAll } from '../lab/cluster.ts'
+import { createK3sCluster, expectOneCluster } from './clusters.ts'
+import { PATIENCE_MS } from './machines.ts'
+import { itNeeds } from './tested-program.ts'
+
+const TAINT = { key: 'witness', effect: 'NoSchedule' }
+
+itNeeds(
+  ['node'],
+  'a witness is closed to apps, and keeps the quorum with one other machine',
+  async (test) => {
+    const rules = [{ names: ['*-3'], taints: ['witness:NoSchedule'] }]
+    const cluster = await createK3sCluster({ name: 'k3s-witness', hosts: 3, settings: { rules } })
+    test.onTestFinished(() => cluster.lab.destroy())
+    const [left, lost, witness] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+    await startAll(cluster.lab.hosts)
+    await expectOneCluster(cluster, cluster.lab.hosts, 3)
+    const taintsOf = async (name: string): Promise<unknown[]> =>
+      JSON.parse((await callAs(left, ADMINS.k3s, 'GET', `/api/v1/nodes/${name}`)).text).spec.taints ?? []
+    expect(await taintsOf(witness.name)).toContainEqual(expect.objectContaining(TAINT))
+    expect(await taintsOf(left.name)).not.toContainEqual(expect.objectContaining(TAINT))
+
+    await cluster.lab.powerOff(lost)
+    let tries = 0
+    const writes = async (): Promise<boolean> => {
+      const map = { metadata: { name: `written-${tries++}` } }
+      const answer = await callAs(
+        left,
+        ADMINS.k3s,
+        'POST',
+        '/api/v1/namespaces/default/configmaps',
+        map,
+      ).catch(() => null)
+      return answer?.status === 201
+    }
+    await until('the other two take a write', writes, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+  },
+)
