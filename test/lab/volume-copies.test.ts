@@ -9,7 +9,7 @@ import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.t
 import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
 import { freezerRoot, writersOf } from '../../src/host/volumes/holder/writers.ts'
 import { lend } from '../../src/host/volumes/keeper/lend.ts'
-import { listSnapshots } from '../../src/host/volumes/restic.ts'
+import { forgetAndPrune, listSnapshots } from '../../src/host/volumes/restic.ts'
 
 const soon = { timeout: 120_000, interval: 100 }
 const started = (rig: Rig) => expect.poll(() => writersOf(rig.path, rig.cgroups), soon).toHaveLength(1)
@@ -167,4 +167,17 @@ it('a machine that borrows a repository can delete and overwrite nothing, and a 
   })
   await expect(run).rejects.toThrow('the run fails')
   expect(readdirSync(join(rig.repository.address, 'snapshots'))).toEqual([snapshot])
+})
+
+it('the lock of a run that was killed stops neither a backup nor the pruning', async () => {
+  await using rig = await createRig({ size: '64M' })
+  const { address, password } = rig.repository
+  const locks = () => readdirSync(join(address, 'locks')).filter((name) => /^\w{64}$/.test(name))
+  const env = { RESTIC_REPOSITORY: address, RESTIC_PASSWORD: password }
+  const dead = execa('restic', ['--no-cache', 'backup', '--stdin'], { env, reject: false })
+  await expect.poll(locks, soon).toHaveLength(1)
+  dead.kill('SIGKILL')
+  await dead
+  await forgetAndPrune(rig.repository, [(await rig.save()).snapshot], false, PACE)
+  expect([locks(), await listSnapshots(rig.repository, PACE)]).toEqual([[], []])
 })
