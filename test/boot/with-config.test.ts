@@ -71,8 +71,8 @@ async function done(...command: readonly string[]): Promise<void> {
   await rack.ready()
   expect(await person.rollOut(...command)).toMatchObject({ state: 'done', reason: null })
 }
-const holdsOnAll = (script: string) =>
-  done('act', 'run', '--all', '--accept-downtime', '--', 'sh', '-xc', script)
+const ON_ALL = ['act', 'run', '--all', '--accept-downtime', '--', 'sh', '-xc']
+const holdsOnAll = (script: string) => done(...ON_ALL, script)
 
 beforeAll(async () => {
   directory = mkdtempSync('/var/tmp/muster-with-config-')
@@ -143,6 +143,10 @@ describe('a server and an agent', { timeout: SLOW_MS }, () => {
       reason: expect.stringContaining('reaches no other machine'),
     })
     await person.order('rollout', 'abort')
-    await holdsOnAll(IS_NEXT)
+    await person.order(...ON_ALL, IS_NEXT)
+    // The status goes on showing the aborted rollout.
+    await expect
+      .poll(() => person.order('history'), { timeout: 600_000, interval: 20_000 })
+      .toContain('has run the command on every machine')
   })
 })
