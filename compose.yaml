@@ -51,6 +51,8 @@ services:
     volumes: ["laptop:/root", "token:/mnt/token"]
     # Otherwise Docker would ask your network for the name of a machine that is off.
     dns: [127.0.0.1]
+    # Older engines then do not answer at all.
+    dns_opt: ["timeout:1", "attempts:1"]
     cap_drop: [ALL]
     tmpfs: [/run]
     healthcheck:

@@ -74,7 +74,7 @@ export class Clone {
   curl(...args: string[]): Promise<string> {
     return this.run(
       'curl',
-      '--fail',
+      '--fail-with-body',
       '--silent',
       '--show-error',
       '--noproxy',

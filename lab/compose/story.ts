@@ -147,6 +147,18 @@ class Story {
 
   async openPage(): Promise<void> {
     const clone = this.#clone
+    // The page asks the machine that answered last. That shall be the one that is killed.
+    const { nodes, cluster } = await this.#untilWell()
+    const toLeader = `s/reached: node-./reached: ${nodes.find(({ id }) => id === cluster.leader)?.name}/`
+    await clone.run(
+      'docker',
+      'exec',
+      `${PROJECT}-laptop-1`,
+      'sed',
+      '-i',
+      toLeader,
+      '/root/.config/muster/contexts.yaml',
+    )
     const page = clone.type('docker compose exec laptop muster page')
     let printed = ''
     page.stdout.on('data', (chunk) => {

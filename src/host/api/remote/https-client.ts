@@ -13,6 +13,7 @@ import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
 import type { KeyCredentials } from './certificate.ts'
+import { sharedLookup } from './shared-lookup.ts'
 
 export interface MemberAddress {
   readonly host: string
@@ -181,6 +182,7 @@ async function securedAgain(
   }
 }
 
+const BY_NAME = { lookup: sharedLookup(), autoSelectFamily: true }
 const contexts = new WeakMap<KeyCredentials, SecureContext>()
 
 /** OpenSSL parses the key once, not for each of a thousand clusters. */
@@ -201,7 +203,7 @@ function secured(
     if (ending.aborted) return reject(new AddressError(address, 'was not needed'))
     // No CA signs these certificates: the key decides below.
     const options = { ...address, secureContext: contextOf(credentials), rejectUnauthorized: false } as const
-    const socket = connect({ ...options, servername: '' })
+    const socket = connect({ ...options, servername: '', ...BY_NAME })
     const fail = (why: string, who: AddressError['who'] = null): void => {
       ending.removeEventListener('abort', leave)
       socket.destroy()
