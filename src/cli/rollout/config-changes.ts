@@ -31,10 +31,10 @@ export async function configChanges(
   if (others.some((other) => changesBetween(other, after).length > 0))
     throw new UsageError('these images have different cloud-configs', 'build them all from one file')
   const groups = new Map<string, ConfigChanges>()
-  for (const { id, name } of nodes.filter(({ role }) => role !== 'pending')) {
+  for (const { id, name, alive } of nodes.filter(({ role }) => role !== 'pending')) {
     const ask = async () =>
       Array.fromAsync(await client.machineFile({ node: id }, AbortSignal.timeout(ANSWER_MS)))
-    const before = await ask().catch(() => null)
+    const before = alive ? await ask().catch(() => null) : null
     const found = { isKnown: before !== null, changes: changesBetween(before ?? [], after) }
     const key = JSON.stringify(found)
     groups.set(key, { machines: [...(groups.get(key)?.machines ?? []), name], ...found })
