@@ -38,6 +38,7 @@ import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigFault } from './config/config-error.ts'
+export { encryptionOf, keepClearCopy } from './config/machine/at-boot.ts'
 export { carriedFault, keepCarried, machineOutline, undoCarried } from './config/machine/carried.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'

@@ -34,6 +34,8 @@ export interface Hardware extends Board {
   readonly networkOf?: number
   /** By default the real one. */
   readonly time?: SlowTime
+  /** A reboot starts QEMU anew. With the last boot's translated code in memory it may take minutes. */
+  readonly rebootsCold?: boolean
 }
 /**
  * QEMU 7.2 caches translated code by address. Clearing such a page later takes seconds: a kernel that loaded a module hung
@@ -94,6 +96,15 @@ export class QemuMachine implements AsyncDisposable {
   async isUntouched(base: string): Promise<boolean> {
     const { exitCode } = await execa('qemu-img', ['compare', '-q', this.#disk, base], { reject: false })
     return exitCode === 0
+  }
+
+  /** Those of the texts that a thief would find on the disk. The machine must be off. */
+  async readableOf(texts: readonly string[]): Promise<string[]> {
+    const raw = join(this.#directory, 'disk.raw')
+    await execa('qemu-img', ['convert', '-O', 'raw', this.#disk, raw])
+    const search = 'tar --sparse -cP "$0" | LC_ALL=C grep -aFo -e "$1"; rm "$0"'
+    const { stdout } = await execa('sh', ['-c', search, raw, texts.join('\n')])
+    return texts.filter((text) => stdout.includes(text))
   }
 
   get console(): string {
@@ -234,7 +245,7 @@ export class QemuMachine implements AsyncDisposable {
     rmSync(at('line'), { force: true })
     rmSync(at('monitor'), { force: true })
     const messages = openSync(at('console.log'), 'a')
-    const { networkOf, time } = this.#hardware
+    const { networkOf, time, rebootsCold = false } = this.#hardware
     const inside = networkOf === undefined ? [] : ['nsenter', '--target', String(networkOf), '--net', '--']
     const emulator = qemuFor(this.#hardware)
     const qemu = time?.inside([emulator, '-rtc', `base=${time.now.toISOString().slice(0, 19)}`]) ?? [emulator]
@@ -250,12 +261,17 @@ export class QemuMachine implements AsyncDisposable {
         ...['-chardev', `socket,id=line,path=${at('line')},server=on,wait=off`, '-serial', 'chardev:line'],
         ...['-qmp', `unix:${at('monitor')},server=on,wait=off`],
         ...this.#hardware.devices,
+        ...(rebootsCold ? ['-no-reboot'] : []),
         ...more,
       ],
       { stdio: ['ignore', messages, messages] },
     )
     closeSync(messages)
     this.#process = process
+    process.once('exit', (code) => {
+      const isReboot = rebootsCold && code === 0 && !this.console.trimEnd().endsWith('Power down')
+      if (isReboot && this.#process === process) void this.powerOn()
+    })
     const socket = await this.#connect(at('line'), process)
     this.#line = socket
     const lines = createInterface({ input: socket })

@@ -14,6 +14,8 @@ export const NOT_DRAWN: Readonly<Record<string, string>> = {
   'node remove': 'it takes a machine out of the cluster for good',
   'node revoke': 'it shuts a machine out for good',
   'cloud-config': 'only the boot of muster’s own Debian calls it',
+  'disk open': 'it needs an encrypted disk, and its recovery key',
+  'disk wait': 'only the boot of an encrypted disk calls it',
   screen: 'only muster’s own Debian calls it, and it talks to that machine’s agetty',
   shutdown: 'it stops all apps, and powers off all machines',
   'kairos-provider': 'only kairos-agent calls it, and it installs a service',

@@ -36,6 +36,7 @@ const VERBS: Verbs = {
   rendezvous: async () => (await import('./rendezvous.ts')).addRendezvous,
   support: async () => (await import('./support.ts')).addSupport,
   boot: async () => (await import('./boot.ts')).addBoot,
+  disk: async () => (await import('./disk.ts')).addDisk,
   adopt: async () => (await import('./adopt.ts')).addAdopt,
   reset: async () => (await import('./reset.ts')).addReset,
   recover: async () => (await import('./recover.ts')).addRecover,

@@ -143,9 +143,9 @@ async function resetByDaemon(
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
     await confirm([question, ...volumes].join('\n'), context.io)
   }
-  const { ok, message } = await client.reset()
+  const { ok, message, hint } = await client.reset()
   if (ok) return message
-  throw new VerbError('MUSTER_E_REFUSED', message, 'see `muster status` and `muster logs`')
+  throw new VerbError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }
 
 async function resetHere(places: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {

@@ -8,6 +8,7 @@
 import { sortedBy } from './base/codec.ts'
 import { assertNever, compareText, type NodeId } from './base/ids.ts'
 import type { SignedRecord } from './base/record.ts'
+import { planOf } from './consensus/voters.ts'
 import { type Command, type CommandAnswer, no } from './plan/commands.ts'
 import { departedOf, memberOf, type Plan } from './plan/plan.ts'
 import type { NodeState } from './state.ts'
@@ -96,6 +97,12 @@ export function commandTargets(
     if (stranger !== undefined) meant.records.push(stranger)
   }
   return meant
+}
+
+export function targetsOf(state: NodeState, command: Command): NodeId[] {
+  const plan = planOf(state)
+  const meant = plan && commandTargets(state, plan, resolveHostNames(state, plan, command))
+  return meant !== null && 'targets' in meant ? meant.targets : []
 }
 
 const SUGGESTED_MAX = 5

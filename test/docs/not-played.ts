@@ -28,6 +28,9 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
   'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
+  'it needs an encrypted disk: test/lab/encrypted-disks.test.ts, test/lab/disk-bindings.test.ts': [
+    'muster disk ',
+  ],
   'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
   'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
     'muster upgrade',

@@ -20,6 +20,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/eras/enter-era.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
   'test/core/rollouts/errand-rollout.test.ts': ['act.no-reboot'],
+  'test/boot/encrypted-tang.test.ts': ['disk.locked-out.NAME', 'disk.unprotected.NAME'],
   'test/core/status/hints.test.ts': [
     'datastore.orphan',
     'founding.datastore-found',
@@ -164,6 +165,8 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
   'it takes a kernel, a clock, a disk or a device that a test cannot change': [
     'KIND.clock-past',
     'address.not-set',
+    'disk.keys-failed',
+    'disk.not-encrypted',
     'disk.not-grown',
     'disk.small',
     'k3s.no-vxlan',
@@ -179,6 +182,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'watchdog.off',
   ],
   'it takes other machines or networks than a test has: the tests of its part provoke it': [
+    'disk.keeper-fails.NAME',
     'CODE.NAME',
     'act.ghost',
     'act.long',

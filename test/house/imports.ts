@@ -36,6 +36,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
   config: {
     is: /^src\/config(\/|\.ts$)/,
     from: orOfHost(/^src\/(core|host\/base)\//, [
+      'disks/places',
       'distribution/backups/s3-address',
       'distribution/backups/s3-keys',
       'net/p2p/addresses/addresses',
@@ -50,7 +51,7 @@ export const ROOMS: Readonly<Record<string, Room>> = {
     packages: ANY,
   },
   // A thin client of the daemon. `up` starts one, and both name processes, tell errors apart, and write ages
-  // alike. `reset`, `doctor` and `boot` work without one, as does a trial whose muster does not start.
+  // alike. `reset`, `doctor`, `boot` and `disk` work without one, as does a trial whose muster does not start.
   cli: {
     is: /^src\/cli\//,
     from: orOfHost(/^src\/(core|config|tools|host\/base)(\/|\.ts$)|^src\/host\/.*errors\.ts$/, [
@@ -64,6 +65,9 @@ export const ROOMS: Readonly<Record<string, Room>> = {
       'api/remote/https-client',
       'api/status-text',
       'daemon',
+      'disks/opening',
+      'disks/places',
+      'disks/recovery-key',
       'distribution/kubernetes/program/inspect',
       'downloads/blocks/blocks',
       'downloads/fetch-text',
@@ -122,7 +126,7 @@ const FLOORS: readonly (readonly string[])[] = [
   ['rollouts', 'shared-address', 'failover'],
   ['eras'],
   ['status'],
-  ['shutdown', 'placement', 'volumes'],
+  ['shutdown', 'placement', 'volumes', 'disks'],
 ]
 
 /** @returns null for what is not of the core; -1 for a folder without a floor */
@@ -161,6 +165,7 @@ const LAYERS = [
   'net',
   'downloads',
   'distribution',
+  'disks',
   'os',
   'observe',
   'volumes',

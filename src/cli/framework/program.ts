@@ -21,7 +21,7 @@ To update or remove muster, see docs/updating-muster.md and docs/installing.md, 
 share/doc/muster below /usr or /usr/local.
 
 From your own computer: \`muster context add\` a cluster, then \`muster --cluster NAME VERB\`. That works for all verbs
-but up, doctor, boot, adopt, reset, image, bundle, and act run without --all: those act on the machine where you type them.
+but up, doctor, boot, disk, adopt, reset, image, bundle, and act run without --all: those act on the machine where you type them.
 
 Environment: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SOCKET, MUSTER_CLUSTER, MUSTER_CONTEXTS, MUSTER_LOG,
 MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.

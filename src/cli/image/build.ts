@@ -12,10 +12,12 @@ import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
 import { ownDebianArchitecture, PROCESSORS } from '../../tools/system/architectures.ts'
 import { buildLacks, buildTools, type SystemOptions, withSystem } from '../../tools/system/build.ts'
 import type { Context } from '../framework/context.ts'
+import { UsageError } from '../framework/errors.ts'
 import { personOf } from '../sites/person.ts'
 import { sizeText } from '../snapshot/backup-text.ts'
 import { admit, lockedOut, namesOperators } from './access.ts'
 import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
+import { recoveryKeyFor } from './recovery-key.ts'
 
 const HELP = `
 The system is Debian 13 with today's security updates, this muster, k3s, firmware and microcode, what Longhorn and NFS
@@ -31,6 +33,8 @@ volumes need, and some tools. Its version is the time of the build, in UTC. Two 
 Unless the cloud-config names operators, you get a key beside your contexts.yaml, and the machines let it in. Later builds
 take the same key. Behind sudo, key and disk image belong to you, not to root.
 
+With \`disk_encryption: true\` the first build shows a recovery key, and has you type it back: see docs/encryption.md.
+
 The disk image contains the token, and the manifests with their Secrets.
 It replaces an earlier disk image of that name, but no other file. The work is done in
 TMPDIR, else in /var/tmp. MUSTER_K3S_MIRROR, http_proxy and HTTPS_PROXY count if you write them after the word sudo.
@@ -42,16 +46,24 @@ Examples:
   sudo muster image build machines.yaml
   sudo muster image build machines.yaml --arch arm64 --output shop-12-arm64.img`
 
+interface BuildOptions extends DiskOptions {
+  readonly recoveryKey?: string
+}
+
 export function addImageBuild(image: Command, context: Context): void {
   withDiskOptions(image.command('build'), 'image.arch, else this computer’s')
     .argument('<cloud-config>', 'the configuration with the network’s token, for all machines')
     .summary('build a disk image with Debian, muster and k3s')
     .description('Builds a disk image with Debian, muster and k3s. Machines that boot it form their cluster.')
+    .option(
+      '--recovery-key <file>',
+      'for disk_encryption: take the key in this file, or write a new one there',
+    )
     .addHelpText('after', HELP)
-    .action((file: string, options: DiskOptions) => build(file, options, context))
+    .action((file: string, options: BuildOptions) => build(file, options, context))
 }
 
-async function build(file: string, options: DiskOptions, context: Context): Promise<void> {
+async function build(file: string, options: BuildOptions, context: Context): Promise<void> {
   const { env } = context.io
   const read = readDiskConfig(file, options.oneMachine === true, env)
   const disk = { ...read, others: read.others.filter((key) => !RECIPE_KEYS.includes(key)) }
@@ -60,6 +72,11 @@ async function build(file: string, options: DiskOptions, context: Context): Prom
   const faults: ConfigFault[] = [...disk.machineFaults]
   const releases = readReleaseSource(env, faults)
   if (faults.length > 0) throw new ConfigError(faults)
+  if (options.recoveryKey !== undefined && !disk.isEncrypted)
+    throw new UsageError(
+      `--recovery-key is for encrypted disks, and ${file} asks for none`,
+      'add `disk_encryption: true` to it',
+    )
   const run = new DiskRun(disk, options, context)
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
@@ -68,6 +85,13 @@ async function build(file: string, options: DiskOptions, context: Context): Prom
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })
+  const recovery = disk.isEncrypted
+    ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
+    : undefined
+  if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0)
+    run.warn(
+      'warning: a machine alone opens its disk by itself, unless `disk_encryption.tang` names a server',
+    )
   const admitted = namesOperators(config) ? null : await admit(await personOf(context.io), config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
   for (const remark of admitted?.remarks ?? []) run.warn(remark)
@@ -88,7 +112,7 @@ async function build(file: string, options: DiskOptions, context: Context): Prom
     onBytes: (bytes, size) =>
       run.progress(`${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
   }
-  const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true }
+  const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true, recovery }
   await run.toItsEnd(() =>
     withSystem(system, async (root) => {
       run.step('letting netplan and cloud-init check the cloud-config')

@@ -7,6 +7,7 @@ import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/imag
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import type { NodeConfig } from '../../config.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
+import { encryptionFiles } from '../../host/disks/places.ts'
 import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
 import { PROCESSORS } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
@@ -39,6 +40,8 @@ interface Wanted {
   readonly text: string
   readonly arch: SystemArchitecture | null
   readonly replaces: boolean
+  /** The public half of the recovery key, if the disk is to be encrypted. */
+  readonly recovery?: string | undefined
 }
 
 export class DiskRun {
@@ -89,14 +92,14 @@ export class DiskRun {
     this.step(text)
   }
 
-  async makeDisk(system: string, { text, arch, replaces }: Wanted): Promise<MadeDisk> {
+  async makeDisk(system: string, { text, arch, replaces, recovery }: Wanted): Promise<MadeDisk> {
     const { config, blocks, others, files, oemFiles, manifests, checkManifests } = this.#disk
     const made = await makeDisk(system, {
       output: this.output,
       replaces,
       arch: arch === null ? null : PROCESSORS[arch].node,
       cloudConfig: text,
-      oemFiles,
+      oemFiles: new Map([...oemFiles, ...(recovery === undefined ? [] : encryptionFiles(recovery))]),
       checkSystem: async (read) => {
         const found = new Map<string, Uint8Array>()
         for (const path of manifests) found.set(path, await read(path, MANIFEST_BYTES_MAX + 1))
@@ -106,7 +109,7 @@ export class DiskRun {
         program: programOf(config),
         blocks,
         others,
-        machineFaults: [...this.#disk.machineFaults, ...this.#disk.machineRemarks].map(faultLine),
+        machineFaults: [...this.#disk.machineFaults, ...this.#disk.review.remarks].map(faultLine),
         files,
       },
       slotBytes: this.#slotBytes,
@@ -143,7 +146,11 @@ export class DiskRun {
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
     remark('It contains the token: whoever has the file can join.')
-    if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
+    if (this.#disk.isEncrypted)
+      remark(
+        'Each machine encrypts its disk at its first boot. This file and a stick have all secrets in clear text.',
+      )
+    else if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
       remark(
         'Its manifests are in clear text on every machine. Apply Secrets later, with `muster app apply`.',
       )

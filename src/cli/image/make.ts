@@ -1,6 +1,7 @@
 import type { Command } from 'commander'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import type { Context } from '../framework/context.ts'
+import { UsageError } from '../framework/errors.ts'
 import { lockedOut } from './access.ts'
 import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
 
@@ -38,6 +39,8 @@ export function addImageMake(image: Command, context: Context): void {
 
 async function make(system: string, file: string, options: DiskOptions, context: Context): Promise<void> {
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
+  if (disk.isEncrypted || disk.machineFaults.some(({ key }) => key?.startsWith('disk_encryption')))
+    throw new UsageError('`disk_encryption` works only in muster’s own system', 'use `muster image build`')
   const run = new DiskRun(disk, options, context)
   // Kairos takes accounts in forms that muster's own Debian does not, such as keys from GitHub.
   const mayHaveLogin = disk.machineFaults.some(({ key }) => key?.startsWith('users'))

@@ -40,6 +40,13 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
         `a file or command in the cloud-config of ${name} has a token, which never travels`,
         'keep it in the `muster:` block alone, and build again',
       )
+    const secret = config.write_files?.find(({ permissions = '0644' }) => Number(permissions.at(-1)) < 4)
+    if (config.disk_encryption !== undefined && secret !== undefined)
+      throw new DiskError(
+        'MUSTER_E_DISK_FILE',
+        `${secret.path} of \`write_files\` is private, and would lie beside the system, which is not encrypted`,
+        'take it out and build again, or leave out --with-config',
+      )
     const { network } = readConfig({
       files: [file],
       env: {},

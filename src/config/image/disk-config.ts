@@ -11,6 +11,7 @@ import { checkAddresses } from '../machine/network.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { takeManifests } from './disk-manifests.ts'
+import { type NamedFile, plainPasswordFaults, takeSecretFiles } from './encrypted-files.ts'
 
 interface ForDisk {
   readonly config: NodeConfig
@@ -19,10 +20,9 @@ interface ForDisk {
   readonly others: readonly string[]
   /** For muster's own Debian: keys that nothing reads there, and faults in those about the machine. */
   readonly machineFaults: readonly ConfigFault[]
-  /** What has no effect there, or not the one that was meant. */
-  readonly machineRemarks: readonly ConfigFault[]
   /** For netplan and cloud-init to judge. */
   readonly review: MachineReview
+  readonly isEncrypted: boolean
   /** There somebody can log in, with a key or a password. */
   readonly hasLogin: boolean
   /** To be read on each machine. */
@@ -31,7 +31,7 @@ interface ForDisk {
   readonly manifests: readonly string[]
   /** Throws their faults, once they were read from the system. */
   checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
-  /** Manifests that lay beside the cloud-config, by their paths below /oem. */
+  /** Manifests, and with encryption other files, that lay beside the cloud-config, by their paths below /oem. */
   readonly oemFiles: ReadonlyMap<string, string>
 }
 
@@ -55,8 +55,14 @@ export function readDiskConfig(
     const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
     faults.push({ ...NOWHERE, file, line: 1, message, hint: 'write #cloud-config as its first line' })
   }
-  const { text, files: oemFiles, taken } = takeManifests(source.text, config.manifests)
-  const others = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
+  const review = reviewMachineConfig(document)
+  const isEncrypted = review.config.disk_encryption !== undefined
+  const { text, files: manifestFiles, taken } = takeManifests(source.text, config.manifests)
+  const left = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
+  const secret = left.filter(({ at }) => isEncrypted && !isTokenFile(at))
+  const oemFiles = new Map([...manifestFiles, ...takeSecretFiles(secret, review, faults)])
+  if (isEncrypted) faults.push(...plainPasswordFaults(review))
+  const others = left.filter((one) => !secret.includes(one) || isAbsolute(one.file))
   for (const { at, file } of others) {
     const isToken = isTokenFile(at)
     if (!isToken && isAbsolute(file)) continue
@@ -78,16 +84,15 @@ export function readDiskConfig(
   }
   if (faults.length > 0) throw new ConfigError(faults)
   const ours = ['muster', ...KAIROS_BLOCKS]
-  const review = reviewMachineConfig(document)
-  const { config: machine, faults: machineFaults, remarks: machineRemarks } = review
+  const { config: machine, faults: machineFaults } = review
   if (machine.network !== undefined && !isAlone)
     checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
       machineFaults.push({ ...document.place(['network', ...at]), message, hint })
     })
   return {
     machineFaults: machineFaults.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
-    machineRemarks,
     review,
+    isEncrypted,
     hasLogin: hasLogin(machine),
     config,
     text,
@@ -106,11 +111,6 @@ export function readDiskConfig(
 const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'token_file'
 
 const isManifest = (at: readonly PropertyKey[]): boolean => at[2] === 'manifests'
-
-interface NamedFile {
-  readonly at: readonly PropertyKey[]
-  readonly file: string
-}
 
 /** Such as `password_file`; a manifest's is `file`. */
 function filesIn(value: unknown, at: readonly PropertyKey[]): readonly NamedFile[] {

@@ -8,6 +8,7 @@ import { possibleBuckets, regionIn } from '../../host/distribution/backups/s3-ad
 import { keysRemark } from '../../host/distribution/backups/s3-keys.ts'
 import type { ConfigFault } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
+import { besideFile } from '../reading/config-files.ts'
 import { absolutePath, checked, duration, text, whole } from '../reading/values.ts'
 
 export interface BackupConfig {
@@ -45,7 +46,7 @@ export const backupKeys = () => ({
   folder: absolutePath,
   s3: checked('an address', addressFault),
   s3_region: text('the name of a region'),
-  s3_credentials_file: absolutePath,
+  s3_credentials_file: text('the name of a file'),
 })
 
 function addressFault(value: string): string | null {
@@ -96,19 +97,21 @@ export function readBackups({ muster, faults, warnings }: Inputs): BackupConfig 
       'has no effect without s3',
       'set s3 too: the address of the bucket',
     )
-  if (s3_credentials_file !== undefined) warnings.push(...keysWarnings(s3_credentials_file))
+  const credentialsFile =
+    s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
+  if (credentialsFile !== undefined) warnings.push(...keysWarnings(credentialsFile))
   return {
     schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
     usesDefault: given === undefined,
     keep: keep ?? BACKUP_DEFAULTS.keep,
     folder: folder ?? null,
     s3:
-      s3 === undefined || s3_credentials_file === undefined
+      s3 === undefined || credentialsFile === undefined
         ? null
         : {
             address: s3,
             region: s3_region ?? regionIn(s3) ?? BACKUP_DEFAULTS.region,
-            credentialsFile: s3_credentials_file,
+            credentialsFile,
           },
   }
 }

@@ -3,14 +3,16 @@
  * cannot get into their caches and logs. config/debian/files/usr/lib/muster/cloud-config runs this at each boot.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
+import { diskPlaces, isEncrypted } from '../../host/disks/places.ts'
 import type { ConfigFault } from '../config-error.ts'
-import { machineFileOf, unpackCarried } from './carried.ts'
+import { CLOUD_CONFIG, clearRecord, machineFileOf, unpackCarried } from './carried.ts'
 import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
 import { cloudInitOf, type NetworkCard, nameOf, netplanOf, type UserIds } from './one-machine.ts'
+import { passwordOf } from './password.ts'
 
 /** What lets people in. The script brings it from the recovery partition, and takes it back there. */
 const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
@@ -47,12 +49,50 @@ export function applyCloudConfig(machine: Machine): readonly ConfigFault[] {
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
   unpackCarried(root)
   const { config, written } = readBoth(machine, faults)
-  write(join(root, LOGIN_COPY), loginPart(written))
+  write(join(root, LOGIN_COPY), isEncrypted(root) ? clearPart({ config, written }) : loginPart(written))
   writeNetwork(machine, config)
+  const { run, shut } = diskPlaces(root)
+  if (existsSync(shut)) {
+    const keys = [config, ...(config.users ?? [])].flatMap((owner) => owner.ssh_authorized_keys ?? [])
+    writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
+    return faults
+  }
   // In recovery no files are written and no commands run: they may be what broke the machine.
   write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
-  if (!isRecovery) rename(machine, config)
+  if (isRecovery) return faults
+  rename(machine, config)
+  keepClearCopy(root)
   return faults
+}
+
+/** Of the file that stays: a system on trial must not bind the disk to what the last one cannot reach. */
+export const encryptionOf = (root: string) =>
+  (appliesCloudConfig(root) ? readMachineFile(join(root, CLOUD_CONFIG), []).config.disk_encryption : null) ??
+  null
+
+/** Renews the /oem that an encrypted disk has until it is open. */
+export function keepClearCopy(root: string): void {
+  if (!isEncrypted(root)) return
+  const { clear } = diskPlaces(root)
+  const faults: ConfigFault[] = []
+  const name = basename(CLOUD_CONFIG)
+  const now = clearPart(readMachineFile(join(root, CLOUD_CONFIG), faults))
+  const last = faults.length > 0 && readMachineFile(join(clear, name), []).written
+  for (const [file, text] of [[name, yamlFor({ users: [], ...last, ...now })], clearRecord(root)] as const)
+    if (readPart(join(clear, file), 0).toString() !== text) writeDurablySync(join(clear, file), text)
+}
+
+/** Without passwords in clear text, by which a thief could log in to the other machines. */
+function clearPart({ config: { users, chpasswd }, written }: MachinePart): object {
+  const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
+    ...user,
+    hashed_passwd: passwordOf({ passwd, hashed_passwd })?.hashed_passwd,
+  }))
+  return {
+    ...loginPart(written),
+    ...(accounts && { users: accounts }),
+    ...(chpasswd && { chpasswd: { users: chpasswd.users.filter(({ type }) => type === 'hash') } }),
+  }
 }
 
 /** For a card that appears after the boot. */

@@ -6,7 +6,7 @@
  * people can edit them and later systems find them.
  */
 import { existsSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { stringify } from 'yaml'
 import * as z from 'zod'
@@ -78,6 +78,12 @@ function stateOf(root: string) {
 
 const note = (root: string, record: CarriedRecord): void =>
   writeDurablySync(join(root, RECORD), JSON.stringify(record))
+
+/** Name and text of the record without the keys in it, for the clear part of an encrypted disk. */
+export function clearRecord(root: string): readonly [string, string] {
+  const record = recordSchema.parse(jsonOrNull(readPart(join(root, RECORD), 0).toString()))
+  return [basename(RECORD), JSON.stringify({ ...record, before: { system: '', keys: '' } })]
+}
 
 /** The file whose keys about the machine count now. */
 export const machineFileOf = (root: string): string =>

@@ -8,8 +8,9 @@ import { musterKeys } from '../merging/schema.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 import { checkCommands, NEEDLESS_KEYS, NO_IMPORTS, WHAT_INSTEAD } from './cloud-habits.ts'
+import { encryptionSchema } from './encryption.ts'
 import { networkSchema } from './network.ts'
-import { isShadowField, passwordOf } from './password.ts'
+import { chpasswdSchema, isShadowField, LOCKED, passwordOf } from './password.ts'
 import {
   between,
   cardAddress,
@@ -23,6 +24,7 @@ import {
   type Refuse,
   refusing,
   text,
+  textOr,
   textThat,
   UNREAD,
 } from './values.ts'
@@ -89,15 +91,6 @@ const namesByCard = named(cardAddress, hostName).superRefine((names, context) =>
       refusing(context)([card], 'has the same name as another card', 'name one card of each machine')
 })
 
-/** Unlike a union, it passes on the faults of the form that was meant. */
-const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First, otherwise: Second) =>
-  z.unknown().transform((given, context): z.output<First> | z.output<Second> => {
-    const result = typeof given === 'string' ? ifText.safeParse(given) : otherwise.safeParse(given)
-    if (result.success) return result.data
-    for (const issue of result.error.issues) context.addIssue({ ...issue })
-    return z.NEVER
-  })
-
 /** config/debian/initramfs-tools/scripts/slots mounts all else read-only. */
 const WRITABLE = ['/etc', '/home', '/oem', '/opt', '/root', '/run', '/srv', '/tmp', '/usr/local', '/var']
 
@@ -128,7 +121,7 @@ const KEYS = {
   ssh_pwauth: flag,
   hostname: textOr(commonName, namesByCard),
   groups: z.unknown(),
-  chpasswd: mapOf({ expire: flag.optional() }),
+  chpasswd: chpasswdSchema,
   timezone: text,
   ntp: mapOf({}),
   ca_certs: mapOf({}),
@@ -136,6 +129,7 @@ const KEYS = {
   bootcmd: commands,
   runcmd: commands,
   network: networkSchema,
+  disk_encryption: encryptionSchema,
 }
 export const MACHINE_KEYS: readonly string[] = Object.keys(KEYS)
 const machineSchema = z.object(KEYS).partial()
@@ -222,13 +216,15 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
       'contradicts `ssh_authorized_keys` at the top level, which are root’s',
       'give those keys to an account in `users:`',
     )
+  if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null)
+    into(faults)(['disk_encryption'], 'is empty', 'write true or false')
   checkCommands(config, into(faults), into(remarks))
   return { document, config, written, faults, remarks, unread }
 }
 
 /** Whether somebody can log in, by SSH or at the machine. */
 export const hasLogin = ({ users = [], ssh_authorized_keys: keys = [], chpasswd }: MachineConfig): boolean =>
-  (chpasswd?.users ?? chpasswd?.list) !== undefined ||
+  (chpasswd?.users ?? []).some(({ password }) => password !== LOCKED) ||
   keys.length > 0 ||
   users.some(
     (user) =>

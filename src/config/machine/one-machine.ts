@@ -86,7 +86,7 @@ export function cloudInitOf(
   ids: UserIds,
   systemGroups: readonly string[] = [],
 ): object {
-  const { hostname, network, users = [], ...rest } = config
+  const { hostname, network, disk_encryption, users = [], ...rest } = config
   // /etc/passwd is new at each boot and /home is not. So an account gets the ID of its files, and never that of another's.
   const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
   const idOf = ({ name, uid, system }: Account): number | undefined => {
@@ -108,7 +108,7 @@ export function cloudInitOf(
     ...withoutEmpty(rest),
     ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),
     // Else each boot would demand a new password, and forget it.
-    ...(rest.chpasswd && { chpasswd: { ...rest.chpasswd, expire: false } }),
+    ...(rest.chpasswd && { chpasswd: withoutEmpty({ ...rest.chpasswd, expire: false }) }),
     users: users.map((user) => ({ ...accountOf(user), uid: idOf(user), primary_group: groupOf(user) })),
   }
 }

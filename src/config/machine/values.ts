@@ -64,6 +64,15 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
       }
     })
 
+/** Unlike a union, it passes on the faults of the form that was meant. */
+export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First, otherwise: Second) =>
+  z.unknown().transform((given, context): z.output<First> | z.output<Second> => {
+    const result = typeof given === 'string' ? ifText.safeParse(given) : otherwise.safeParse(given)
+    if (result.success) return result.data
+    for (const issue of result.error.issues) context.addIssue({ ...issue })
+    return z.NEVER
+  })
+
 export const UNREAD = 'nothing reads this key'
 
 export function meantFor(key: string, known: readonly string[]): string | null {

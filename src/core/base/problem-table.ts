@@ -145,8 +145,14 @@ export const PROBLEMS = {
   'datastore.stale-member': 'The datastore counts this machine as a voter, but its data is gone.',
   'datastore.wrong-cluster': 'etcd reports another cluster ID than the cluster’s plan records.',
 
+  'disk.keeper-fails.NAME': 'A keeper does not open a machine’s encrypted disk. Another one does.',
+  'disk.keys-failed':
+    'This machine cannot change the keys of its encrypted disk, or those that it keeps for others.',
+  'disk.locked-out.NAME': 'No keeper opens a machine’s encrypted disk, so it could not start now.',
+  'disk.not-encrypted': 'The cloud-config asks for encryption, but this machine was installed without it.',
   'disk.not-grown': 'Kairos’ persistent partition could not be grown to the end of its disk.',
   'disk.small': 'A disk has too little free space for what this machine is to run.',
+  'disk.unprotected.NAME': 'A machine’s encrypted disk has no keeper yet, and opens by itself.',
 
   'distribution.no-server': 'This agent cannot reach any server.',
   'distribution.not-ready.NAME': 'Kubernetes says that the machine NAME is not ready.',

@@ -92,7 +92,7 @@ const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
 
 /** Seen by every member. */
 const OF_ALL =
-  /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|volume\.(?:late|damaged|unfit)\..+)$/
+  /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit)\..+)$/
 
 /** These are no errors, since the cluster works, but people must hear of them before they need the backup. */
 const DATA_AT_RISK = /^volume\.(?:late|damaged|unfit)\./

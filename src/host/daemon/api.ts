@@ -122,7 +122,8 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     beginShutdown: (request) => parts.shutdown.begin(request),
     prepareResetOf: (...request) => parts.power.prepareReset(...request),
     adopt: () => adoptDisk(driver),
-    reset: () =>
+    reset: async () =>
+      (await parts.disk.refusalToReset()) ??
       resetMachine(driver, config.stateDirectory, async () => {
         keep.isOn = false
         await opened.disposeAsync()

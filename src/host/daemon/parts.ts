@@ -1,7 +1,7 @@
 /** The parts that take the core's orders. */
 
 import { join } from 'node:path'
-import { carriedFault, keepCarried, undoCarried } from '../../config.ts'
+import { carriedFault, keepCarried, keepClearCopy, undoCarried } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -12,6 +12,7 @@ import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { holdingsAsker } from '../distribution/kubernetes/program/holdings.ts'
 import { ManifestKeeper } from '../distribution/manifests/keeper.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
+import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content } from '../downloads/content.ts'
 import { startContent } from '../downloads/content.ts'
 import { type Mesh, startMesh } from '../net/mesh/mesh.ts'
@@ -36,6 +37,7 @@ import { rebootMachine } from '../os/turn/reboot.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import { bootId } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
+import { beforeReboot } from './disk.ts'
 
 export interface MeshParts {
   readonly mesh: Mesh
@@ -218,8 +220,12 @@ export interface SystemParts {
 export function startSystemParts(
   { config, report, core, durable, damaged, redactor, opened, problems }: DaemonContext,
   { content, bundles }: FileParts,
-  { drainer }: Distribution,
+  distribution: Distribution,
 ): SystemParts {
+  const drainer: NodeDrainer = {
+    drain: (signal) => beforeReboot(signal).then(() => distribution.drainer.drain(signal)),
+    uncordon: () => distribution.drainer.uncordon(),
+  }
   const env = config.origin.proxies.reveal()
   const notes = notesOf(config)
   const slots = startOsUpdater({
@@ -231,7 +237,10 @@ export function startSystemParts(
           core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
         ),
       keep: () => keepCarried('/'),
-      undo: () => undoCarried('/'),
+      undo: () => {
+        undoCarried('/')
+        keepClearCopy('/')
+      },
     },
     root: '/',
     env,
@@ -274,6 +283,7 @@ export function startSystemParts(
     onVerdict: (attempt, fault) => core.report({ kind: 'errand.verdict', attempt, fault }),
     withoutSecrets: (text) => redactor.text(text),
     drain: errandDrain.drain,
+    beforeReboot,
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
   opened.defer(() => errandOrders.stop())

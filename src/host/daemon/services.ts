@@ -33,6 +33,7 @@ import { Shutdown } from '../shutdown/shutdown.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { Volumes } from '../volumes/volumes.ts'
 import type { DaemonContext } from './context.ts'
+import { type DiskGuard, startDiskPart } from './disk.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts, startResetPart } from './parts.ts'
 
 interface Served extends MeshParts, FileParts, SystemParts {
@@ -47,18 +48,21 @@ export interface Services
   readonly shutdown: Shutdown
   readonly power: PowerRequests
   readonly volumes: Volumes
+  readonly disk: DiskGuard
 }
 
 export function startServices(base: DaemonContext, parts: Served): Services {
   const { config, identity, log, core, network, members, opened, token } = base
   const { mesh, names, slots, rebooters, distribution, backups, driver } = parts
+  const disk = startDiskPart(base, driver)
   const order = async (command: Command, by: CommandIssuer): Promise<CommandAnswer> => {
     const self = driver.status().nodes.find(({ id }) => id === identity.id)
     const manifests = manifestsOf(core.settings().k3s)
     const given =
       architectureMismatch(command, self) ??
       (await prepareRestore(command, { self, manifests, isSigned: by.operator !== null }, backups))
-    return 'ok' in given ? given : driver.command(withDowntime(given, by, config.os.acceptDowntime), by)
+    if ('ok' in given) return given
+    return disk.order(given, () => driver.command(withDowntime(given, by, config.os.acceptDowntime), by))
   }
   const image: DaemonView['image'] = async (wanted, signal) => offeredImage(await slots, wanted, signal)
 
@@ -155,6 +159,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
     shutdown,
     power,
     volumes,
+    disk,
     apps: apps.list,
     applyAgain: apps.applyAgain,
     hasLeftovers: apps.hasLeftovers,

@@ -9,6 +9,7 @@ import { assertNever, type Digest, type Millis, millis, type NodeId } from '../.
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { PROBLEMS_MS } from '../../core/base/timing.ts'
+import { targetsOf } from '../../core/command-targets.ts'
 import {
   decodeLeaderRecord,
   encodeLeaderRecord,
@@ -115,6 +116,8 @@ export interface CoreDriver {
   isMember(id: NodeId): boolean
   /** Only servers: manifests may hold Secrets, and the token alone makes an agent. */
   mayHaveManifests(id: NodeId): boolean
+  /** The machines that its words name; none if one is unknown. */
+  targetsOf(command: Command): readonly NodeId[]
   /** In bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginErrand(errand: ErrandBegin): Promise<CommandAnswer>
@@ -447,6 +450,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       const plan = planOf(state)
       return plan !== null && memberOf(plan, id) !== undefined
     },
+    targetsOf: (command) => targetsOf(state, command),
     mayHaveManifests: (id) => {
       const plan = planOf(state)
       return plan !== null && isServer(plan, id)
@@ -502,6 +506,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     plan: () => null,
     members: () => [],
     isMember: () => false,
+    targetsOf: () => [],
     mayHaveManifests: () => false,
     beginErrand: async () => STOPPED,
     command: async () => answer,

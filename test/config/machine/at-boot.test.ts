@@ -282,3 +282,53 @@ describe('the keys that an upgrade carries', () => {
     expect(fault(false)).toBeNull()
   })
 })
+
+it('makes no working password of a hash or a lock in `chpasswd`', () => {
+  const list = ['a:*', 'b:$y$j9T$salt$hash', 'c:!$6$salt$hash', 'd:', 'e:with:colon']
+  expect(
+    boot(
+      `${HEAD}chpasswd:\n  users: [{name: f, password: yes, type: text}]\n  list: |\n    ${list.join('\n    ')}\n`,
+    ),
+  ).toEqual([])
+  const users = [
+    ['f', 'yes', 'text'],
+    ['a', '!'],
+    ['b', '$y$j9T$salt$hash'],
+    ['c', '!'],
+    ['d', '!'],
+    ['e', 'with:colon', 'text'],
+  ]
+  expect(written(CLOUD_INIT).chpasswd).toEqual({
+    expire: false,
+    users: users.map(([name, password, type = 'hash']) => ({ name, password, type })),
+  })
+})
+
+describe('on an encrypted disk', () => {
+  const CLEAR = 'run/muster-disk/clear/90_custom.yaml'
+  const FILE = `${HEAD}disk_encryption: true
+users: [{name: anna, passwd: s3cret, uid: 1500, sudo: false, ssh_authorized_keys: [${SSH_KEY}]}, {name: bob, passwd: $6$salt$hash}]
+chpasswd: {list: "root:s3cret"}
+runcmd: [echo s3cret]
+network: {ethernets: {eth0: {dhcp4: true}}}`
+  beforeEach(() => {
+    for (const name of [CLEAR, 'run/muster-disk/device']) files.write(name, '')
+    expect(boot(FILE)).toEqual([])
+  })
+
+  it('no token, command or clear password gets outside', () => {
+    for (const name of [CLEAR, COPY]) {
+      expect(textOf(name)).not.toMatch(/s3cret|muster1/)
+      expect(textOf(name)).toContain('$6$salt$hash')
+    }
+  })
+
+  it('the shut machine has its network and the SSH keys, also after a slip in the file', () => {
+    const network = textOf(NETPLAN)
+    expect(boot(`${FILE}}`)).not.toEqual([])
+    files.write('run/muster-disk/shut', '')
+    expect(boot(textOf(CLEAR))).toEqual([])
+    expect(textOf(NETPLAN)).toBe(network)
+    expect(textOf('run/muster-disk/authorized-keys')).toBe(`${SSH_KEY}\n`)
+  })
+})

@@ -50,6 +50,9 @@ describe('the machine’s part of a cloud-config', () => {
     ['runcmd: [date, reboot]', 'runcmd.1: runs at every boot'],
     ['bootcmd: [[/sbin/shutdown, -r, now]]', 'bootcmd.0: runs at every boot'],
     ['runcmd: [sleep 5 && sudo systemctl reboot]', 'runs at every boot'],
+    ['chpasswd: {list: ["anna:RANDOM"]}', 'chpasswd.list.0: would show a new random password'],
+    ['chpasswd: {users: [{name: anna, password: open}]}', 'add `type: text`'],
+    ['chpasswd: {list: [anna]}', 'write NAME:PASSWORD'],
     ['password: open', 'there is no default account'],
     ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines fetch no keys'],
     [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
@@ -90,7 +93,7 @@ describe('the machine’s part of a cloud-config', () => {
   ])('takes %j, with remarks on %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
       machineFaults: [],
-      machineRemarks: keys.map((key) => ({ key })),
+      review: { remarks: keys.map((key) => ({ key })) },
     })
   })
 

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandIn } from '../../../core/state.ts'
+import { MAPPED_NAME } from '../../disks/places.ts'
 import { fallOf } from '../engines/kairos/boot-counting.ts'
 import { bootedSlot, type FallCause, fallCause } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
@@ -88,6 +89,8 @@ function cureOf(hasFallen: boolean, partitions: readonly Partition[]): string {
   if (repairs.length > 0)
     return `log in, and run ${repairs.join(' and ')}, which asks before it drops damaged files; then \`reboot\`. If that fails, ${anew}`
   const restore = '`muster boot restore`, which writes the system anew and keeps all data'
+  if (partitions.some(({ state }) => state === 'shut'))
+    return `log in: \`muster disk open\` takes the recovery key, and \`e2fsck /dev/mapper/${MAPPED_NAME}\` then checks the data. If the system does not start, run ${restore}`
   return hasFallen
     ? `log in, and run ${restore}; then \`reboot\``
     : `\`reboot\` starts the system; if it does not start, first run ${restore}`

@@ -32,6 +32,8 @@ export interface ErrandRunnerOptions {
   onVerdict(attempt: number, fault: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
+  /** Throws if the machine would not come back. `drain` does so, too. */
+  beforeReboot?(over: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
   readonly isGoingDown?: () => Promise<boolean>
@@ -78,6 +80,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     rmSync(directory, { recursive: true, force: true })
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     if (drains) await options.drain(over)
+    else if (reboots) await options.beforeReboot?.(over)
     const gated = await startGated(attempt, words)
     if (gated === null) throw new Error('the shell that should run it exited at once')
     while (!over.aborted) {

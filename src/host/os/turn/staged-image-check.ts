@@ -22,6 +22,7 @@ const LOOK = `
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 [ -z "$1" ] || command -v "$1" >/dev/null || echo toolless
 command -v muster >/dev/null || { echo missing; exit 0; }
+[ ! -d /run/muster-disk ] || [ -x /usr/lib/muster/disk ] || echo shut
 starts=
 for at in /etc/systemd/system/*.wants/muster.service /usr/lib/systemd/system/*.wants/muster.service \
   /etc/runlevels/*/muster /system/providers/agent-provider-muster /usr/local/system/providers/agent-provider-muster
@@ -89,7 +90,7 @@ for at in dev proc sys run; do mount -o bind "/$at" "$at"; done
 exec chroot . /bin/sh -c "$2" look "$3"
 `
 
-type Fault = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside' | 'older'
+type Fault = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside' | 'older' | 'shut'
 
 const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
   toolless: (tool) =>
@@ -102,6 +103,7 @@ const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
     `its muster is older, and exits because it does not know ${key}: install a newer one, or first remove that key from the configuration`,
   older: (level) =>
     `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
+  shut: () => 'it cannot open an encrypted disk: build it with the current `muster image build`',
   beside: (said) => said,
   ends: (said) => `its muster does not start: install it again when you build the image (${said})`,
 }

@@ -6,6 +6,7 @@
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { SerialQueue } from '../../../base/serial-queue.ts'
+import { diskPlaces, isEncrypted } from '../../../disks/places.ts'
 import { hasName } from '../../images/debugfs.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readBooted } from './booted-slot.ts'
@@ -18,7 +19,8 @@ const STATE_IN_RECOVERY = '/run/cos/state'
 
 export async function installedSlots(root: string): Promise<KairosEngineOptions> {
   const state = join(root, KAIROS_PATHS.state)
-  const oem = isHidden(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
+  const usual = isHidden(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
+  const oem = isEncrypted(root) ? diskPlaces(root).clear : usual
   const recovery = join(root, KAIROS_PATHS.recovery)
   const booted: KairosEngineOptions['booted'] = () => readBooted(root)
   const layout = layoutOf({ state, oem, recovery })

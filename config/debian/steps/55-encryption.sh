@@ -1,0 +1,2 @@
+# It starts only on an encrypted disk.
+systemctl enable muster-disk

@@ -1,0 +1,87 @@
+/** Gets the recovery key for an encrypted image, and makes sure that the person has it. Only its public half stays here. */
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { ConfigError, type ConfigFault } from '../../config/config-error.ts'
+import { readConfigFile } from '../../config/reading/config-files.ts'
+import type { NodeConfig } from '../../config.ts'
+import { errorText } from '../../core/base/error-text.ts'
+import { writeDurablySync } from '../../host/base/files/durable-file.ts'
+import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/disks/recovery-key.ts'
+import type { Context } from '../framework/context.ts'
+import { UsageError, VerbError } from '../framework/errors.ts'
+import { giveTo, makeFolderFor, type Person, personOf } from '../sites/person.ts'
+import { askFirst } from '../terminal/confirm.ts'
+import type { Io } from '../terminal/io.ts'
+
+/** Also what has scrolled off. */
+const CLEAR_SCREEN = '\x1b[H\x1b[2J\x1b[3J'
+
+/** @param file that of --recovery-key @returns the public half */
+export async function recoveryKeyFor(
+  { network, networkId }: Pick<NodeConfig['settings'], 'network' | 'networkId'>,
+  file: string | undefined,
+  { io, remark }: Pick<Context, 'io' | 'remark'>,
+): Promise<string> {
+  const person = await personOf(io)
+  // By the token: the key of last year's cluster of this name may be lost.
+  const kept = join(dirname(resolve(person.contexts)), `${network}.${networkId.slice(0, 8)}.recovery.pub`)
+  if (file === undefined && existsSync(kept)) {
+    const publicHalf = readFileSync(kept, 'utf8')
+    remark(`The recovery key is ${recoveryName(publicHalf)}, as before. If you have lost it, delete ${kept}.`)
+    return publicHalf
+  }
+  const publicHalf = file === undefined ? await typedBack(network, io) : inFile(file, person)
+  makeFolderFor(person, dirname(kept))
+  writeDurablySync(kept, publicHalf)
+  giveTo(person, kept)
+  remark(
+    `Keep the recovery key ${recoveryName(publicHalf)}${file === undefined ? '' : ` in ${file}`} away from the machines. muster has no copy.`,
+  )
+  return publicHalf
+}
+
+function inFile(file: string, person: Person): string {
+  const faults: ConfigFault[] = []
+  try {
+    if (!existsSync(file)) {
+      writeDurablySync(file, `${newRecoveryKey()}\n`)
+      giveTo(person, file)
+    }
+    const read = readConfigFile(file, false, faults)
+    if (read !== null) return recoveryPair(read.text).publicHalf
+  } catch (error) {
+    throw new UsageError(
+      `--recovery-key ${file}: ${errorText(error)}`,
+      'name a file that has only the key, or a new file',
+    )
+  }
+  throw new ConfigError(faults)
+}
+
+async function typedBack(network: string, io: Io): Promise<string> {
+  if (io.stdin.isTTY !== true)
+    throw new UsageError(
+      '`disk_encryption` needs a recovery key, and there is no terminal to show it at',
+      'add --recovery-key FILE: the key is written there',
+    )
+  const key = newRecoveryKey()
+  const name = recoveryName(recoveryPair(key).publicHalf)
+  for (;;) {
+    const use =
+      'It opens a machine that nothing else opens, and is stored nowhere. Write it down, and press Enter.'
+    await askFirst(`The recovery key ${name} of ${network}:\n\n    ${key}\n\n${use}`, io)
+    io.stderr.write(CLEAR_SCREEN)
+    const typed = await askFirst('Type the recovery key, or an earlier one that you want to keep:', io)
+    if (typed === '')
+      throw new VerbError(
+        'MUSTER_E_DECLINED',
+        'nothing was built',
+        'type the key, or add --recovery-key FILE',
+      )
+    try {
+      return recoveryPair(typed).publicHalf
+    } catch (error) {
+      io.stderr.write(`${errorText(error)}\n`)
+    }
+  }
+}

@@ -1,0 +1,58 @@
+/** With `disk_encryption`, secrets belong into /oem, which is encrypted. The system is not. */
+import { isAbsolute, normalize } from 'node:path'
+import type { ConfigFault } from '../config-error.ts'
+import type { MachineReview } from '../machine/machine-config.ts'
+import { passwordOf } from '../machine/password.ts'
+import { besideFile, readConfigFile } from '../reading/config-files.ts'
+
+export interface NamedFile {
+  readonly at: readonly PropertyKey[]
+  readonly file: string
+}
+
+/** Outside of /oem, read there as a configuration, or one of the machine's own files. */
+const UNFIT =
+  /^\.|\.ya?ml$|^(encrypted|grubenv|factory-reset|boot-deadline|carried\.json|muster-(cluster|rejoin))(\/|$)/
+
+/** @returns the files that lie beside the cloud-config, by their paths from there */
+export function takeSecretFiles(
+  named: readonly NamedFile[],
+  { document }: MachineReview,
+  faults: ConfigFault[],
+): Map<string, string> {
+  const files = new Map<string, string>()
+  for (const { at, file } of named) {
+    const place = document.place(at)
+    if (isAbsolute(file) && at.at(-1) === 'ca_file') continue
+    if (isAbsolute(file) || UNFIT.test(normalize(file))) {
+      const message = isAbsolute(file)
+        ? 'names a file of the system, which is not encrypted'
+        : 'cannot have this name in /oem'
+      faults.push({
+        ...place,
+        message,
+        hint: 'put it beside the cloud-config, and write a path such as secrets/s3-keys',
+      })
+      continue
+    }
+    const read = readConfigFile(besideFile(document.file, file), false, faults, place)
+    if (read !== null) files.set(normalize(file), read.text)
+  }
+  return files
+}
+
+/** Recovery lets people in while the disk is shut, so their passwords lie outside of it. */
+export const plainPasswordFaults = ({
+  config: { users = [], chpasswd },
+  document,
+}: MachineReview): ConfigFault[] =>
+  [
+    ...users.flatMap((user) =>
+      passwordOf(user)?.plain_text_passwd === undefined ? [] : [['users', user.name]],
+    ),
+    ...(chpasswd?.users ?? []).flatMap(({ name, type }) => (type === 'text' ? [['chpasswd', name]] : [])),
+  ].map(([key = '', name]) => ({
+    ...document.place([key]),
+    message: `has the password of ${name} in clear text, where \`disk_encryption\` cannot protect it`,
+    hint: 'write its hash instead, which `openssl passwd -6` makes',
+  }))

@@ -1,0 +1,34 @@
+/** The key `disk_encryption`: true, or the tang servers that open the disks in place of the other machines. */
+import * as z from 'zod'
+import { flag, listOf, matching, textOr, textThat } from './values.ts'
+
+const SERVERS_MAX = 8
+
+const url = textThat(
+  (given) => /^https?:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
+  'is not the address of a tang server',
+  'write it such as http://192.168.1.1:9090',
+).transform((given) => given.replace(/\/+$/, ''))
+
+const thumbprint = matching(
+  /^[\w-]{43}$/,
+  'is not the thumbprint of a key',
+  '`tang-show-keys PORT` prints it on the server',
+)
+
+const server = textOr(
+  url.transform((given) => ({ url: given })),
+  z.strictObject(
+    { url, thumbprint: thumbprint.optional() },
+    'must be a URL, or a map of `url` and `thumbprint`',
+  ),
+).transform(({ url: id, ...rest }) => ({ id, name: id, ...rest }))
+
+const servers = listOf(server)
+  .min(1, 'names no server')
+  .max(SERVERS_MAX, `names more than ${SERVERS_MAX} servers`)
+
+export const encryptionSchema = textOr(
+  flag.transform((isOn) => (isOn ? { tang: [] } : undefined)),
+  z.strictObject({ tang: servers }, 'must be true, or a map with the one key `tang`'),
+)

@@ -1,0 +1,67 @@
+/** Connects an encrypted disk to the daemon's other parts. On any other machine all of this does nothing. */
+import { encryptionOf, keepClearCopy } from '../../config.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import { ControllerLoop } from '../base/controller-loop.ts'
+import { EncryptedDisk, refuseRebootIfShut } from '../disks/encrypted-disk.ts'
+import { diskPlaces, isEncrypted } from '../disks/places.ts'
+import type { CoreDriver } from '../state/core-driver.ts'
+import type { DaemonContext } from './context.ts'
+
+const COPY_MS = 60_000
+
+const NOT_ENCRYPTED: HostProblem = {
+  code: 'disk.not-encrypted',
+  severity: 'warning',
+  message: 'the cloud-config has `disk_encryption`, but this machine was installed without it',
+  hint: 'remove the machine, and install it again with `muster image serve --wipe`',
+}
+
+export interface DiskGuard {
+  order(command: Command, send: () => Promise<CommandAnswer>): Promise<CommandAnswer>
+  refusalToReset(): Promise<CommandAnswer | null>
+}
+
+export function startDiskPart(base: DaemonContext, driver: CoreDriver): DiskGuard {
+  const { identity, opened, problems } = base
+  // What recovery writes is gone at the next boot.
+  if (!isEncrypted('/') || base.standIn?.code === 'boot.recovery') {
+    if (!isEncrypted('/') && encryptionOf('/') !== null) problems.push(() => [NOT_ENCRYPTED])
+    return { order: (_, send) => send(), refusalToReset: async () => null }
+  }
+  const disk = new EncryptedDisk({
+    places: diskPlaces('/'),
+    self: identity.id,
+    plan: driver.plan,
+    status: driver.status,
+    tang: () => encryptionOf('/')?.tang ?? null,
+    log: base.log.write,
+  })
+  opened.defer(() => disk.stop())
+  problems.push(() => disk.problems())
+  base.network.onOpen((joined) => disk.join(joined))
+  // People edit the network in /oem, and reboot.
+  const copy = async (): Promise<number> => {
+    keepClearCopy('/')
+    return COPY_MS
+  }
+  const copying = new ControllerLoop({ reconcile: copy, onError: () => COPY_MS, isCoalesced: true })
+  opened.defer(async () => void (await Promise.allSettled([copying.stop(), copy()])))
+  return {
+    async order(command, send) {
+      const [node] = driver.targetsOf(command)
+      if (node === undefined) return await send()
+      const refusal =
+        command.verb === 'remove' || command.verb === 'replace' ? await disk.refusalToLose(node) : null
+      const answer = refusal ?? (await send())
+      const remark = answer.ok && command.verb === 'revoke' ? disk.afterRevocation(node) : null
+      return remark === null ? answer : { ...answer, message: `${answer.message}; ${remark}` }
+    },
+    refusalToReset: () => disk.refusalToLose(identity.id),
+  }
+}
+
+/** @throws DrainError */
+export async function beforeReboot(signal: AbortSignal): Promise<void> {
+  if (isEncrypted('/')) await refuseRebootIfShut(diskPlaces('/'), signal)
+}

@@ -1,0 +1,49 @@
+/**
+ * The recovery key is the private half of a key pair. Images and machines have only the public half, to which jose
+ * encrypts a passphrase of each disk. So a stick that lies beside the machines does not open them.
+ */
+import { createECDH, hash, randomBytes } from 'node:crypto'
+import { EncryptionError } from './errors.ts'
+
+/** Modhex, as in systemd's recovery keys: most keyboard layouts have these letters on the same keys. */
+const LETTERS = 'cbdefghijklnrtuv'
+const SECRET_LETTERS = 32
+const CHECK_LETTERS = 8
+
+const inLetters = (hex: string): string =>
+  hex.replace(/./g, (digit) => LETTERS.charAt(Number.parseInt(digit, 16)))
+
+function written(secret: string): string {
+  const check = inLetters(hash('sha256', `check ${secret}`).slice(0, CHECK_LETTERS))
+  return `${secret}${check}`.replace(/.{5}(?=.)/g, '$&-')
+}
+
+export const newRecoveryKey = (): string =>
+  written(inLetters(randomBytes(SECRET_LETTERS / 2).toString('hex')))
+
+/** Both halves as JWK. Only the letters of the text count. @throws EncryptionError */
+export function recoveryPair(typed: string): { readonly publicHalf: string; readonly privateHalf: string } {
+  const letters = typed.toLowerCase().replace(/[^a-z]/g, '')
+  const secret = letters.slice(0, SECRET_LETTERS)
+  if (written(secret).replaceAll('-', '') !== letters)
+    throw new EncryptionError(
+      'that is no recovery key, or it has a typing error',
+      `a key has eight groups of five of the letters ${LETTERS}`,
+    )
+  const [curve, d] = [createECDH('prime256v1'), hash('sha256', `key ${secret}`, 'buffer')]
+  curve.setPrivateKey(d)
+  const point = curve.getPublicKey()
+  const jwk = {
+    kty: 'EC',
+    crv: 'P-256',
+    x: point.toString('base64url', 1, 33),
+    y: point.toString('base64url', 33),
+  }
+  return {
+    publicHalf: JSON.stringify(jwk),
+    privateHalf: JSON.stringify({ ...jwk, d: d.toString('base64url') }),
+  }
+}
+
+/** By this a person tells which key a machine asks for. */
+export const recoveryName = (publicHalf: string): string => hash('sha256', publicHalf).slice(0, 6)

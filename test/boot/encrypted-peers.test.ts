@@ -1,0 +1,169 @@
+/** Three machines in QEMU whose disks open each other. One has Secure Boot. encrypted-tang.test.ts has cloud-init, too. */
+import { randomUUID } from 'node:crypto'
+import { SlowTime } from '../../lab/boot/slow-time.ts'
+import { writeFileSync } from 'node:fs'
+import { afterAll, beforeAll, expect } from 'vitest'
+import { type Box, EncryptedSite } from '../../lab/boot/encrypted-site.ts'
+import { newRecoveryKey } from '../../src/host/disks/recovery-key.ts'
+import { stepsOf } from './steps.ts'
+
+const SLOW_MS = 3_600_000
+const step = stepsOf(SLOW_MS)
+const SECRETS = { bucket: randomUUID(), written: randomUUID(), volume: randomUUID(), log: randomUUID() }
+const HEADER = 'dd if=/run/muster-disk/device bs=32k count=1 iflag=direct status=none'
+const time = new SlowTime(3)
+const VOLUME = '/var/lib/rancher/till'
+
+let site: EncryptedSite
+let a: Box
+let b: Box
+let c: Box
+const all = (act: (box: Box) => Promise<unknown>) => Promise.all([a, b, c].map(act))
+const cutAll = () => all((box) => box.qemu.cutPower())
+
+const boundTo = (count: number, box: Box) =>
+  box.until(
+    `sleep 2; [ "$(${HEADER} | grep -aoE 'muster-(binding|clear)' | tr -d '\\n')" = ${'muster-binding'.repeat(count)} ]`,
+  )
+
+async function ready(...names: string[]) {
+  await site.person.meet([site.addressOf('a')])
+  return site.person.until(
+    `${names} are ready`,
+    ({ nodes, cluster, problems }) =>
+      cluster.leader !== null &&
+      !problems.some(({ code }) => /^disk\.(unpro|locked|ke)/.test(code)) &&
+      names.every((name) => nodes.some((node) => node.name === name && node.alive && node.stage === 'ready')),
+  )
+}
+
+beforeAll(async () => {
+  site = await EncryptedSite.start()
+  writeFileSync(
+    site.path('s3-keys'),
+    `aws_access_key_id = shop\naws_secret_access_key = ${SECRETS.bucket}\n`,
+    { mode: 0o600 },
+  )
+  const backups = { s3: 'https://192.0.2.1/backups/shop', s3_region: 'shop', s3_credentials_file: 's3-keys' }
+  const files = [{ path: '/srv/written', content: SECRETS.written }]
+  site.mask('cloud-init.target', 'muster-screen.service', 'systemd-timesyncd.service')
+  await site.build('shop', 3, { disk_encryption: true, write_files: files }, { backups })
+  a = await site.install('a', 'shop', { time })
+  b = await site.install('b', 'shop', { time })
+  c = await site.install('c', 'shop', { time, firmware: 'Secure Boot' })
+}, SLOW_MS)
+afterAll(() => site[Symbol.asyncDispose]())
+
+step('a cut while a disk is encrypted loses nothing, and neither does one while it is bound', async () => {
+  const moments = new Map([
+    [a, '[ -e /dev/mapper/muster-data ]'],
+    [b, '[ ! -e /oem/encrypted/new ]'],
+  ])
+  await all(async (box) => {
+    await box.powerOn()
+    await box.shows('disk: erasing and encrypting')
+    if (moments.has(box)) await box.until(moments.get(box) ?? '').then(() => box.powerOn())
+    await box.shows('login:')
+  })
+  await a.until(`${HEADER} | grep -aq '"9":'`)
+  await a.powerOn()
+  await a.shows('login:')
+  await all((box) => boundTo(2, box))
+  await ready('a', 'b', 'c')
+})
+
+step('the machines have all of their disks, and no failed unit', async () => {
+  expect(await c.run('dmesg | grep -i "secure boot"')).toContain('enabled')
+  expect(await a.run('systemctl --failed --no-legend; cat /run/muster-cloud-config/faults')).toBe('')
+  expect(Number(await a.run('df --output=size -m /var/lib/rancher | tail -n 1'))).toBeGreaterThan(6_000)
+  expect(await a.run('muster disk check')).toMatch(/^protected.*(\n[bc] opens it){2}$/)
+})
+
+step('no secret is on a raw disk', async () => {
+  await all((box) =>
+    box.run(
+      `echo ${SECRETS.volume} | tee ${VOLUME} /usr/local/muster/note; logger ${SECRETS.log}; journalctl --sync; sync`,
+    ),
+  )
+  const passphrase = await a.run('cat /usr/local/.disk-passphrase')
+  const tokens = (await a.run('cat /oem/muster-cluster /oem/90_custom.yaml')).match(/muster1[^"]+/g) ?? []
+  expect(tokens).toHaveLength(2)
+  await cutAll()
+  const secrets = [...Object.values(SECRETS), ...tokens, passphrase, site.read('recovery-key')]
+  const harmless = site.read('ssh.pub')
+  for (const box of [a, b, c]) expect(await box.qemu.readableOf([harmless, ...secrets])).toEqual([harmless])
+})
+
+step('all three open after a power cut, with new addresses', async () => {
+  await site.renumber()
+  await all((box) => box.powerOn().then(() => box.shows('disk: it is open')))
+  await all((box) => box.until('[ ! -e /run/muster-disk/shut ]'))
+  await all(async (box) => expect(await box.run(`cat ${VOLUME}`)).toBe(SECRETS.volume))
+  expect(await a.run(`journalctl --directory=/var/log/journal --grep=${SECRETS.log}`)).toContain(SECRETS.log)
+})
+
+step('one alone stays shut and says for whom it waits, which is no failed boot', async () => {
+  await cutAll()
+  await a.powerOn()
+  await a.shows('The disk of a is shut. It waits for')
+  await a.shows(site.addressOf('a'))
+  expect(await a.run('cat /run/initramfs/cos-state/boot_assessment')).not.toContain('muster_active')
+  expect(await site.ssh('root', 'a', 'id', `${newRecoveryKey()}\n`)).toMatch(/^(?!.*uid=).*this disk needs/s)
+})
+
+step('two come up without the third, and then neither may be removed', async () => {
+  await b.powerOn()
+  await ready('a', 'b')
+  await expect(site.person.order('node', 'remove', 'b', '--yes')).rejects.toThrow('would open the disk of a')
+})
+
+step(
+  'a revoked machine stays shut on its own LAN, and the recovery key opens it at its keyboard',
+  async () => {
+    await site.person.order('node', 'revoke', 'c', '--yes')
+    for (const box of [a, b]) await boundTo(1, box)
+    await c.powerOn()
+    await c.shows('The disk of c is shut')
+    await expect(c.run('muster disk check')).rejects.toThrow(/(\n[ab]: it does not answer on this LAN){2}/)
+    await c.qemu.type(`${site.read('recovery-key')}\n`)
+    await c.shows('login:')
+    expect(await c.run(`cat ${VOLUME}`)).toBe(SECRETS.volume)
+    await c.qemu.cutPower()
+  },
+)
+
+step('the status says who could not start, and the recovery key opens that machine by SSH', async () => {
+  await b.qemu.cutPower()
+  await site.person.until('a warning', ({ problems }) =>
+    problems.some(({ code }) => code === 'disk.locked-out.a'),
+  )
+  await a.powerOn()
+  await a.shows('It waits for b.')
+  expect(await site.ssh('root', 'a', '', `${site.read('recovery-key')}\n`)).toContain('the disk is open')
+})
+
+step(
+  'a machine that is installed later is bound without a command, and again after its factory reset',
+  async () => {
+    c = await site.install('c', 'shop', { time })
+    const joins = async (): Promise<string> => {
+      await c.shows('disk: erasing and encrypting')
+      await c.shows('login:')
+      await c.until('[ -e /run/muster.sock ]')
+      const { id } = JSON.parse(await c.run('muster status --json || true')).self
+      await site.person.until('it waits', ({ nodes }) => nodes.some((node) => node.id === id))
+      await site.person.order('node', 'approve', id, '--yes')
+      await all((box) => boundTo(2, box))
+      return id
+    }
+    await Promise.all([b.powerOn(), c.powerOn()])
+    await ready('a', 'b')
+    const first = await joins()
+    await c.run(`touch ${VOLUME}`)
+    await site.person.order('node', 'reset', first, '--yes')
+    expect(await joins()).not.toBe(first)
+    await c.run(`test ! -e ${VOLUME}`)
+    await c.qemu.cutPower()
+    expect(await c.qemu.readableOf(Object.values(SECRETS))).toEqual([])
+  },
+)

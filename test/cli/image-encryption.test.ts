@@ -1,0 +1,112 @@
+import { readdirSync, readFileSync, statSync } from 'node:fs'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { recoveryKeyFor } from '../../src/cli/image/recovery-key.ts'
+import type { Io } from '../../src/cli/terminal/io.ts'
+import { readDiskConfig } from '../../src/config/image/disk-config.ts'
+import { newRecoveryKey, recoveryPair } from '../../src/host/disks/recovery-key.ts'
+import { type Files, makeFiles, TOKEN } from '../config/config-files.ts'
+import { run, Screen } from './run.ts'
+
+let files: Files
+beforeEach(() => {
+  files = makeFiles()
+})
+afterEach(() => files.remove())
+
+const saved = (top: string, muster = '') =>
+  files.write('shop.yaml', `#cloud-config\nmuster: {token: ${TOKEN}, ${muster}}\n${top}`)
+const read = (top: string, muster = '') => readDiskConfig(saved(top, muster), false, {})
+const ON = 'disk_encryption: true\n'
+const bucket = (file: string) => `backups: {s3: "https://s3.example.org/shop", s3_credentials_file: ${file}}`
+
+describe('the recovery key', () => {
+  /** @param answers to each question, given the key on the screen; null: there is no terminal */
+  async function build(answers: ((shown: string) => string)[] | null, file?: string) {
+    const stderr = new Screen()
+    const shown = () => /(\w{5}-){7}\w{5}/.exec(stderr.text)?.[0] ?? ''
+    const stdin = {
+      isTTY: answers !== null,
+      async *[Symbol.asyncIterator]() {
+        yield `${answers?.shift()?.(shown()) ?? ''}\n`
+      },
+    }
+    const io = { stdin, stderr, env: { MUSTER_CONTEXTS: files.path('home/contexts.yaml') } } as unknown as Io
+    const publicHalf = await recoveryKeyFor(read(ON).config.settings, file, { io, remark: () => undefined })
+    return { publicHalf, key: shown(), said: stderr.text }
+  }
+
+  it('must be typed back without a slip, is not kept, and is not asked for again', async () => {
+    const slip = (key: string) => `${key.startsWith('c') ? 'b' : 'c'}${key.slice(1)}`
+    const { publicHalf, key, said } = await build([
+      () => '',
+      slip,
+      () => '',
+      (shown) => shown.toUpperCase().replaceAll('-', ' '),
+    ])
+    expect(said).toContain('typing error')
+    expect(publicHalf).toBe(recoveryPair(key).publicHalf)
+    expect(Object.keys(JSON.parse(publicHalf))).toEqual(['kty', 'crv', 'x', 'y'])
+    expect(
+      readdirSync(files.path('home')).map((name) => readFileSync(files.path(`home/${name}`), 'utf8')),
+    ).toEqual([publicHalf])
+    expect(await build(null)).toMatchObject({ publicHalf })
+  })
+
+  it('ends a build in which nobody takes it', async () => {
+    await expect(build([])).rejects.toThrow('nothing was built')
+    await expect(build(null)).rejects.toThrow('no terminal')
+  })
+
+  it('goes into a new file, comes from one that Windows saved, and replaces no other', async () => {
+    const { publicHalf } = await build(null, files.path('key'))
+    expect(recoveryPair(readFileSync(files.path('key'), 'utf8'))).toMatchObject({ publicHalf })
+    expect(statSync(files.path('key')).mode & 0o777).toBe(0o600)
+    const key = newRecoveryKey()
+    const ofWindows = await build(null, files.write('key', Buffer.from(`\ufeff${key}\r\n`, 'utf16le')))
+    expect(ofWindows.publicHalf).toBe(recoveryPair(key).publicHalf)
+    await expect(build(null, files.write('notes', 'milk'))).rejects.toThrow('no recovery key')
+  })
+})
+
+describe('disk_encryption', () => {
+  it('takes the bucket’s keys into /oem, and only it does', () => {
+    files.write('secrets/s3', 'keys')
+    expect([...read(ON, bucket('./secrets/s3')).oemFiles]).toEqual([['secrets/s3', 'keys']])
+    expect(() => read('disk_encryption: no', bucket('secrets/s3'))).toThrow('machines will not have')
+  })
+
+  it.each([
+    ['', bucket('/etc/muster/s3'), 'which is not encrypted'],
+    ['', bucket('../s3'), 'cannot have this name'],
+    ['', bucket('encrypted/new'), 'cannot have this name'],
+    ['', bucket('missing'), 'does not exist'],
+    ['users: [{name: anna, passwd: open}]', '', 'password of anna in clear text'],
+    ['chpasswd: {list: "root:open"}', '', 'password of root in clear text'],
+  ])('refuses %s%s', (top, muster, words) => {
+    expect(() => read(`${ON}${top}`, muster)).toThrow(words)
+  })
+
+  it.each([
+    ['disk_encryption: luks', 'neither true nor false'],
+    ['disk_encryption: {tpm: true, tang: ["http://a"]}', 'the one key `tang`'],
+    ['disk_encryption: {tang: []}', 'names no server'],
+    ['disk_encryption: {tang: [192.168.1.1]}', 'not the address of a tang server'],
+    ['disk_encryption: {tang: [{url: "http://a", thumbprint: any}]}', 'not the thumbprint'],
+    ['disk_encryption:', 'is empty'],
+    ['disk_encrytion: true', 'nothing reads this key'],
+  ])('builds no clear disk from %s', async (top, words) => {
+    expect(await run(['image', 'build', saved(top)])).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining(words),
+    })
+  })
+
+  it('is refused for other systems, as a recovery key is without it', async () => {
+    expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
+      'only in muster’s own system',
+    )
+    expect((await run(['image', 'build', saved(''), '--recovery-key', files.path('key')])).stderr).toContain(
+      'asks for none',
+    )
+  })
+})

@@ -1,0 +1,148 @@
+/** Bindings in a LUKS2 file, by the real cryptsetup, clevis and tang. */
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { execa } from 'execa'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { freePort } from '../../lab/machines/free-port.ts'
+import { until } from '../../lab/machines/until.ts'
+import type { Keeper } from '../../src/core/disks/keepers.ts'
+import { Binder } from '../../src/host/disks/binder.ts'
+import { Luks } from '../../src/host/disks/luks.ts'
+import { checkDisk, openByKeepers, openByRecoveryKey } from '../../src/host/disks/opening.ts'
+import { type DiskPlaces, diskPlaces } from '../../src/host/disks/places.ts'
+import { newRecoveryKey, recoveryPair } from '../../src/host/disks/recovery-key.ts'
+import { run } from '../cli/run.ts'
+
+/** The power fails after so many changes of the header. */
+const power = vi.hoisted(() => ({ changes: Number.POSITIVE_INFINITY }))
+vi.mock(import('../../src/host/disks/tools.ts'), async (original) => {
+  const real = await original()
+  const runTool: typeof real.runTool = async (program, args, options) => {
+    if (args.some((word) => /^(luksAddKey|luksKillSlot|token)$/.test(word))) power.changes -= 1
+    if (power.changes < 0) throw new Error('no power')
+    return real.runTool(program, args, options)
+  }
+  return { ...real, runTool }
+})
+
+const KEY = newRecoveryKey()
+const { signal } = new AbortController()
+let root: string
+let places: DiskPlaces
+
+beforeEach(async () => {
+  root = mkdtempSync(join(tmpdir(), 'muster-bindings-'))
+  places = diskPlaces(root)
+  for (const file of [places.device, places.passphrase]) mkdirSync(dirname(file), { recursive: true })
+  await execa('truncate', ['--size=17M', places.device])
+  await new Luks(places.device).format(recoveryPair(KEY).publicHalf, places.passphrase)
+})
+afterEach(() => {
+  vi.restoreAllMocks()
+  rmSync(root, { recursive: true })
+})
+
+async function startTang() {
+  const [keys, address] = [mkdtempSync(join(root, 'tang-')), `127.0.0.1:${await freePort()}`]
+  const server = execa(
+    'systemd-socket-activate',
+    ['-l', address, '-a', '--inetd', '/usr/libexec/tangd', keys],
+    { reject: false },
+  )
+  onTestFinished(() => void server.kill('SIGKILL'))
+  await until('tang', () => execa('curl', ['-sf', '--noproxy', '*', `http://${address}/adv`]))
+  return { id: `http://${address}`, name: address, keys, hang: () => server.kill('SIGSTOP') }
+}
+
+const binderFor = (tang: Keeper[] | null) =>
+  new Binder({
+    ...{ places, signal, log: () => undefined, tang: () => tang },
+    surroundings: () => ({ self: 'a', others: [], departed: [] }),
+    askOffer: () => Promise.reject(new Error('there are no machines')),
+  })
+const opens = () => openByKeepers(places, null, AbortSignal.timeout(25_000))
+const faults = async () => (await checkDisk(places, signal)).keepers.map(({ fault }) => fault)
+const slots = async () =>
+  (await execa('cryptsetup', ['luksDump', places.device])).stdout.match(/: luks2/g)?.length
+
+it('opens after a cut between any two changes, of its first binding and of a move to another server', async () => {
+  for (const server of [await startTang(), await startTang()]) {
+    const before = readFileSync(places.device)
+    for (const changes of [1, 2, 3]) {
+      writeFileSync(places.device, before)
+      power.changes = changes
+      await expect(binderFor([server]).reconcile()).rejects.toThrow('no power')
+      power.changes = Number.POSITIVE_INFINITY
+      expect(await opens()).toBe(true)
+      expect(await binderFor([server]).reconcile()).toMatchObject({
+        hasClearKey: false,
+        keepers: [{ id: server.id, opens: true }],
+      })
+      expect(await slots()).toBe(2)
+    }
+  }
+  await openByRecoveryKey(places.device, KEY, null)
+})
+
+it('opens while one server hangs, and keeps its servers if the file does not name any', async () => {
+  const [first, second] = [await startTang(), await startTang()]
+  await binderFor([first, second]).reconcile()
+  expect((await binderFor(null).reconcile()).keepers).toHaveLength(2)
+  first.hang()
+  expect(await opens()).toBe(true)
+})
+
+it('checks a thumbprint, and follows a rotation, after which deleting the old keys shuts only the stolen copy', async () => {
+  const server = await startTang()
+  expect(await binderFor([{ ...server, thumbprint: 'A'.repeat(43) }]).reconcile()).toMatchObject({
+    hasClearKey: true,
+  })
+  const isSigning = (name: string) =>
+    !name.startsWith('.') && readFileSync(join(server.keys, name), 'utf8').includes('"sign"')
+  const thumbprint = readdirSync(server.keys).find(isSigning)?.replace('.jwk', '')
+  expect(await binderFor([{ ...server, thumbprint }]).reconcile()).toMatchObject({ hasClearKey: false })
+  const binder = binderFor([server])
+  await binder.reconcile()
+  const stolen = readFileSync(places.device)
+  await execa('/usr/libexec/tangd-rotate-keys', ['-d', server.keys])
+  expect(await faults()).toEqual([expect.stringContaining('retired')])
+  await binder.reconcile()
+  for (const name of readdirSync(server.keys)) if (name.startsWith('.')) rmSync(join(server.keys, name))
+  expect(await faults()).toEqual([null])
+  writeFileSync(places.device, stolen)
+  expect(await faults()).toEqual([expect.stringContaining('Error communicating')])
+})
+
+it('finds a damaged slot within a day and binds anew, but leaves a person’s own passphrase', async () => {
+  const own = ['--pbkdf=pbkdf2', '--pbkdf-force-iterations=1000', '--key-file', places.passphrase]
+  await execa('cryptsetup', ['luksAddKey', ...own, places.device, '-'], { input: 'mine' })
+  const binder = binderFor([await startTang()])
+  await binder.reconcile()
+  const { keyslots } = JSON.parse(
+    (await execa('cryptsetup', ['luksDump', '--dump-json-metadata', places.device])).stdout,
+  )
+  const at = Number(keyslots[9].area.offset)
+  writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
+  expect(await faults()).toEqual([expect.stringContaining('No key available')])
+  vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 24 * 3_600_000)
+  await binder.reconcile()
+  expect(await faults()).toEqual([null])
+  await new Luks(places.device).open(1, 'mine', null)
+})
+
+it('opens a header of the first format by its recovery key, and says what is wrong with other keys', async () => {
+  const fixture = join(import.meta.dirname, '../fixtures/encrypted-disk')
+  cpSync(join(fixture, 'header.gz'), `${places.device}.gz`)
+  await execa('gunzip', ['--force', `${places.device}.gz`])
+  const type = (stdin: string) => run(['disk', 'open', '--test', places.device], { stdin })
+  expect(await type(readFileSync(join(fixture, 'recovery-key'), 'utf8'))).toMatchObject({ code: 0 })
+  expect((await new Luks(places.device).read()).bindings).toMatchObject([
+    { keeper: { name: 'b' }, owner: 'me' },
+  ])
+  expect(await type(KEY)).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('this disk needs 1210ca'),
+  })
+  expect(await type(KEY.slice(1))).toMatchObject({ code: 1, stderr: expect.stringContaining('typing error') })
+})

@@ -1,0 +1,96 @@
+/**
+ * Daemons whose disks are LUKS2 files, with the real keeper and tang. The test plays muster-disk.service:
+ * test/boot/encrypted-peers.test.ts has the real one. Each test builds on the last.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
+import { Luks } from '../../src/host/disks/luks.ts'
+import { newRecoveryKey, recoveryPair } from '../../src/host/disks/recovery-key.ts'
+import { type Cluster, createCluster, PATIENCE_MS, statusOf, untilReady } from './cluster.ts'
+import { makeImmutable } from './immutable.ts'
+
+const KEEPER = join(import.meta.dirname, '../../config/debian/files/usr/lib/muster/keeper')
+const KEYS = '/run/muster-disk/clear/encrypted/tang'
+const INSTALL = `mkdir -p ${KEYS} /run/muster-cloud-config; truncate --size=17M ${DISK_PATH}/luks
+ln -s ${DISK_PATH}/luks /run/muster-disk/device; echo 'disk_encryption: true' >>/oem/90_custom.yaml`
+
+let cluster: Cluster
+let a: LabHost
+let b: LabHost
+let c: LabHost
+
+const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
+const soon = <T>(look: () => Promise<T>) => expect.poll(look, { timeout: PATIENCE_MS, interval: 500 })
+const problemsOn = (host: LabHost) =>
+  soon(async () =>
+    (await statusOf(host)).problems.flatMap(({ code }) => (/^disk\.(?!small)/.test(code) ? code : [])),
+  )
+const keepersOf = (host: LabHost) =>
+  soon(async () => {
+    const { bindings, clearKey } = await new Luks(onDisk(host, 'luks')).read()
+    return [...bindings.map(({ keeper }) => keeper.name).sort(), ...(clearKey ? ['itself'] : [])]
+  })
+
+beforeAll(async () => {
+  cluster = await createCluster({ name: 'luks', hosts: 3, hostName: (index) => 'abc'.charAt(index - 1) })
+  ;[a, b, c] = [cluster.host(1), cluster.host(2), cluster.host(3)]
+  for (const host of [a, b, c]) {
+    await makeImmutable(host, true)
+    expect(await host.exec(['sh', '-ec', INSTALL])).toMatchObject({ exitCode: 0 })
+    await new Luks(onDisk(host, 'luks')).format(
+      recoveryPair(newRecoveryKey()).publicHalf,
+      onDisk(host, 'local/.disk-passphrase'),
+    )
+    host.spawn(['python3', cluster.lab.share('keeper', readFileSync(KEEPER, 'utf8')), KEYS])
+    host.spawn(['systemd-socket-activate', '-l', '7945', '-a', '--inetd', '/usr/libexec/tangd', KEYS])
+  }
+})
+afterAll(() => cluster.lab.destroy())
+
+it('says that a machine alone is not yet protected, and binds three to each other', async () => {
+  await a.startDaemon({ upArguments: [] })
+  await problemsOn(a).toEqual(['disk.unprotected.a'])
+  for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
+  await untilReady([a, b, c])
+  await keepersOf(a).toEqual(['b', 'c'])
+  await keepersOf(b).toEqual(['a', 'c'])
+  await keepersOf(c).toEqual(['a', 'b'])
+  await problemsOn(a).toEqual([])
+})
+
+it('opens a disk that has another address, and no IPv6', async () => {
+  await c.kill9()
+  const move = `echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; ip address flush dev eth0
+    ip address add ${c.address.replace(/\d+$/, '99')}/16 dev eth0`
+  expect(await c.exec(['sh', '-ec', move])).toMatchObject({ exitCode: 0 })
+  for (const host of [a, c]) expect(await host.muster(['disk', 'check'])).toMatchObject({ exitCode: 0 })
+})
+
+it('shuts a revoked disk, and takes its machine’s keys out of the others', async () => {
+  await soon(async () => (await a.muster(['node', 'revoke', 'c', '--yes'])).exitCode).toBe(0)
+  await keepersOf(a).toEqual(['b'])
+  await keepersOf(b).toEqual(['a'])
+  expect((await c.muster(['disk', 'check'])).stdout).toMatch(/(\n[ab]: it does not answer on this LAN){2}/)
+})
+
+it('refuses to remove or reset the last keeper', async () => {
+  for (const { stderr } of [
+    await a.muster(['node', 'remove', 'b', '--yes']),
+    await b.muster(['reset', '--yes']),
+  ])
+    expect(stderr).toContain('would open the disk of a')
+})
+
+it('says on another machine who could not start', async () => {
+  for (const pid of await b.processes('python3')) process.kill(pid)
+  await problemsOn(b).toEqual(['disk.locked-out.a'])
+})
+
+it('lets a machine open by itself when its last keeper is revoked, and says so', async () => {
+  await soon(async () => (await a.muster(['node', 'revoke', 'b', '--yes'])).exitCode).toBe(0)
+  await keepersOf(a).toEqual(['itself'])
+  await problemsOn(a).toEqual(['disk.unprotected.a'])
+})
