@@ -10,7 +10,7 @@ import { RemoteOperator } from './remote-operator.ts'
 import { addSerialShell, SerialShell } from './serial-shell.ts'
 
 export const TANG = 'http://tang.shop.test:9090'
-export const PATIENTLY = { timeoutMs: 1_800_000, everyMs: 3_000 }
+const PATIENTLY = { timeoutMs: 1_800_000, everyMs: 3_000 }
 const NAMES = ['a', 'b', 'c']
 const LAN = `ip link set lo up; ip link add lan type bridge mcast_snooping 0; ip address add 192.0.2.1/24 dev lan; ip link set lan up
 for name in ${NAMES.join(' ')}; do ip tuntap add cable-$name mode tap; ip link set cable-$name master lan up; done
@@ -36,7 +36,12 @@ export class Box {
 
   /** Waits for the text, behind the last one that was waited for. */
   async shows(text: string): Promise<void> {
-    await this.qemu.shows(text, this.#from)
+    const describe = (): string => this.qemu.console.slice(-3_000)
+    await until(text, () => this.qemu.console.includes(text, this.#from), {
+      ...PATIENTLY,
+      everyMs: 500,
+      describe,
+    })
     this.#from = this.qemu.console.indexOf(text, this.#from) + text.length
   }
 

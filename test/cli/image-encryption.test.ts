@@ -92,6 +92,7 @@ describe('disk_encryption', () => {
     ['disk_encryption: {tang: []}', 'names no server'],
     ['disk_encryption: {tang: [192.168.1.1]}', 'not the address of a tang server'],
     ['disk_encryption: {tang: [{url: "http://a", thumbprint: any}]}', 'not the thumbprint'],
+    ['disk_encryption: {tang: ["https://a"]}', 'needs no https'],
     ['disk_encryption:', 'is empty'],
     ['disk_encrytion: true', 'nothing reads this key'],
   ])('builds no clear disk from %s', async (top, words) => {

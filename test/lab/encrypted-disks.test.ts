@@ -35,9 +35,14 @@ const keepersOf = (host: LabHost) =>
   })
 
 beforeAll(async () => {
-  cluster = await createCluster({ name: 'luks', hosts: 3, hostName: (index) => 'abc'.charAt(index - 1) })
+  cluster = await createCluster({
+    name: 'luks',
+    hosts: 4,
+    expect: 3,
+    hostName: (index) => 'abcd'.charAt(index - 1),
+  })
   ;[a, b, c] = [cluster.host(1), cluster.host(2), cluster.host(3)]
-  for (const host of [a, b, c]) {
+  for (const host of cluster.lab.hosts) {
     await makeImmutable(host, true)
     expect(await host.exec(['sh', '-ec', INSTALL])).toMatchObject({ exitCode: 0 })
     await new Luks(onDisk(host, 'luks')).format(
@@ -59,6 +64,18 @@ it('says that a machine alone is not yet protected, and binds three to each othe
   await keepersOf(b).toEqual(['a', 'c'])
   await keepersOf(c).toEqual(['a', 'b'])
   await problemsOn(a).toEqual([])
+})
+
+it('binds a machine that joins later, which still opens after its removal, for its reset', async () => {
+  const d = cluster.host(4)
+  await d.startDaemon({ upArguments: [] })
+  await keepersOf(d).toEqual(['a', 'b', 'c'])
+  await keepersOf(c).toEqual(['a', 'b', 'd'])
+  expect(await a.muster(['node', 'remove', 'd', '--yes'])).toMatchObject({ exitCode: 0 })
+  await keepersOf(a).toEqual(['b', 'c'])
+  await keepersOf(c).toEqual(['a', 'b'])
+  expect(await d.muster(['disk', 'check'])).toMatchObject({ exitCode: 0 })
+  await d.stop()
 })
 
 it('opens a disk that has another address, and no IPv6', async () => {

@@ -4,10 +4,11 @@ import { flag, listOf, matching, textOr, textThat } from './values.ts'
 
 const SERVERS_MAX = 8
 
+/** No https: an authority of `ca_certs` would count while the machine runs, and be missing when it has to open its disk. */
 const url = textThat(
-  (given) => /^https?:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
+  (given) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
   'is not the address of a tang server',
-  'write it such as http://192.168.1.1:9090',
+  'write it such as http://192.168.1.1:9090; tang needs no https',
 ).transform((given) => given.replace(/\/+$/, ''))
 
 const thumbprint = matching(
