@@ -1,2 +1,0 @@
-# It starts only on an encrypted disk.
-systemctl enable muster-disk
