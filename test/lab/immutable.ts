@@ -1,11 +1,13 @@
 /** Gives a lab's machine the directories of Kairos. */
+
+import { join } from 'node:path'
 import { expect } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
 
 /**
  * A root of its own, also for whoever enters later: they had the old one (pivot_root(2)). $2 says whether
- * there is an /oem.
+ * there is an /oem. $4 is the checkout, which has Node.
  */
 const PIVOT = `
 set -e
@@ -37,6 +39,7 @@ if [ "$2" = oem ]; then
 fi
 { echo '#cloud-config'; cat $3; } >$directory/90_custom.yaml
 for path in etc var; do mount --bind $new/$path $new/$path; done
+case $4 in /var/* | /mnt/*) mkdir -p "$new$4" && mount --bind "$4" "$new$4" ;; esac
 pivot_root $new $new/old
 umount -l /old
 mount -o remount,bind,ro /
@@ -47,7 +50,17 @@ touch /etc/probe /var/probe /usr/local/probe
 /** Everything volatile is new, as at a boot. */
 export async function makeImmutable(host: LabHost, hasOem: boolean): Promise<void> {
   const config = '/run/lab/shared/muster.yaml'
+  const checkout = join(import.meta.dirname, '../..')
   const oem = hasOem ? 'oem' : 'none'
-  const { exitCode, stderr } = await host.exec(['bash', '-c', PIVOT, 'pivot', DISK_PATH, oem, config])
+  const { exitCode, stderr } = await host.exec([
+    'bash',
+    '-c',
+    PIVOT,
+    'pivot',
+    DISK_PATH,
+    oem,
+    config,
+    checkout,
+  ])
   expect(exitCode, stderr).toBe(0)
 }
