@@ -1,9 +1,9 @@
 /** Three machines in QEMU whose disks open each other. One has Secure Boot. encrypted-tang.test.ts has cloud-init, too. */
 import { randomUUID } from 'node:crypto'
-import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { type Box, EncryptedSite } from '../../lab/boot/encrypted-site.ts'
+import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { newRecoveryKey } from '../../src/host/disks/recovery-key.ts'
 import { stepsOf } from './steps.ts'
 
