@@ -33,6 +33,12 @@ const keepersOf = (host: LabHost) =>
     const { bindings, clearKey } = await new Luks(onDisk(host, 'luks')).read()
     return [...bindings.map(({ keeper }) => keeper.name).sort(), ...(clearKey ? ['itself'] : [])]
   })
+/** Until there is a leader. One that leaves may not answer any more. */
+const onA = (verb: string, name: string) =>
+  soon(async () => {
+    const { exitCode, stderr } = await a.muster(['node', verb, name, '--yes'])
+    return exitCode === 0 ? 'done' : stderr
+  }).toMatch(/^done$|already|not a server/)
 
 beforeAll(async () => {
   cluster = await createCluster({
@@ -87,7 +93,7 @@ it('opens a disk that has another address, and no IPv6', async () => {
 })
 
 it('shuts a revoked disk, and takes its machine’s keys out of the others', async () => {
-  await soon(async () => (await a.muster(['node', 'revoke', 'c', '--yes'])).exitCode).toBe(0)
+  await onA('revoke', 'c')
   await keepersOf(a).toEqual(['b'])
   await keepersOf(b).toEqual(['a'])
   expect((await c.muster(['disk', 'check'])).stdout).toMatch(/(\n[ab]: it does not answer on this LAN){2}/)
@@ -107,7 +113,14 @@ it('says on another machine who could not start', async () => {
 })
 
 it('lets a machine open by itself when its last keeper is revoked, and says so', async () => {
-  await soon(async () => (await a.muster(['node', 'revoke', 'b', '--yes'])).exitCode).toBe(0)
+  // Of two servers neither is a majority without the other.
+  await onA('demote', 'b')
+  await a.untilStatus(
+    'b is an agent',
+    ({ nodes, act }) => act === null && nodes.some(({ name, role }) => name === 'b' && role === 'agent'),
+    PATIENCE_MS,
+  )
+  await onA('revoke', 'b')
   await keepersOf(a).toEqual(['itself'])
   await problemsOn(a).toEqual(['disk.unprotected.a'])
 })
