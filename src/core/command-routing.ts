@@ -387,6 +387,12 @@ function timingFault(
   if (id === undefined) return null
   const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
   if (isOfServers && isEraFull(state)) return no(ERA_FULL.message, ERA_FULL.hint)
+  // A revoked server signs nothing more, so the other of two could never take it out of the voters.
+  if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
+    return no(
+      `${nameOf(plan, id)} is one of two servers, and the other would be left without a majority`,
+      `first run \`muster node demote ${nameOf(plan, id)}\`; if it is gone, \`muster recover\``,
+    )
   switch (command.verb) {
     case 'remove':
     case 'revoke':

@@ -244,6 +244,23 @@ describe('revoking', () => {
     expect(answer.message).toContain('cannot be taken out of service now')
     expect(sent(leaderOf(stage), 'resign')).toEqual([])
   })
+
+  test('a revocation of one of two servers waits for its demotion, so that a leader is left', async () => {
+    const stage = await formed({ count: 3 })
+    const [third, second] = followersOf(stage)
+    const orders = [
+      ['revoke', third],
+      ['revoke', second],
+      ['demote', second],
+      ['revoke', second],
+    ] as const
+    const answers = orders.map(([verb, target]) => {
+      const { ok } = give(stage, leaderOf(stage), { verb, node: target?.id ?? '' })
+      stage.pass(30_000)
+      return ok
+    })
+    expect(answers).toEqual([true, false, true, true])
+  })
 })
 
 describe('replacing', () => {
