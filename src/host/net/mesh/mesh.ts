@@ -186,12 +186,15 @@ class MeshReconciler implements Mesh {
   }
 
   async endpoints(): Promise<ReadonlyMap<NodeId, string>> {
+    const settled = this.#paths.all.filter(({ isPunching }) => !isPunching)
     const dump = await this.#read()
     return new Map(
-      this.#paths.all.flatMap(({ peer: { id, publicKey } }) => {
+      settled.flatMap(({ peer: { id, publicKey }, isPunching }) => {
         const peer = dump?.peers.get(publicKey)
-        // Before a handshake, the endpoint is only where this machine looks for the other one.
-        return peer?.endpoint == null || peer.handshakeS === null ? [] : [[id, peer.endpoint] as const]
+        // Before a handshake and during a hole punch, the endpoint is only where this machine looks for the other one.
+        return peer?.endpoint == null || peer.handshakeS === null || isPunching
+          ? []
+          : [[id, peer.endpoint] as const]
       }),
     )
   }

@@ -83,7 +83,7 @@ export class HolePunching {
     this.#wait()
     this.#then(async () => {
       await this.#wireguard.probe([], this.#line.endpoint)
-      this.#line.send({ kind: 'turn', turn: 1, heard: false })
+      this.#handOver(1, false)
     })
   }
 
@@ -130,7 +130,14 @@ export class HolePunching {
       return await this.#end(direct)
     }
     await (hears ? this.#wireguard.answer() : this.#wireguard.probe(this.#candidates(), this.#line.endpoint))
-    if (this.isUnderWay) this.#line.send({ kind: 'turn', turn: turn + 1, heard: hears })
+    this.#handOver(turn + 1, hears)
+  }
+
+  /** The other side gets the whole time of a turn, however long this one took. */
+  #handOver(turn: number, heard: boolean): void {
+    if (!this.isUnderWay) return
+    this.#wait()
+    this.#line.send({ kind: 'turn', turn, heard })
   }
 
   async #hears(times: number): Promise<boolean> {

@@ -133,8 +133,11 @@ export function watchObservedAddress(
     tell()
   }
 
+  const direct = (): ReadonlySet<NodeId> =>
+    new Set(mesh.facts().peers.flatMap(({ id, path }) => (path === 'direct' ? id : [])))
+
   const untilNextRound = async (): Promise<void> => {
-    const hasPath = (): boolean => mesh.facts().peers.some(({ path }) => path === 'direct')
+    const hasPath = (): boolean => direct().size > 0
     const until = performance.now() + ROUND_MS
     if (!observers.isEager || hasPath()) await coalescedSleep(ROUND_MS, ending.signal)
     else
@@ -152,7 +155,7 @@ export function watchObservedAddress(
       if (now !== lastPeers && observations.all(performance.now()).length === 0) observers.restart()
       lastPeers = now
       const hasRouter = outside.endpoints.length > 0 || outside.nat !== null
-      const asked = mesh.isUnwanted() ? [] : observers.next(peers, hasRouter)
+      const asked = mesh.isUnwanted() ? [] : observers.next(peers, hasRouter, direct())
       if (asked.length > 0) await askSome(asked, network)
       await untilNextRound()
     }

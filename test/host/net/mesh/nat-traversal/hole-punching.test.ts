@@ -1,4 +1,4 @@
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import {
   HolePunching,
   type PunchingResult,
@@ -44,6 +44,7 @@ class Side {
 
 async function search(
   routers: readonly [Router, Router],
+  probeMs = 0,
 ): Promise<{ found: readonly PunchingResult[]; ends: string[] }> {
   const sides = [new Side('a', routers[0]), new Side('b', routers[1])] as const
   const found = [Promise.withResolvers<PunchingResult>(), Promise.withResolvers<PunchingResult>()] as const
@@ -67,6 +68,7 @@ async function search(
       },
       {
         probe: async (endpoints, back) => {
+          await new Promise((resolve) => setTimeout(resolve, probeMs))
           for (const endpoint of endpoints) send(endpoint)
           own.endpoint = back
         },
@@ -109,6 +111,14 @@ it.for<[Router, Router]>([
     [false, false],
   ])
   expect(ends).toEqual([LINK, LINK])
+})
+
+it('finds the path between busy machines, each of whose turns takes 1.5 s', async () => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const searching = search(['port-restricted', 'port-restricted'], 1_500)
+  await vi.advanceTimersByTimeAsync(20_000)
+  expect((await searching).found.map(({ direct }) => direct)).toEqual([true, true])
 })
 
 it('takes each turn once, however often the other side says it', async () => {

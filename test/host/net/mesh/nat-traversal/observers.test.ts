@@ -9,9 +9,14 @@ const ROUNDS = 500
  * @param sees whether a peer sees the machine at all
  * @returns how many are asked in each round
  */
-function asked(witnesses: Observers, hasRouter: boolean, sees: (peer: string) => boolean = () => true) {
+function asked(
+  witnesses: Observers,
+  hasRouter: boolean,
+  sees: (peer: string) => boolean = () => true,
+  direct = PEERS.slice(0, 0),
+) {
   return Array.from({ length: ROUNDS }, () => {
-    const next = witnesses.next(PEERS, hasRouter)
+    const next = witnesses.next(PEERS, hasRouter, new Set(direct))
     for (const peer of next.filter(sees)) witnesses.saw(peer)
     return next.length
   })
@@ -45,4 +50,14 @@ it('a machine that has moved asks everybody again', () => {
   const before = asked(witnesses, false)
   witnesses.restart()
   expect(asked(witnesses, false)).toEqual(before)
+})
+
+it.each([
+  ['once if it sees the machine', true, 1],
+  ['ten times if it does not', false, 10],
+])('a peer whose path becomes direct after the first minute is asked at once: %s', (_, sees, times) => {
+  const witnesses = new Observers()
+  for (let round = 0; round < 30; round++) witnesses.next(PEERS, false, new Set())
+  const counts = asked(witnesses, false, () => sees, PEERS.slice(4, 5))
+  expect(counts.slice(0, times + 1)).toEqual([...Array(times).fill(1), 0])
 })
