@@ -39,7 +39,14 @@ import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigFault } from './config/config-error.ts'
 export { encryptionOf, keepClearCopy } from './config/machine/at-boot.ts'
-export { carriedFault, keepCarried, machineOutline, undoCarried } from './config/machine/carried.ts'
+export {
+  carriedFault,
+  EXPOSURE_CURE,
+  exposureIn,
+  keepCarried,
+  machineOutline,
+  undoCarried,
+} from './config/machine/carried.ts'
 export { manifestObjects } from './config/manifest/manifest-objects.ts'
 export { printableConfig, printablePlan, settingsAsFiles } from './config/print.ts'
 export { isKairos } from './config/reading/config-files.ts'

@@ -101,7 +101,7 @@ export class QemuMachine implements AsyncDisposable {
   /** Those of the texts that a thief would find on the disk. The machine must be off. */
   async readableOf(texts: readonly string[]): Promise<string[]> {
     const raw = join(this.#directory, 'disk.raw')
-    await execa('qemu-img', ['convert', '-O', 'raw', this.#disk, raw])
+    await execa('qemu-img', ['convert', '-U', '-O', 'raw', this.#disk, raw])
     const search = 'tar --sparse -cP "$0" | LC_ALL=C grep -aFo -e "$1"; rm "$0"'
     const { stdout } = await execa('sh', ['-c', search, raw, texts.join('\n')])
     return texts.filter((text) => stdout.includes(text))

@@ -1,13 +1,18 @@
 /** A cluster of one in QEMU, whose disk a tang server opens: upgrades, recovery, shutdown and the reset in the boot menu. */
+
+import { randomUUID } from 'node:crypto'
+import { appendFileSync } from 'node:fs'
 import { rootCertificates } from 'node:tls'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
+import { trailerOf } from '../../src/config/machine/carried.ts'
 import { stepsOf } from './steps.ts'
 
 const SLOW_MS = 3_600_000
 const step = stepsOf(SLOW_MS)
 const KEYS = { disk_encryption: { tang: [TANG] }, ca_certs: { trusted: rootCertificates.slice(0, 1) } }
 const OFFLINE = { ethernets: { lan: { match: { name: 'e*' }, 'link-local': [], 'accept-ra': false } } }
+const PRIVATE = { path: '/etc/till', content: randomUUID(), permissions: '0600' }
 const VOLUME = '/var/lib/rancher/till'
 
 let site: EncryptedSite
@@ -45,6 +50,17 @@ step('until its server answers the disk is not yet protected, and the status say
   await untilProblems()
   expect(await a.run(`echo sold >${VOLUME}; sync; muster disk check`)).toContain(`${TANG} opens it`)
   await a.run('test -e /etc/ssl/certs/cloud-init-ca-cert-1.pem')
+})
+
+step('it refuses a system that brings a private file, though that says nothing of encryption', async () => {
+  const system = site.path('private.img')
+  await site.person.muster('image', 'extract', site.path('shop.img'), system)
+  appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
+  await site.person.order('upgrade', system, '--accept-downtime', '--yes')
+  await site.person.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
+  await site.person.order('rollout', 'abort', '--yes')
+  await a.run('sync')
+  expect(await a.qemu.readableOf([PRIVATE.content])).toEqual([])
 })
 
 step('an upgrade does not reboot it while the server is away', async () => {

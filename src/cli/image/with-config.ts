@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { unzipSync } from 'node:zlib'
 import { ConfigError, type ConfigFault } from '../../config/config-error.ts'
-import { keysText, trailerOf } from '../../config/machine/carried.ts'
+import { EXPOSURE_CURE, exposureOf, keysText, trailerOf } from '../../config/machine/carried.ts'
 import { type MachineConfig, readMachineFile } from '../../config/machine/machine-config.ts'
 import { holdsToken } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
@@ -40,13 +40,9 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
         `a file or command in the cloud-config of ${name} has a token, which never travels`,
         'keep it in the `muster:` block alone, and build again',
       )
-    const secret = config.write_files?.find(({ permissions = '0644' }) => Number(permissions.at(-1)) < 4)
-    if (config.disk_encryption !== undefined && secret !== undefined)
-      throw new DiskError(
-        'MUSTER_E_DISK_FILE',
-        `${secret.path} of \`write_files\` is private, and would lie beside the system, which is not encrypted`,
-        'take it out and build again, or leave out --with-config',
-      )
+    // An encrypted machine refuses it whatever this file says, but only after the upload.
+    const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
+    if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_CURE)
     const { network } = readConfig({
       files: [file],
       env: {},

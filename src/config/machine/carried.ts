@@ -8,14 +8,14 @@
 import { existsSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { stringify } from 'yaml'
+import { parse, stringify } from 'yaml'
 import * as z from 'zod'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { ConfigError, type ConfigFault } from '../config-error.ts'
 import { ConfigDocument } from '../reading/document.ts'
-import { MACHINE_KEYS, readMachineFile } from './machine-config.ts'
+import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.ts'
 import { outlineOf } from './outline.ts'
 
 export const CLOUD_CONFIG = 'oem/90_custom.yaml'
@@ -42,14 +42,35 @@ export function trailerOf(keys: object): Buffer {
   return Buffer.concat([Buffer.alloc(BLOCK_BYTES - (end.length % BLOCK_BYTES)), end])
 }
 
+/** Null if that system brings none. */
+function keysIn(system: string): string | null {
+  const end = statSync(system).size - FOOT_BYTES
+  const [, length] = FOOT.exec(readPart(system, end).toString()) ?? []
+  return length === undefined ? null : readPart(system, end - Number(length), Number(length)).toString()
+}
+
+/** Only this much, for a later release may have written the keys. */
+const filesSchema = z.object({
+  write_files: z.array(z.object({ path: z.string(), permissions: z.string().optional() })).default([]),
+})
+
+/** Why a machine with an encrypted disk must not take these keys. */
+export function exposureOf(keys: unknown): string | null {
+  const secret = filesSchema.parse(keys).write_files.find(({ permissions }) => isPrivateMode(permissions))
+  if (secret === undefined) return null
+  return `${secret.path} of \`write_files\` is private, and would lie beside the system, which is not encrypted`
+}
+
+export const EXPOSURE_CURE = 'take it out and build again, or leave out --with-config'
+
+export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
+
 /** Once in each boot. Passive and recovery take the machine's file: their own keys may let in somebody who has left. */
 export function unpackCarried(root: string): void {
   const slot = join(root, ACTIVE)
   if (!existsSync(join(root, 'run/cos/active_mode')) || !existsSync(slot)) return
-  const end = statSync(slot).size - FOOT_BYTES
-  const [, length] = FOOT.exec(readPart(slot, end).toString()) ?? []
-  if (length === undefined) return
-  const text = readPart(slot, end - Number(length), Number(length)).toString()
+  const text = keysIn(slot)
+  if (text === null) return
   writeDurablySync(
     join(root, BROUGHT),
     `# ${readPart(slot, UUID_AT, 16).toString('hex')}\n${text || NO_KEYS}`,

@@ -106,10 +106,13 @@ const writtenFile = mapOf({
   permissions: matching(/^(0o)?[0-7]{3,5}$/, 'is not a file mode', 'write it such as "0644"').optional(),
   append: flag.optional(),
   defer: flag.optional(),
-}).superRefine(({ content, permissions = '0644' }, context) => {
-  if (typeof content === 'string' && holdsToken(content) && Number(permissions.at(-1)) >= 4)
+}).superRefine(({ content, permissions }, context) => {
+  if (typeof content === 'string' && holdsToken(content) && !isPrivateMode(permissions))
     refusing(context)([], 'has the token in a file that every account can read', 'add `permissions: "0600"`')
 })
+
+/** Of an entry of `write_files`. */
+export const isPrivateMode = (permissions = '0644'): boolean => Number(permissions.at(-1)) < 4
 
 const commands = listOf(
   z.union([text, listOf(text)], 'is not a command: if it has a colon and a space, put it in quotes'),

@@ -1,10 +1,11 @@
 /** Connects an encrypted disk to the daemon's other parts. On any other machine all of this does nothing. */
-import { encryptionOf, keepClearCopy } from '../../config.ts'
+import { EXPOSURE_CURE, encryptionOf, exposureIn, keepClearCopy } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { ControllerLoop } from '../base/controller-loop.ts'
 import { EncryptedDisk, refuseRebootIfShut } from '../disks/encrypted-disk.ts'
 import { diskPlaces, isEncrypted } from '../disks/places.ts'
+import { SlotError } from '../os/slot-engine.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
 
@@ -64,4 +65,10 @@ export function startDiskPart(base: DaemonContext, driver: CoreDriver): DiskGuar
 /** @throws DrainError */
 export async function beforeReboot(signal: AbortSignal): Promise<void> {
   if (isEncrypted('/')) await refuseRebootIfShut(diskPlaces('/'), signal)
+}
+
+/** @throws SlotError */
+export function beforeStaging(system: string): void {
+  const exposure = isEncrypted('/') ? exposureIn(system) : null
+  if (exposure !== null) throw new SlotError('MUSTER_E_SLOT_IMAGE', exposure, EXPOSURE_CURE)
 }

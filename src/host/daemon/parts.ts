@@ -37,7 +37,7 @@ import { rebootMachine } from '../os/turn/reboot.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import { bootId } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
-import { beforeReboot } from './disk.ts'
+import { beforeReboot, beforeStaging } from './disk.ts'
 
 export interface MeshParts {
   readonly mesh: Mesh
@@ -231,6 +231,7 @@ export function startSystemParts(
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
     carried: {
+      admit: beforeStaging,
       fault: () =>
         carriedFault(
           '/',

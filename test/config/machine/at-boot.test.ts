@@ -2,7 +2,13 @@ import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
-import { carriedFault, keepCarried, trailerOf, undoCarried } from '../../../src/config/machine/carried.ts'
+import {
+  carriedFault,
+  exposureIn,
+  keepCarried,
+  trailerOf,
+  undoCarried,
+} from '../../../src/config/machine/carried.ts'
 import { cloudInitOf } from '../../../src/config/machine/one-machine.ts'
 import { type Files, makeFiles, TOKEN } from '../config-files.ts'
 import { BOND_AND_WIFI, HEAD, SSH_KEY, THREE_MACHINES } from './examples.ts'
@@ -224,6 +230,30 @@ describe('the keys that an upgrade carries', () => {
     expect(bootSystem(1, CARL)).toEqual(['carl'])
     expect(textOf(OEM)).toBe(THREE_MACHINES)
     expect(bootSystem(1, CARL, 'passive')).toEqual(['anna'])
+  })
+
+  it.each([
+    [null, null],
+    [{}, null],
+    [
+      {
+        write_files: [
+          { path: '/etc/a', content: Buffer.from([255]) },
+          { path: '/etc/b', permissions: '0755' },
+        ],
+      },
+      null,
+    ],
+    [
+      { later: 'key', write_files: [{ path: '/etc/a', permissions: '0640' }] },
+      expect.stringMatching(/^.etc.a .* is private/),
+    ],
+  ])('are unfit for an encrypted machine if they have a private file: %j', (keys, exposure) => {
+    files.write(
+      'system.img',
+      Buffer.concat([Buffer.alloc(4096), ...(keys === null ? [] : [trailerOf(keys)])]),
+    )
+    expect(exposureIn(files.path('system.img'))).toEqual(exposure)
   })
 
   it('can take out the last account', () => {

@@ -12,6 +12,8 @@ import { isOnTrial, type OffTrial, type Turn, type TurnRecord, withdrawn } from 
 import { armedIn, drainedFor, inSlot, isLeftArmed, stagedIn } from './turn-facts.ts'
 
 export interface CarriedConfig {
+  /** @throws SlotError if what this file brings must not get into a slot */
+  admit(system: string): void
   /** Why it must not pass its trial. */
   fault(): string | null
   keep(): void
@@ -119,6 +121,7 @@ export class TurnSteps {
     if (stagedIn(status, this.#record.image, stageArms) === number || isImageOf(target, status.booted.digest))
       return
     const image = (stageArms ? null : inSlot(status, target)) ?? (await fetch(target))
+    if (image.path !== null) this.#options.carried?.admit(image.path)
     if (stageArms) await engine.prefetch?.(image)
     else {
       await engine.stage(image)
