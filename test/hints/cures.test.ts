@@ -168,6 +168,7 @@ const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
     'disk.keys-failed',
     'disk.not-encrypted',
     'disk.not-grown',
+    'disk.recovery-fails.NAME',
     'disk.small',
     'k3s.no-vxlan',
     'mesh.failed',

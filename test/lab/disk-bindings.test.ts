@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { Keeper } from '../../src/core/disks/keepers.ts'
+import { diskProblems } from '../../src/core/disks/lock-out.ts'
 import { Binder } from '../../src/host/disks/binder.ts'
 import { Luks } from '../../src/host/disks/luks.ts'
 import { checkDisk, openByKeepers, openByRecoveryKey } from '../../src/host/disks/opening.ts'
@@ -66,6 +67,14 @@ const faults = async () => (await checkDisk(places, signal)).keepers.map(({ faul
 const slots = async () =>
   (await execa('cryptsetup', ['luksDump', places.device])).stdout.match(/: luks2/g)?.length
 
+async function damage(slot: number) {
+  const { keyslots } = JSON.parse(
+    (await execa('cryptsetup', ['luksDump', '--dump-json-metadata', places.device])).stdout,
+  )
+  const at = Number(keyslots[slot].area.offset)
+  writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
+}
+
 it('opens after a cut between any two changes, of its first binding and of a move to another server', async () => {
   for (const server of [await startTang(), await startTang()]) {
     const before = readFileSync(places.device)
@@ -119,16 +128,23 @@ it('finds a damaged slot within a day and binds anew, but leaves a person’s ow
   await execa('cryptsetup', ['luksAddKey', ...own, places.device, '-'], { input: 'mine' })
   const binder = binderFor([await startTang()])
   await binder.reconcile()
-  const { keyslots } = JSON.parse(
-    (await execa('cryptsetup', ['luksDump', '--dump-json-metadata', places.device])).stdout,
-  )
-  const at = Number(keyslots[9].area.offset)
-  writeFileSync(places.device, readFileSync(places.device).fill(0, at, at + 512))
+  await damage(9)
   expect(await faults()).toEqual([expect.stringContaining('No key available')])
   vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 24 * 3_600_000)
   await binder.reconcile()
   expect(await faults()).toEqual([null])
   await new Luks(places.device).open(1, 'mine', null)
+})
+
+it('tells within a day that the recovery key would fail, and keeps its binding', async () => {
+  const binder = binderFor([await startTang()])
+  const problems = async () => diskProblems('a', await binder.reconcile(), new Set())
+  expect(await problems()).toEqual([])
+  await damage(0)
+  await expect(openByRecoveryKey(places.device, KEY, null)).rejects.toThrow('No key available')
+  vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 24 * 3_600_000)
+  expect(await problems()).toMatchObject([{ code: 'disk.recovery-fails.a' }])
+  expect(await opens()).toBe(true)
 })
 
 it('opens a header of the first format by its recovery key, and says what is wrong with other keys', async () => {

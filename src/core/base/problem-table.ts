@@ -151,6 +151,7 @@ export const PROBLEMS = {
   'disk.locked-out.NAME': 'No keeper opens a machine’s encrypted disk, so it could not start now.',
   'disk.not-encrypted': 'The cloud-config asks for encryption, but this machine was installed without it.',
   'disk.not-grown': 'Kairos’ persistent partition could not be grown to the end of its disk.',
+  'disk.recovery-fails.NAME': 'The recovery key may no longer open a machine’s encrypted disk.',
   'disk.small': 'A disk has too little free space for what this machine is to run.',
   'disk.unprotected.NAME': 'A machine’s encrypted disk has no keeper yet, and opens by itself.',
 

@@ -9,6 +9,7 @@ const text = z.string().max(1_024)
 
 export const diskReportSchema = z.object({
   hasClearKey: z.boolean(),
+  takesRecoveryKey: z.boolean(),
   /** Those that it is bound to, and named servers that it is not. */
   keepers: z.array(z.object({ id: text, name: text, opens: z.boolean() })).max(64),
   /** Why the last attempt to bind has failed. */
@@ -21,6 +22,16 @@ export const CHECK_KEEPERS =
 
 /** @param alive the IDs of machines. Of a silent keeper the status tells already. */
 export function diskProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
+  const damaged: HostProblem = {
+    code: `disk.recovery-fails.${name}`,
+    severity: 'error',
+    message: `the recovery key’s slot on the disk of ${name} fails its trial, so only its present keepers surely open it`,
+    hint: 'back up its volumes, remove the machine, and install it again, on another disk if `dmesg` shows errors',
+  }
+  return [...keeperProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
+}
+
+function keeperProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
   const { hasClearKey, keepers, fault } = report
   const why = fault === null ? '' : ` (${fault})`
   const names = (some: typeof keepers): string => joinNames(some.map((keeper) => keeper.name))

@@ -1,10 +1,11 @@
 /** Brings this machine's bindings to what core/disks/keepers.ts wants. Nothing is stored that has not just worked. */
+import { readFile } from 'node:fs/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { isTang, type Keeper, type Surroundings, settle, wantedKeepers } from '../../core/disks/keepers.ts'
 import type { DiskReport } from '../../core/disks/lock-out.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { Clevis, type Offer } from './clevis.ts'
-import { Luks, newPassphrase, type StoredBinding } from './luks.ts'
+import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.ts'
 import type { DiskPlaces } from './places.ts'
 
 /** In between it is enough that the keeper is found, with that key. */
@@ -24,7 +25,7 @@ export class Binder {
   readonly #options: BinderOptions
   readonly #luks: Luks
   readonly #clevis: Clevis
-  /** When each binding last opened the disk, by its JWE. */
+  /** When each slot last opened the disk, by its JWE. */
   readonly #heldAt = new Map<string, number>()
   /** Null until it is known. */
   report: DiskReport | null = null
@@ -38,8 +39,9 @@ export class Binder {
   async reconcile(): Promise<DiskReport> {
     const { surroundings, places, signal, log } = this.#options
     const header = await this.#luks.read()
-    const { clearKey } = header
-    if (clearKey) this.report ??= { hasClearKey: true, keepers: [], fault: null }
+    const { clearKey, recovery } = header
+    const takesRecoveryKey = recovery !== undefined && (await this.#tryRecovery(recovery.jwe))
+    if (clearKey) this.report ??= { hasClearKey: true, takesRecoveryKey, keepers: [], fault: null }
     const bindings: StoredBinding[] = [...header.bindings]
     const tang = this.#options.tang() ?? bindings.map(({ keeper }) => keeper).filter(isTang)
     await Promise.all(bindings.map((binding) => this.#try(binding)))
@@ -71,13 +73,29 @@ export class Binder {
       jwe,
     } of bindings.filter((binding) => !drop.includes(binding)))
       if (!keepers.get(id)?.opens) keepers.set(id, { id, name, opens: this.#heldAt.has(jwe) })
-    this.report = { hasClearKey, keepers: [...keepers.values()], fault }
+    this.report = { hasClearKey, takesRecoveryKey, keepers: [...keepers.values()], fault }
     return this.report
+  }
+
+  #isFresh(jwe: string): boolean {
+    return performance.now() - (this.#heldAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < TRIAL_MS
+  }
+
+  /** By the passphrase that the recovery key would give. */
+  async #tryRecovery(jwe: string): Promise<boolean> {
+    if (this.#isFresh(jwe)) return true
+    try {
+      await this.#luks.open(RECOVERY_SLOT, await readFile(this.#options.places.passphrase, 'utf8'), null)
+      this.#heldAt.set(jwe, performance.now())
+      return true
+    } catch {
+      return false
+    }
   }
 
   async #try(binding: StoredBinding): Promise<void> {
     const { slot, keeper, key, jwe } = binding
-    const isFresh = performance.now() - (this.#heldAt.get(jwe) ?? Number.NEGATIVE_INFINITY) < TRIAL_MS
+    const isFresh = this.#isFresh(jwe)
     try {
       if (isFresh && !isTang(keeper)) return void (await this.#clevis.find(key))
       if (isFresh && (await this.#clevis.offerOf(keeper)).key === key) return

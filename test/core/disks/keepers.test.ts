@@ -87,6 +87,7 @@ it('a keeper deletes a key when its owner is revoked, or when it has itself left
 
 const report = (opens: Record<string, boolean>, hasClearKey = false) => ({
   hasClearKey,
+  takesRecoveryKey: true,
   fault: null,
   keepers: Object.entries(opens).map(([id, opens]) => ({ id, name: id, opens })),
 })
