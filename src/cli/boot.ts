@@ -8,7 +8,7 @@ import { KairosEngine } from '../host/os/engines/kairos/engine.ts'
 import { installedSlots } from '../host/os/engines/kairos/installed.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
-import { wrapped } from './terminal/terminal.ts'
+import { SCREEN_COLUMNS, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
 Only in the recovery system, which is a copy of the last system that proved healthy on this machine. The cloud-config and all
@@ -68,8 +68,6 @@ async function up({ print }: Context): Promise<void> {
   }
   if (standIn?.code === 'boot.recovery') await show(standIn).catch(warn('the screen cannot say why'))
 }
-
-const SCREEN_COLUMNS = 79
 
 /** Above the login prompt, and after a login. It shows even where the daemon has no configuration. */
 async function show({ message, hint }: StandIn): Promise<void> {

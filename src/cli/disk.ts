@@ -16,11 +16,10 @@ import { EXIT } from './framework/errors.ts'
 import { ask } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 import { readLine } from './terminal/stdin.ts'
-import { wrapped } from './terminal/terminal.ts'
+import { SCREEN_COLUMNS, wrapped } from './terminal/terminal.ts'
 
 const MAPPED = `/dev/mapper/${MAPPED_NAME}`
 const LOOK_MS = 200
-const SCREEN_COLUMNS = 79
 
 const CHECK_HELP = `
 Exit codes: 0 it is protected and all of its keepers open it, 1 otherwise. With --json {"isProtected", "recoveryKey",

@@ -76,3 +76,6 @@ export function wrapped(head: string, text: string, width: number): string[] {
 /** Rewraps paragraphs. Indented lines, such as examples, stay as they are. */
 export const reflowed = (text: string, width: number): string =>
   text.replace(/^\S.*(?:\n\S.*)*/gm, (lines) => wrapped('', lines.replaceAll('\n', ' '), width).join('\n'))
+
+/** What fits on a machine's own screen. */
+export const SCREEN_COLUMNS = 79

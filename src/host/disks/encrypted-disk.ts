@@ -19,10 +19,10 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { asError } from '../base/as-error.ts'
 import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
 import { DrainError } from '../distribution/node-drainer.ts'
-import type { MemberNetwork } from '../net/p2p/connections/connect-soon.ts'
-import type { RequestType } from '../net/p2p/streams/request-response.ts'
+import { connectSoon, type MemberNetwork } from '../net/p2p/connections/connect-soon.ts'
+import { type RequestType, sendRequest, serveMembers, viaPeer } from '../net/p2p/streams/request-response.ts'
 import { Binder, type BinderOptions } from './binder.ts'
-import { DiskRequests, OFFER, STATE } from './disk-requests.ts'
+import { OFFER, RATE, STATE } from './disk-requests.ts'
 import { KeptKeys } from './kept-keys.ts'
 import { openByKeepers } from './opening.ts'
 import type { DiskPlaces } from './places.ts'
@@ -46,7 +46,7 @@ export class EncryptedDisk {
   readonly #binder: Binder
   readonly #keys: KeptKeys
   readonly #loops: readonly ControllerLoop[]
-  #requests: DiskRequests | null = null
+  #network: MemberNetwork | null = null
   #reports: readonly AskedMachine[] = []
   /** Members that are not encrypted. */
   readonly #plain = new Set<string>()
@@ -96,10 +96,10 @@ export class EncryptedDisk {
   }
 
   async join(network: MemberNetwork): Promise<void> {
-    const requests = new DiskRequests(network, (id) => this.#isMember(id))
-    await requests.serve(OFFER, (_, from) => this.#keys.offerFor(from))
-    await requests.serve(STATE, ({ withKeys }) => this.#state(withKeys))
-    this.#requests = requests
+    const askers = { ...RATE, isMember: (id: NodeId) => this.#isMember(id) }
+    await serveMembers(network.streams, askers, OFFER, (_, from) => this.#keys.offerFor(from))
+    await serveMembers(network.streams, askers, STATE, ({ withKeys }) => this.#state(withKeys))
+    this.#network = network
   }
 
   problems(): HostProblem[] {
@@ -198,9 +198,11 @@ export class EncryptedDisk {
   }
 
   async #ask<Q, A>(id: string, type: RequestType<Q, A>, question: Q): Promise<A> {
-    if (this.#requests === null) throw new Error('the network is not open yet')
+    const [network, peer, { signal }] = [this.#network, id as NodeId, this.#stopping]
+    if (network === null || !(await connectSoon(network, peer, signal)))
+      throw new Error('it is not connected')
     try {
-      const answer = await this.#requests.ask(id as NodeId, type, question, this.#stopping.signal)
+      const answer = await sendRequest(viaPeer(network.streams, peer), type, question, signal)
       this.#plain.delete(id)
       return answer
     } catch (error) {

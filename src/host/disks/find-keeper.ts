@@ -6,6 +6,7 @@ import { createSocket } from 'node:dgram'
 import { existsSync, readdirSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
+import ipaddr from 'ipaddr.js'
 import { KEEPER_PORT } from './places.ts'
 
 const CALLS = 20
@@ -27,14 +28,6 @@ export const lanAddresses = () =>
     isOnCard(name.replace(/:.*/, '')) ? addresses.map((address) => ({ ...address, name })) : [],
   )
 
-function broadcastOf(address: string, netmask: string): string {
-  const mask = netmask.split('.').map(Number)
-  return address
-    .split('.')
-    .map((part, index) => Number(part) | (255 - (mask[index] ?? 0)))
-    .join('.')
-}
-
 /** IPv6 needs no DHCP, whose router may take minutes longer than the machines. @returns hosts, as in URLs */
 export async function findKeeper(key: string, signal: AbortSignal): Promise<string[]> {
   const found = new Set<string>()
@@ -50,8 +43,9 @@ export async function findKeeper(key: string, signal: AbortSignal): Promise<stri
   }
   four.bind(() => four.setBroadcast(true))
   for (let call = 0; call < CALLS && found.size === 0; call++) {
-    for (const { family, name, address, netmask } of lanAddresses()) {
-      if (family === 'IPv4') four.send(key, KEEPER_PORT, broadcastOf(address, netmask))
+    for (const { family, name, address, cidr } of lanAddresses()) {
+      if (family === 'IPv4' && cidr !== null)
+        four.send(key, KEEPER_PORT, ipaddr.IPv4.broadcastAddressFromCIDR(cidr).toString())
       else if (address.startsWith('fe80:')) six.send(key, KEEPER_PORT, `ff02::1%${name}`)
     }
     await sleep(PAUSE_MS, undefined, { signal })

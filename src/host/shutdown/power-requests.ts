@@ -10,9 +10,8 @@ import { CALL_ANSWER_MS, mayOrder } from '../../core/shutdown/calls.ts'
 import { type ShutdownOrder, shutdownOrderSchema } from '../../core/shutdown/order.ts'
 import { type ShutdownReport, shutdownReportSchema } from '../../core/shutdown/stages.ts'
 import type { WriteLog } from '../base/log/log.ts'
-import { KeyedRateLimits } from '../base/rate-limit.ts'
 import { connectSoon, type MemberNetwork } from '../net/p2p/connections/connect-soon.ts'
-import { type RequestType, respond, sendRequest, viaPeer } from '../net/p2p/streams/request-response.ts'
+import { type RequestType, sendRequest, serveMembers, viaPeer } from '../net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../net/p2p/streams/typed-stream.ts'
 import { askMember, type NamedMember } from '../observe/inquiry/ask-member.ts'
 import { InquiryError, type PowerQuestion } from '../observe/inquiry/protocol.ts'
@@ -21,8 +20,7 @@ import type { FactoryReset } from '../os/factory-reset/factory-reset.ts'
 
 const LIMITS = { codec: jsonCodec({ frameBytesMax: 16 * 1024 }), streamsMax: 8 }
 /** For each member. A server calls again at each change of its order, so about ten times in a quick shutdown. */
-const REQUESTS_PER_SECOND = 5
-const REQUESTS_BURST = 50
+const RATE = { perSecond: 5, burst: 50 }
 
 const SHUTDOWN: RequestType<{ order: ShutdownOrder | null }, ShutdownReport> = {
   ...LIMITS,
@@ -65,8 +63,15 @@ export class PowerRequests {
 
   async join(network: MemberNetwork): Promise<void> {
     this.#network = network
-    await this.#serve(network, SHUTDOWN, ({ order }, from) => this.#options.answerShutdown(order, from))
-    await this.#serve(network, RESET, ({ mark }, from) => this.#answerReset(mark, from))
+    const isMember = (id: NodeId): boolean => {
+      const plan = this.#options.plan()
+      return plan !== null && memberOf(plan, id) !== undefined
+    }
+    const askers = { ...RATE, isMember }
+    await serveMembers(network.streams, askers, SHUTDOWN, ({ order }, from) =>
+      this.#options.answerShutdown(order, from),
+    )
+    await serveMembers(network.streams, askers, RESET, ({ mark }, from) => this.#answerReset(mark, from))
   }
 
   /**
@@ -142,20 +147,6 @@ export class PowerRequests {
     const network = this.#network
     if (network !== null && (await connectSoon(network, id, signal))) return network.streams
     throw new Error('the member is not connected')
-  }
-
-  #serve<Q, A>(
-    { streams }: MemberNetwork,
-    type: RequestType<Q, A>,
-    answer: (question: Q, from: NodeId) => A | Promise<A>,
-  ): Promise<void> {
-    const requests = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
-    return streams.handle(type.protocol, type.streamsMax, (from, stream) => {
-      const plan = this.#options.plan()
-      if (plan === null || memberOf(plan, from) === undefined) stream.abort(new Error('no member'))
-      else if (!requests.take(from, performance.now())) stream.abort(new Error('too many requests'))
-      else void respond(stream, type, (question) => answer(question, from))
-    })
   }
 
   async #answerReset(mark: string | null, from: NodeId): Promise<ResetAnswer> {

@@ -3,6 +3,7 @@ import type { Connection, Stream } from '@libp2p/interface'
 import type * as z from 'zod'
 import type { NodeId } from '../../../../core/base/ids.ts'
 import { asError } from '../../../base/as-error.ts'
+import { KeyedRateLimits } from '../../../base/rate-limit.ts'
 import type { Streams } from './streams.ts'
 import { type MessageCodec, TypedStream } from './typed-stream.ts'
 
@@ -88,4 +89,25 @@ export async function respond<Question, Answer>(
   } catch (error) {
     stream.abort(asError(error))
   }
+}
+
+export interface Askers {
+  isMember(id: NodeId): boolean
+  /** For each member, and each type of request. */
+  readonly perSecond: number
+  readonly burst: number
+}
+
+export function serveMembers<Question, Answer>(
+  streams: Pick<Streams, 'handle'>,
+  { isMember, perSecond, burst }: Askers,
+  type: RequestType<Question, Answer>,
+  give: (question: Question, from: NodeId) => Answer | Promise<Answer>,
+): Promise<void> {
+  const requests = new KeyedRateLimits(perSecond, burst)
+  return streams.handle(type.protocol, type.streamsMax, (from, stream) => {
+    if (!isMember(from)) stream.abort(new Error('no member'))
+    else if (!requests.take(from, performance.now())) stream.abort(new Error('too many requests'))
+    else void respond(stream, type, (question) => give(question, from))
+  })
 }
