@@ -15,7 +15,7 @@ export function lastErrand({ history, members }: Plan): StatusRollout | null {
   const since = history.slice(begin)
   const done = since.findIndex(({ cause }) => cause === 'errand-done')
   const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
-  if (end < 0 || since.slice(end).some(({ cause }) => ROLLOUTS.has(cause))) return null
+  if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
   // A machine that was running the command at the abort ends its turn afterwards.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const turns = since.slice(0, next < 0 ? undefined : next)
@@ -55,6 +55,7 @@ const ROLLOUTS: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',
   'resumed',
+  'aborted',
   'upgrade',
   'rolled',
 ])

@@ -24,7 +24,7 @@ export function rolloutsOf(look: StateAt, plan: Plan): Pick<StatusDocument, 'rol
   const image = rolloutStatus(look, plan, 'image')
   const other = rolloutStatus(look, plan, 'command') ?? rolloutStatus(look, plan, 'settings')
   if (other !== null) return { rollout: other, beside: image }
-  const last = image === null || image.state === 'done' ? lastErrand(plan) : null
+  const last = image === null || ['done', 'aborted'].includes(image.state) ? lastErrand(plan) : null
   return last === null
     ? { rollout: image ?? lastSettings(plan), beside: null }
     : { rollout: last, beside: image }

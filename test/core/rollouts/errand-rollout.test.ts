@@ -7,6 +7,7 @@ import { noticesOf } from '../../../src/core/status/notices.ts'
 import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, type Cast, type Casting, formed, leaderOf, planIn, statusIn } from '../cast.ts'
+import { slotted, upgrade } from '../os-stage.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 
@@ -122,6 +123,19 @@ describe('a command for all machines', () => {
     expect(after.rollout?.nodes.map(({ state }) => state)).toEqual(['done', 'done', 'done'])
     const { notices } = noticesOf(told, after, historyOf(leaderOf(stage).state), stage.now)
     expect(notices.map(({ event }) => event)).toEqual(['rollout.done'])
+  })
+
+  test('is shown when it is done, also after an upgrade that was aborted', async () => {
+    const stage = await slotted({ count: 3 })
+    const leader = leaderOf(stage)
+    upgrade(stage, leader, 'good-1')
+    give(stage, leader, { verb: 'rollout', to: 'abort' })
+    give(stage, leader, RUN_ALL)
+    hosts(stage).until(() => errandIn(stage) === undefined)
+    expect(statusIn(stage, leader)).toMatchObject({
+      rollout: { state: 'done', command: expect.stringContaining('weekly') },
+      beside: { state: 'aborted' },
+    })
   })
 
   test('halts where it fails, says what it said last, and goes on there once a person resumes', async () => {
