@@ -29,6 +29,17 @@ items:
     })
   })
 
+  it.for([
+    ['', 1],
+    [`${HEAD}---\n`, 6],
+    ['---\n', null],
+    ['# a comment\n', null],
+  ])('warns of YAML in braces where k3s takes it for JSON: after %j', ([before, line]) => {
+    expect(read(`${before}{apiVersion: v1, kind: Secret, metadata: {name: till}}`)).toMatchObject({
+      warnings: line === null ? [] : [{ message: expect.stringContaining(`{ at line ${line}:`) }],
+    })
+  })
+
   it('gives the text in UTF-8, whatever saved it', () => {
     expect(read(Buffer.from(`\ufeff${HEAD.replaceAll('\n', '\r\n')}`, 'utf16le'))).toMatchObject({
       text: HEAD,

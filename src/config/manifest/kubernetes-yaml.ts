@@ -3,6 +3,7 @@
  * package refuses: a key twice, or brackets and quotes that go on in a line without indentation.
  */
 import { type Document, isCollection, isScalar, Lexer, LineCounter, parseDocument, visit } from 'yaml'
+import { jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
 import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
 
@@ -23,10 +24,20 @@ const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$
 export function* yamlDocuments(text: string): Generator<YamlDocument> {
   let line = 1
   for (const part of text.split(SEPARATOR)) {
-    yield readDocument(part, line)
+    const read = readDocument(part, line)
+    // k3s looks at a document's first character, which after a --- in the file's first line is a dash.
+    const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
+    yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
+      ? { ...read, warnings: [notJson(read.line), ...read.warnings] }
+      : read
     line += part.split('\n').length - 1
   }
 }
+
+const notJson = (line: number): Remark => ({
+  message: `has a document that begins with { at line ${line}: k3s reads that as JSON, and refuses the whole manifest`,
+  hint: 'leave out the outer braces, and write one key in each line',
+})
 
 function readDocument(text: string, firstLine: number): YamlDocument {
   try {
