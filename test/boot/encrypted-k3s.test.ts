@@ -1,0 +1,86 @@
+/** The real k3s on an encrypted disk, whose folders are mounted only after systemd has started. One machine in QEMU. */
+import { randomUUID } from 'node:crypto'
+import { constants, copyFileSync, cpSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, describe, expect } from 'vitest'
+import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
+import { SlowTime } from '../../lab/boot/slow-time.ts'
+import { archivesFor, IMAGES_PATH, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
+import { fileIn } from '../../lab/machines/real-program.ts'
+import { sha256Of } from '../../src/host/base/files/checksum.ts'
+import { leaveOut } from '../left-out.ts'
+import { stepsOf } from './steps.ts'
+
+const SLOW_MS = 3_600_000
+const PASSWORD = randomUUID()
+const SECRET = `apiVersion: v1
+kind: Secret
+metadata: {name: till, namespace: default}
+stringData: {password: ${PASSWORD}}`
+const BOOKS = '/var/lib/rancher/k3s/storage/*/index.html'
+/** They keep nothing on the disk, and cost the emulation much. */
+const SPARED = ['traefik', 'servicelb', 'coredns'].map((name) => `--disable=${name}`)
+
+const k3s = fileIn(process.env, 'K3S_BIN')
+const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
+if (k3s === null || images === null) leaveOut('k3s on an encrypted disk', 'K3S_BIN and K3S_IMAGES')
+else describe('k3s on an encrypted disk', () => play(k3s, images))
+
+function play(program: string, archives: string): void {
+  const step = stepsOf(SLOW_MS)
+  let site: EncryptedSite
+  let a: Box
+  let sold: string
+
+  beforeAll(async () => {
+    site = await EncryptedSite.start()
+    site.startTang()
+    site.mask('cloud-init.target', 'muster-screen.service', 'systemd-timesyncd.service')
+    copyFileSync(program, site.path('k3s'))
+    for (const path of await archivesFor(archives, site.directory))
+      cpSync(path, join(site.path('files'), IMAGES_PATH, basename(path)))
+    writeFileSync(site.path('till.yaml'), `${TILL_APP}---\n${SECRET}\n`)
+    const distribution = {
+      version: /v1\.\S+/.exec((await execa(program, ['--version'])).stdout)?.[0],
+      download: { amd64: { checksum: await sha256Of(program) } },
+      args: [WITHOUT_METRICS, ...SPARED],
+      manifests: [{ file: 'till.yaml' }],
+    }
+    await site.build('shop', 1, { disk_encryption: { tang: [TANG] } }, { distribution })
+    a = await site.install('a', 'shop', { time: new SlowTime(6), memoryMiB: 3_072, diskGiB: 32 })
+  }, SLOW_MS)
+  afterAll(() => site[Symbol.asyncDispose]())
+
+  step('the app of the manifests writes to its volume', async () => {
+    await a.powerOn()
+    await a.shows('login:')
+    await a.until(`[ -s ${BOOKS} ]`)
+    sold = await a.run(`cat ${BOOKS}`)
+    expect(sold).toMatch(/^[\da-f-]{36}$/)
+  })
+
+  step('the kubelet lets go of the mounts of the pod that made the volume', async () => {
+    await a.until('[ $(ls /var/lib/kubelet/pods | wc -l) = 2 ]')
+    expect(await a.run('grep -c kube-api-access /proc/1/mountinfo')).toBe('2')
+  })
+
+  step('the raw disk has no key of Kubernetes, no Secret, and nothing of the volume', async () => {
+    const keys = await a.run(
+      `cd /var/lib/rancher/k3s/server; grep -rq ${PASSWORD} db && sed -sn 2p tls/server-ca.key tls/client-admin.key &&
+      sed -n 's/.*client-key-data: //p' /etc/rancher/k3s/k3s.yaml && cat token /etc/rancher/node/password && sync`,
+    )
+    expect(keys.split('\n')).toHaveLength(5)
+    await a.qemu.cutPower()
+    const harmless = site.read('ssh.pub')
+    expect(await a.qemu.readableOf([harmless, PASSWORD, sold, ...keys.split('\n')])).toEqual([harmless])
+  })
+
+  step('after that power cut tang opens the disk, and the app goes on with its data', async () => {
+    await a.powerOn()
+    await a.shows('login:')
+    await a.until(`[ $(cat ${BOOKS} | wc -l) -gt 1 ]`)
+    expect(await a.run(`head -n 1 ${BOOKS}`)).toBe(sold)
+    expect(await a.run('muster disk check')).toMatch(/^protected/)
+  })
+}
