@@ -21,6 +21,8 @@ import { runNetworkTool } from './network-tools.ts'
 /** Tailscale's rules begin at 5210. */
 const PRIORITY = 5_100
 const APART_MS = 60_000
+/** Then only once in {@link APART_MS}. One proves nothing: a route may be removed just after it was added. */
+const VAIN_MAX = 3
 const ANY_PORT = 9
 
 interface KernelRoutesOptions {
@@ -33,7 +35,8 @@ interface KernelRoutesOptions {
 export class KernelRoutes {
   readonly #ports: KernelRoutesOptions
   #nextAt = Number.NEGATIVE_INFINITY
-  #changedNothing = false
+  /** Tries in a row after which a route was still missing. */
+  #vain = 0
   /** Null until known. With one table, all this would be in the main one. */
   #hasTables: boolean | null = null
 
@@ -45,11 +48,11 @@ export class KernelRoutes {
   async look(order: MeshOrder, isNew: boolean): Promise<void> {
     const now = performance.now()
     const isDue = isNew || now >= this.#nextAt
-    if (!isDue && (this.#changedNothing || (await this.#areThere(order)))) return
+    if (!isDue && (this.#vain >= VAIN_MAX || (await this.#areThere(order)))) return
     this.#nextAt = now + APART_MS
     this.#hasTables ??= (await runNetworkTool('ip', ['rule', 'show'])).ok
     if (this.#hasTables) await this.#mend(order)
-    this.#changedNothing = !(await this.#areThere(order))
+    this.#vain = (await this.#areThere(order)) ? 0 : this.#vain + 1
   }
 
   async #areThere({ address }: MeshOrder): Promise<boolean> {

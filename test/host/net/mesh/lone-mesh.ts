@@ -38,6 +38,8 @@ if (process.argv[1] === import.meta.filename) {
   run('ip link set lo up')
   const waiting = new Set<() => void>()
   const { privateKey } = wireguardKeys(randomBytes(32))
+  /** Commands that run just after the mesh has added its rule. */
+  const afterRule: string[] = []
   const begin = (interfaceName: string): Mesh =>
     startMesh({
       interfaceName,
@@ -49,7 +51,9 @@ if (process.argv[1] === import.meta.filename) {
       onFacts: () => {
         for (const look of waiting) look()
       },
-      log: () => undefined,
+      log: (_, event) => {
+        if (event === 'mesh.range.claimed') for (const command of afterRule.splice(0)) run(command)
+      },
       count: () => undefined,
     })
   let mesh = begin(name)
@@ -96,6 +100,7 @@ if (process.argv[1] === import.meta.filename) {
     while (!run('ip route get 10.86.0.2 || true').includes(`dev ${name}b `)) await sleep(100)
     return performance.now() - at
   }
+  afterRule.push('ip rule delete priority 5100')
   const restoredMs = [
     await restored('ip rule delete priority 5100'),
     await restored(`ip route delete 10.86.0.0/16 dev ${name}b`),
