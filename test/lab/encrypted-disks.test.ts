@@ -96,7 +96,10 @@ it('shuts a revoked disk, and takes its machine’s keys out of the others', asy
   await onA('revoke', 'c')
   await keepersOf(a).toEqual(['b'])
   await keepersOf(b).toEqual(['a'])
-  expect((await c.muster(['disk', 'check'])).stdout).toMatch(/(\n[ab]: it does not answer on this LAN){2}/)
+  // A keeper deletes its key for c apart from its own binding to c, in either order.
+  await soon(async () => (await c.muster(['disk', 'check'])).stdout).toMatch(
+    /(\n[ab]: it does not answer on this LAN){2}/,
+  )
 })
 
 it('refuses to remove or reset the last keeper', async () => {

@@ -165,6 +165,10 @@ function updateApp(server: DebianMachine, greeting: string): Promise<string> {
   return shop.typeAsRoot(server, COMMANDS.updateApp)
 }
 
+/** A command returns when the cluster has decided. The other machines learn of it a moment later. */
+const soonShown = (machine: DebianMachine, command: DocCommand) =>
+  expect.poll(() => shop.typeAsRoot(machine, command), { timeout: PATIENCE_MS, interval: 1_000 })
+
 const watchRollout = (): Promise<string> => shop.typeAsRoot(rack1, COMMANDS.watchRollout)
 
 /** Each changes when k3s restarts on its machine. */
@@ -217,7 +221,7 @@ it('applies an app, which answers at the shared address', async () => {
   rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)
   await shop.type(rack1, COMMANDS.applyApp)
   expect(await configMaps()).toMatchObject({ shop: { greeting: 'welcome' }, offer: { a: 'b' } })
-  expect(await shop.typeAsRoot(rack2, COMMANDS.listApps)).toMatch(/^shop .*\bapplied\b/m)
+  await soonShown(rack2, COMMANDS.listApps).toMatch(/^shop .*\bapplied\b/m)
   await expectAllWell()
 })
 
@@ -244,9 +248,11 @@ it('changes a setting of muster, for which nothing restarts', async () => {
   await shop.typeAsRoot(rack3, COMMANDS.set, { fill: { KEY: 'replace_after', VALUE: '30m' } })
   await expectAllWell()
   await shop.typeAsRoot(rack2, COMMANDS.setFailover, { fill: { 'after 6s': 'after 8s' } })
-  const settings = await shop.shell(rack1, 'muster config print --plan')
-  expect(settings).toContain('replace_after: 1800s')
-  expect(settings).toContain('failover_after: 8s')
+  await shop.eventually('a third server has both', async () => {
+    const settings = await shop.shell(rack1, 'muster config print --plan')
+    expect(settings).toContain('replace_after: 1800s')
+    expect(settings).toContain('failover_after: 8s')
+  })
   expect(await k3sStarts()).toEqual(starts)
 })
 
@@ -291,7 +297,7 @@ it('updates the packages of all machines, of which one then needs a reboot', asy
   await watchRollout()
   expect(members().map((rack) => rack.boots)).toEqual(boots)
   await expectAllWell()
-  expect(await shop.typeAsRoot(rack3, COMMANDS.history)).toContain('weekly updates')
+  await soonShown(rack3, COMMANDS.history).toContain('weekly updates')
 })
 
 it('adds to the files of the servers, and restarts muster there while k3s runs on', async () => {
@@ -417,7 +423,7 @@ it('removes the app', async () => {
   await shop.eventually('its objects are gone', async () =>
     expect(await configMaps()).not.toHaveProperty('shop'),
   )
-  expect(await shop.typeAsRoot(rack1, COMMANDS.listApps)).not.toMatch(/^shop /m)
+  await soonShown(rack1, COMMANDS.listApps).not.toMatch(/^shop /m)
   await expectAllWell()
 })
 
