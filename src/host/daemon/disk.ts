@@ -34,6 +34,7 @@ export function startDiskPart(base: DaemonContext, driver: CoreDriver): DiskGuar
     places: diskPlaces('/'),
     self: identity.id,
     plan: driver.plan,
+    isMember: driver.isMember,
     status: driver.status,
     tang: () => encryptionOf('/')?.tang ?? null,
     log: base.log.write,

@@ -102,6 +102,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
   const power = new PowerRequests({
     self: identity.id,
     plan: driver.plan,
+    isMember: driver.isMember,
     answerShutdown: (given, from) => shutdown.answer(given, from),
     prepareReset: startResetPart(base, driver).prepare,
     log: log.write,

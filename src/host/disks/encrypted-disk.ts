@@ -19,7 +19,7 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { asError } from '../base/as-error.ts'
 import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
 import { DrainError } from '../distribution/node-drainer.ts'
-import { connectSoon, type MemberNetwork } from '../net/p2p/connections/connect-soon.ts'
+import { type MemberNetwork, streamsTo } from '../net/p2p/connections/connect-soon.ts'
 import { type RequestType, sendRequest, serveMembers, viaPeer } from '../net/p2p/streams/request-response.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import { OFFER, RATE, STATE } from './disk-requests.ts'
@@ -37,6 +37,7 @@ const BEFORE_REBOOT_MS = 60_000
 export interface EncryptedDiskOptions extends Pick<BinderOptions, 'places' | 'tang' | 'log'> {
   readonly self: NodeId
   plan(): Plan | null
+  isMember(id: NodeId): boolean
   status(): Pick<StatusDocument, 'self' | 'nodes'>
 }
 
@@ -96,7 +97,7 @@ export class EncryptedDisk {
   }
 
   async join(network: MemberNetwork): Promise<void> {
-    const askers = { ...RATE, isMember: (id: NodeId) => this.#isMember(id) }
+    const askers = { ...RATE, isMember: this.#options.isMember }
     await serveMembers(network.streams, askers, OFFER, (_, from) => this.#keys.offerFor(from))
     await serveMembers(network.streams, askers, STATE, ({ withKeys }) => this.#state(withKeys))
     this.#network = network
@@ -167,15 +168,10 @@ export class EncryptedDisk {
     })
   }
 
-  #isMember(id: NodeId): boolean {
-    const plan = this.#options.plan()
-    return plan !== null && memberOf(plan, id) !== undefined
-  }
-
   #surroundings(): Omit<Surroundings, 'tang'> {
-    const { self, plan, status } = this.#options
+    const { self, plan, status, isMember } = this.#options
     const seen = new Map(status().nodes.map((node) => [node.id, node]))
-    const members = this.#isMember(self) ? (plan()?.members ?? []) : []
+    const members = isMember(self) ? (plan()?.members ?? []) : []
     const others = members
       .filter(({ id }) => id !== self)
       .map(({ id, name, role }) => {
@@ -198,11 +194,10 @@ export class EncryptedDisk {
   }
 
   async #ask<Q, A>(id: string, type: RequestType<Q, A>, question: Q): Promise<A> {
-    const [network, peer, { signal }] = [this.#network, id as NodeId, this.#stopping]
-    if (network === null || !(await connectSoon(network, peer, signal)))
-      throw new Error('it is not connected')
+    const [peer, { signal }] = [id as NodeId, this.#stopping]
+    const streams = await streamsTo(this.#network, peer, signal)
     try {
-      const answer = await sendRequest(viaPeer(network.streams, peer), type, question, signal)
+      const answer = await sendRequest(viaPeer(streams, peer), type, question, signal)
       this.#plain.delete(id)
       return answer
     } catch (error) {

@@ -5,12 +5,12 @@
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
-import { memberOf, type Plan, resetMarkSchema } from '../../core/plan/plan.ts'
+import { type Plan, resetMarkSchema } from '../../core/plan/plan.ts'
 import { CALL_ANSWER_MS, mayOrder } from '../../core/shutdown/calls.ts'
 import { type ShutdownOrder, shutdownOrderSchema } from '../../core/shutdown/order.ts'
 import { type ShutdownReport, shutdownReportSchema } from '../../core/shutdown/stages.ts'
 import type { WriteLog } from '../base/log/log.ts'
-import { connectSoon, type MemberNetwork } from '../net/p2p/connections/connect-soon.ts'
+import { type MemberNetwork, streamsTo } from '../net/p2p/connections/connect-soon.ts'
 import { type RequestType, sendRequest, serveMembers, viaPeer } from '../net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../net/p2p/streams/typed-stream.ts'
 import { askMember, type NamedMember } from '../observe/inquiry/ask-member.ts'
@@ -48,6 +48,7 @@ const RESET: RequestType<{ mark: string | null }, ResetAnswer> = {
 export interface PowerRequestsOptions {
   readonly self: NodeId
   plan(): Plan | null
+  isMember(id: NodeId): boolean
   answerShutdown(order: ShutdownOrder | null, from: NodeId): ShutdownReport
   readonly prepareReset: FactoryReset['prepare']
   readonly log: WriteLog
@@ -63,11 +64,7 @@ export class PowerRequests {
 
   async join(network: MemberNetwork): Promise<void> {
     this.#network = network
-    const isMember = (id: NodeId): boolean => {
-      const plan = this.#options.plan()
-      return plan !== null && memberOf(plan, id) !== undefined
-    }
-    const askers = { ...RATE, isMember }
+    const askers = { ...RATE, isMember: this.#options.isMember }
     await serveMembers(network.streams, askers, SHUTDOWN, ({ order }, from) =>
       this.#options.answerShutdown(order, from),
     )
@@ -124,7 +121,7 @@ export class PowerRequests {
 
   /** Release 15 takes both requests only as inquiries. @until 15 */
   async #inquire(member: NamedMember, question: PowerQuestion, signal: AbortSignal): Promise<unknown> {
-    const streams = await this.#reach(member.id, signal)
+    const streams = await streamsTo(this.#network, member.id, signal)
     for await (const item of await askMember(streams, member, question, signal)) return item
     return null
   }
@@ -136,17 +133,11 @@ export class PowerRequests {
     question: Q,
     signal: AbortSignal,
   ): Promise<A | null> {
-    const open = viaPeer(await this.#reach(id, signal), id)
+    const open = viaPeer(await streamsTo(this.#network, id, signal), id)
     return await sendRequest(open, type, question, signal).catch((error: Error) => {
       if (error.name === 'UnsupportedProtocolError') return null
       throw error
     })
-  }
-
-  async #reach(id: NodeId, signal: AbortSignal): Promise<MemberNetwork['streams']> {
-    const network = this.#network
-    if (network !== null && (await connectSoon(network, id, signal))) return network.streams
-    throw new Error('the member is not connected')
   }
 
   async #answerReset(mark: string | null, from: NodeId): Promise<ResetAnswer> {

@@ -39,6 +39,7 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
   const power = new PowerRequests({
     self: id,
     plan: () => planWith(members),
+    isMember: (asker) => members.some((one) => one.id === asker),
     answerShutdown(order, from) {
       heard.push({ order, from })
       return REPORT

@@ -17,3 +17,13 @@ export async function connectSoon(network: MemberNetwork, id: NodeId, signal: Ab
   }
   return true
 }
+
+/** @param network null until it is open @throws unless the member is connected soon */
+export async function streamsTo(
+  network: MemberNetwork | null,
+  id: NodeId,
+  signal: AbortSignal,
+): Promise<MemberNetwork['streams']> {
+  if (network !== null && (await connectSoon(network, id, signal))) return network.streams
+  throw new Error('it is not connected')
+}
