@@ -171,7 +171,7 @@ describe('muster app apply', () => {
     const over = new AbortController()
     const stderr = new Screen()
     const ran = app(['apply', fileWith('shop.yaml', HOURS)], { timeout: over.signal, stderr })
-    await expect.poll(() => stderr.text, { timeout: 20_000 }).toContain('not yet')
+    await expect.poll(() => stderr.text).toContain('not yet')
     over.abort()
     expect((await ran).code).toBe(1)
     expect(stderr.text).toMatch(/has not applied shop within 5 ?m\w*: failed calling webhook/)

@@ -4,10 +4,9 @@ import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
 
 it('ends what a program has started when its time is over', async () => {
   const shell = systemShell({ env: process.env, notes: tmpdir() })
-  const began = performance.now()
-  const asked = shell.run('sh', ['-c', 'sleep 4; echo late'], { timeoutMs: 100 })
+  // If it lived on, `sleep` would hold the output open for longer than a test may take.
+  const asked = shell.run('sh', ['-c', 'sleep 600; echo late'], { timeoutMs: 100 })
   await expect(asked).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
-  expect(performance.now() - began).toBeLessThan(3_000)
 })
 
 it('lets a program log as much as it likes while it fetches, and keeps its last words', async () => {

@@ -4,6 +4,7 @@ import {
   type PunchingResult,
 } from '../../../../../src/host/net/mesh/nat-traversal/hole-punching.ts'
 import type { TunnelMessage } from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
+import { eventually } from '../../../../eventually.ts'
 
 type Router = 'none' | 'port-restricted' | 'symmetric' | 'blocks UDP'
 
@@ -138,7 +139,7 @@ it('takes each turn once, however often the other side says it', async () => {
   )
   for (const turn of [1, 3]) {
     for (let i = 0; i < 1_000; i++) search.take({ kind: 'turn', turn, heard: false })
-    await vi.waitFor(() => expect(said.at(-1)).toMatchObject({ turn: turn + 1 }))
+    await eventually(() => expect(said.at(-1)).toMatchObject({ turn: turn + 1 }))
   }
   search.stop()
   expect(said).toHaveLength(2)

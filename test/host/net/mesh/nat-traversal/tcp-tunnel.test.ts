@@ -6,6 +6,7 @@ import { streamPair } from '@libp2p/utils'
 import { expect, test, vi } from 'vitest'
 import { TcpTunnel } from '../../../../../src/host/net/mesh/nat-traversal/tcp-tunnel.ts'
 import { FrameReader } from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
+import { eventually } from '../../../../eventually.ts'
 
 const it = test.extend<{ tunnel: TcpTunnel; lost: () => void }>({
   // biome-ignore lint/correctness/noEmptyPattern: vitest reads from the pattern what a fixture needs
@@ -48,7 +49,7 @@ it('sends nothing into a closing stream, and goes on with the next', async ({ tu
   const frames = heard(there)
   tunnel.use(next)
   tunnel.send({ kind: 'ping', token: 7 })
-  await vi.waitFor(() => expect(frames).toContainEqual([0, 4, 7]))
+  await eventually(() => expect(frames).toContainEqual([0, 4, 7]))
 })
 
 it('is lost once the connection below its stream is dead', async ({ tunnel, lost }) => {
@@ -58,6 +59,6 @@ it('is lost once the connection below its stream is dead', async ({ tunnel, lost
     throw new Error('Cannot write to a stream that is closing')
   })
   tunnel.send({ kind: 'please' })
-  await vi.waitFor(() => expect(lost).toHaveBeenCalledOnce())
+  await eventually(() => expect(lost).toHaveBeenCalledOnce())
   expect(tunnel.isOpen).toBe(false)
 })

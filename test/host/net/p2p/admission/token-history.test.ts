@@ -8,6 +8,7 @@ import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../..
 import { readFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
 import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
 import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
+import { eventually } from '../../../../eventually.ts'
 
 const genesis = digest('a'.repeat(64))
 const networkId = digest('b'.repeat(64))
@@ -43,9 +44,9 @@ it('is the new one after a rotation, and the former key is kept for members that
   expect(token.shown()).toEqual({ generation: 1, token: encodeToken(second) })
   expect(token.problems()).toEqual([FORMER_TOKEN])
   const { psk, mdnsTag } = deriveKeys(second)
-  await vi.waitFor(() => expect(network.renew).toHaveBeenCalledWith(psk.reveal(), mdnsTag))
+  await eventually(() => expect(network.renew).toHaveBeenCalledWith(psk.reveal(), mdnsTag))
   const tags = [first, second].map((one) => deriveKeys(one).mdnsTag)
-  await vi.waitFor(() => expect(readFormerKeys(directory).map((key) => key.mdnsTag)).toEqual(tags))
+  await eventually(() => expect(readFormerKeys(directory).map((key) => key.mdnsTag)).toEqual(tags))
 })
 
 it('that was rotated out, with a new one that is not known here, admits only members', async () => {

@@ -8,6 +8,7 @@ import {
   watchFarPeers,
 } from '../../../../../src/host/net/p2p/latency/far-peers.ts'
 import { roundTripsIn } from '../../../../../src/host/net/p2p/latency/kernel-round-trips.ts'
+import { eventually } from '../../../../eventually.ts'
 
 const ended: (() => void)[] = []
 afterEach(() => {
@@ -55,12 +56,12 @@ describe('a peer', () => {
   it('is reported as being measured when it is new, and not at all when it is near', async () => {
     const { told } = measured(await besides(), () => 3)
     expect(told).toEqual([being])
-    await vi.waitFor(() => expect(told).toEqual([being, []]))
+    await eventually(() => expect(told).toEqual([being, []]))
   })
 
   it('is near even if its busy daemon answers late', async () => {
     const { told } = measured(await besides(), () => 300)
-    await vi.waitFor(() => expect(told).toEqual([being, []]), 10_000)
+    await eventually(() => expect(told).toEqual([being, []]))
   })
 
   it('behind a relay is far only after minutes without an early answer', async () => {

@@ -106,7 +106,7 @@ it('reads any that are written as RFC 9110 says, whatever is in the quotes', () 
 
 it('reads any text, quickly', () => {
   fc.assert(fc.property(fc.string(), (text) => void parseChallenges(text)))
-  const began = performance.now()
+  const began = process.threadCpuUsage()
   for (const piece of ['"\\', 'a ', 'a = ', '"', ',', '\\']) parseChallenges(piece.repeat(8_000))
-  expect(performance.now() - began).toBeLessThan(500)
+  expect(process.threadCpuUsage(began).user / 1_000).toBeLessThan(500)
 })
