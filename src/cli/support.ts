@@ -8,6 +8,7 @@ import { errorCode, errorText } from '../core/base/error-text.ts'
 import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
+import { turnsFor } from '../host/base/turns.ts'
 import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/inquiry/offline-support.ts'
 import {
   type ConfigOption,
@@ -84,11 +85,8 @@ async function support(
         remark(`not in the archive: ${error.message}`)
       }
     }
-    const queue = [...members]
-    const work = async (): Promise<void> => {
-      for (let node = queue.shift(); node !== undefined; node = queue.shift()) await ask(node)
-    }
-    await Promise.all(Array.from({ length: ASKED_AT_ONCE }, work))
+    const inTurn = turnsFor(ASKED_AT_ONCE)
+    await Promise.all(members.map((node) => inTurn(() => ask(node))))
   }
   if (leaving.aborted) return
   await write(file, await packed(stem, all, missing))

@@ -2,6 +2,7 @@
 import { changesBetween, outlineOf } from '../../config/machine/outline.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import { turnsFor } from '../../host/base/turns.ts'
 import { UsageError } from '../framework/errors.ts'
 import type { WithConfig } from '../image/with-config.ts'
 import { plain } from '../terminal/plain.ts'
@@ -15,6 +16,7 @@ export interface ConfigChanges {
 
 const ALONE = 'A machine alone falls back from a wrong network only if a check in its os.health fails.'
 const ANSWER_MS = 30_000
+const ASKED_AT_ONCE = 4
 
 export async function configChanges(
   files: readonly WithConfig[],
@@ -30,11 +32,17 @@ export async function configChanges(
   const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
   if (others.some((other) => changesBetween(other, after).length > 0))
     throw new UsageError('these images have different cloud-configs', 'build them all from one file')
+  const inTurn = turnsFor(ASKED_AT_ONCE)
+  const ask = async (node: string) =>
+    Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))
+  const answers = nodes
+    .filter(({ role }) => role !== 'pending')
+    .map(async ({ id, name, alive }) => ({
+      name,
+      before: alive ? await inTurn(() => ask(id)).catch(() => null) : null,
+    }))
   const groups = new Map<string, ConfigChanges>()
-  for (const { id, name, alive } of nodes.filter(({ role }) => role !== 'pending')) {
-    const ask = async () =>
-      Array.fromAsync(await client.machineFile({ node: id }, AbortSignal.timeout(ANSWER_MS)))
-    const before = alive ? await ask().catch(() => null) : null
+  for (const { name, before } of await Promise.all(answers)) {
     const found = { isKnown: before !== null, changes: changesBetween(before ?? [], after) }
     const key = JSON.stringify(found)
     groups.set(key, { machines: [...(groups.get(key)?.machines ?? []), name], ...found })

@@ -9,6 +9,7 @@ import { connect, createSecureContext, type SecureContext, type TLSSocket } from
 import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
+import { turnsFor } from '../../base/turns.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ApiRequest, DaemonTransport } from '../client.ts'
 import { DaemonApiError, NoDaemonError } from '../errors.ts'
@@ -91,22 +92,6 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
         refused = response
       }
     },
-  }
-}
-
-function turnsFor(most: number): <T>(work: () => Promise<T>) => Promise<T> {
-  let free = most
-  const waiting: (() => void)[] = []
-  return async (work) => {
-    if (free > 0) free -= 1
-    else await new Promise<void>((resolve) => waiting.push(resolve))
-    try {
-      return await work()
-    } finally {
-      const next = waiting.shift()
-      if (next === undefined) free += 1
-      else next()
-    }
   }
 }
 
