@@ -2,8 +2,10 @@
  * Runs the real k3s as people get it: with kubelets, CoreDNS, local-path, its load balancer, and Traefik from its Helm job.
  * The lab has no registry, so the images come from the release's archive.
  */
-import { readdirSync, readFileSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { copyFileSync, cpSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { execa } from 'execa'
+import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { writeImages } from '../kubernetes/images.ts'
 import type { Lab } from '../machines/lab.ts'
 
@@ -41,6 +43,20 @@ export async function archivesFor(images: string, directory: string): Promise<st
     own,
     ...(statSync(images).isDirectory() ? readdirSync(images).map((name) => join(images, name)) : [images]),
   ]
+}
+
+/**
+ * Puts k3s into the folder of a cloud-config, and its images below `files` there, for `muster image build`.
+ * @returns the keys of `distribution:` that name this k3s
+ */
+export async function supplyBuild(folder: string, program: string, images: string) {
+  copyFileSync(program, join(folder, 'k3s'))
+  for (const path of await archivesFor(images, folder))
+    cpSync(path, join(folder, 'files', IMAGES_PATH, basename(path)))
+  return {
+    version: /v1\.\S+/.exec((await execa(program, ['--version'])).stdout)?.[0],
+    download: { amd64: { checksum: await sha256Of(program) } },
+  }
 }
 
 /** Call it before the daemons start. The machines need an /etc and a /var/lib of their own. */

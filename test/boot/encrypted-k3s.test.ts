@@ -1,14 +1,11 @@
 /** The real k3s on an encrypted disk, whose folders are mounted only after systemd has started. One machine in QEMU. */
 import { randomUUID } from 'node:crypto'
-import { constants, copyFileSync, cpSync, writeFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
-import { execa } from 'execa'
+import { constants, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
-import { archivesFor, IMAGES_PATH, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
+import { supplyBuild, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { leaveOut } from '../left-out.ts'
 import { stepsOf } from './steps.ts'
 
@@ -37,13 +34,9 @@ function play(program: string, archives: string): void {
     site = await EncryptedSite.start()
     site.startTang()
     site.mask('cloud-init.target', 'muster-screen.service', 'systemd-timesyncd.service')
-    copyFileSync(program, site.path('k3s'))
-    for (const path of await archivesFor(archives, site.directory))
-      cpSync(path, join(site.path('files'), IMAGES_PATH, basename(path)))
     writeFileSync(site.path('till.yaml'), `${TILL_APP}---\n${SECRET}\n`)
     const distribution = {
-      version: /v1\.\S+/.exec((await execa(program, ['--version'])).stdout)?.[0],
-      download: { amd64: { checksum: await sha256Of(program) } },
+      ...(await supplyBuild(site.directory, program, archives)),
       args: [WITHOUT_METRICS, ...SPARED],
       manifests: [{ file: 'till.yaml' }],
     }

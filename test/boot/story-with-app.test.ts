@@ -2,8 +2,8 @@
  * The README's way from a blank machine to an app, with the real k3s and its own add-ons in the image, and through a power cut.
  * The machine stands on a switch with a DHCP server and no way out. Its clock is slowed, so k3s keeps its own timeouts.
  */
-import { constants, copyFileSync, cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { constants, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
 import { parseDocument } from 'yaml'
@@ -12,18 +12,11 @@ import { Laptop, PERSON } from '../../lab/boot/laptop.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
-import {
-  archivesFor,
-  EXAMPLE_APP,
-  IMAGES_PATH,
-  TILL_APP,
-  WITHOUT_METRICS,
-} from '../../lab/k3s/with-add-ons.ts'
+import { EXAMPLE_APP, supplyBuild, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import { filled } from '../../lab/manual/pages.ts'
 import { shellWord } from '../../src/core/base/shell-quoted.ts'
-import { sha256Of } from '../../src/host/base/files/checksum.ts'
 import { leaveOut } from '../left-out.ts'
 import { stepsOf } from './steps.ts'
 import { SHOP_FILE, STORY } from './story-script.ts'
@@ -42,13 +35,9 @@ if (k3s === null || images === null) leaveOut('from a blank machine to an app', 
 else describe('from a blank machine to an app', () => play(k3s, images))
 
 /** The page's file, with this k3s and its images, and a key for whoever has to look into the machine. */
-async function machinesFile(token: string, program: string, sshKey: string): Promise<string> {
+function machinesFile(token: string, release: object, sshKey: string): string {
   const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
-  const distribution = {
-    version: /v1\.\S+/.exec((await execa(program, ['--version'])).stdout)?.[0],
-    download: { amd64: { checksum: await sha256Of(program) } },
-    args: [WITHOUT_METRICS],
-  }
+  const distribution = { ...release, args: [WITHOUT_METRICS] }
   for (const [key, value] of Object.entries(distribution)) file.setIn(['muster', 'distribution', key], value)
   file.set('image', { virtual: true, files: 'files' })
   file.set('ssh_authorized_keys', [sshKey])
@@ -69,6 +58,7 @@ function play(program: string, archives: string): void {
   let laptop: Laptop
   let machine: QemuMachine
   let time: SlowTime
+  let release: object
 
   beforeAll(async () => {
     rmSync(RECORDS, { recursive: true, force: true })
@@ -76,10 +66,7 @@ function play(program: string, archives: string): void {
     directory = mkdtempSync('/var/tmp/muster-story-')
     laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
     lan = await InstallLan.of(directory, 1)
-    const home = join(directory, 'home', PERSON)
-    copyFileSync(program, join(home, 'k3s'))
-    for (const path of await archivesFor(archives, directory))
-      cpSync(path, join(home, 'files', IMAGES_PATH, basename(path)))
+    release = await supplyBuild(join(directory, 'home', PERSON), program, archives)
   }, STEP_MS)
   afterAll(async () => {
     writeFileSync(join(RECORDS, 'console.txt'), machine?.console ?? '')
@@ -104,7 +91,7 @@ function play(program: string, archives: string): void {
     const sshKey = await laptop.shell(
       'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub',
     )
-    const file = await machinesFile(/muster1\w+/.exec(shown)?.[0] ?? '', program, sshKey)
+    const file = machinesFile(/muster1\w+/.exec(shown)?.[0] ?? '', release, sshKey)
     await laptop.shell('umask 077 && cat >machines.yaml', file)
     await laptop.shell(`cat >${/- file: (\S+)/.exec(SHOP_FILE)?.[1]}`, `${EXAMPLE_APP}---\n${TILL_APP}`)
     expect(await laptop.type(`${STORY.build.text} --one-machine`)).toContain('manifests are in clear text')
