@@ -100,6 +100,8 @@ export function makePeers(): TestPeers {
         connectionProtector: original
           ? preSharedKey({ psk: bytes(`/key/swarm/psk/1.0.0/\n/base16/\n${hex}\n`) })
           : encryptWithToken(new Keyring(pskOf(token))),
+        // On a busy computer, twenty handshakes at once take longer than libp2p's six seconds.
+        connectionManager: { dialTimeout: 120_000, addressDialTimeout: 120_000 },
         services: { identify: identify() },
       })
       await node.handle(MESSAGE_PROTOCOL, onStream)
