@@ -101,7 +101,8 @@ export class EncryptedSite implements AsyncDisposable {
     }
     const file = this.path('machines.yaml')
     writeFileSync(file, `#cloud-config\nmuster: ${this.#settings}\n${stringify(keys)}`, { mode: 0o600 })
-    const options = ['--output', this.path(`${name}.img`), '--recovery-key', this.path('recovery-key')]
+    const options = ['--output', this.path(`${name}.img`)]
+    if ('disk_encryption' in top) options.push('--recovery-key', this.path('recovery-key'))
     await builder.muster('image', 'build', file, ...options, ...(machines === 1 ? ['--one-machine'] : []))
   }
 
