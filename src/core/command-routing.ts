@@ -6,7 +6,7 @@ import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
-import { factsOf, isReporting } from './consensus/heartbeats.ts'
+import { factsOf, isAlive, isReporting } from './consensus/heartbeats.ts'
 import { isProposed, propose } from './consensus/replication.ts'
 import { certifiedOf, connectedServer, isEraFull, isLeader, planOf } from './consensus/voters.ts'
 import { ERA_FULL } from './eras/era-problems.ts'
@@ -16,10 +16,10 @@ import { recordOf } from './gossip/gossip.ts'
 import { releasesWith } from './kubernetes/releases.ts'
 import { olderMembersFault, olderSlotsFault, raiseFault } from './membership/level-faults.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
-import { isCaughtUp, promotionFault, removalFault } from './membership/server-replacement.ts'
+import { isCaughtUp, LEARNER_PENDING, promotionFault, removalFault } from './membership/server-replacement.ts'
 import type { CommandCause } from './plan/causes.ts'
 import { levelRefusal } from './plan/changes/level.ts'
-import { isCounted } from './plan/changes/membership.ts'
+import { isCounted, pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
 import { change } from './plan/changes.ts'
 import { authorityFault } from './plan/command-authority.ts'
@@ -27,7 +27,9 @@ import {
   type Command,
   type CommandAnswer,
   commandStatement,
+  LEADER_TIMEOUT,
   levelOfCommand,
+  NO_LEADER,
   no,
   type OrderedCommand,
   yes,
@@ -182,20 +184,7 @@ function forwardToLeader(step: Step, waiting: Waiting): void {
 
 function giveUp(step: Step, id: Digest, waiting: Waiting): void {
   step.state.commands.waiting.delete(id)
-  const seconds = COMMAND_WAIT_MS / 1000
-  const said =
-    waiting.asked === null
-      ? no(
-          `there was no leader for ${seconds} s: nothing was done`,
-          '`muster status` shows which servers are missing',
-          true,
-        )
-      : no(
-          `no leader answered within ${seconds} s`,
-          'the command may still be carried out: check `muster history` before you repeat it',
-          true,
-        )
-  answerHere(step, waiting.request, said)
+  answerHere(step, waiting.request, waiting.asked === null ? NO_LEADER : LEADER_TIMEOUT)
 }
 
 export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf<'command.answer'>): void {
@@ -266,7 +255,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
   if (isTooEarly(step, plan, ordered.command)) return
   // A change that is under way may admit an older machine.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
-  const meant = commandTargets(state, plan, ordered.command)
+  const meant = renameRefusal(plan, ordered.command) ?? commandTargets(state, plan, ordered.command)
   if ('ok' in meant) {
     answer(step, to, ordered.id, meant)
     return
@@ -356,6 +345,21 @@ const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolea
 
 const OF_SERVERS: ReadonlySet<Command['verb']> = new Set(['remove', 'revoke', 'replace', 'demote', 'promote'])
 
+/** Servers are never renamed, so an agent must get its final name before it is promoted. */
+function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
+  if (command.verb !== 'promote') return null
+  for (const { id, name } of plan.members) {
+    const next = pendingName(plan, id)
+    if (next !== null && ([name, next].includes(command.node) || id.startsWith(command.node)))
+      return no(
+        `${name} is about to be renamed to ${next}`,
+        `repeat the command when the old ${next} has left the cluster and \`kubectl get nodes\` no longer lists it`,
+        true,
+      )
+  }
+  return null
+}
+
 /** What the plan alone cannot tell: which nodes are alive and healthy. */
 function timingFault(
   step: Step,
@@ -405,11 +409,13 @@ function timingFault(
         : no(
             `${nameOf(plan, id)} cannot be taken out of service now: ${fault}`,
             'bring the other servers back first, then repeat the command',
+            fault === LEARNER_PENDING || plan.act !== null,
           )
     }
     case 'promote': {
       const fault = promotionFault(state, plan, now)
-      if (fault !== null) return no(`no node can be promoted now: ${fault}`, 'wait, or fix that first')
+      if (fault !== null)
+        return no(`no node can be promoted now: ${fault}`, 'wait, or fix that first', plan.act !== null)
       if (recordOf(state, id)?.claim.serverPreference === 'never')
         return no(
           `${nameOf(plan, id)} is configured never to be a server`,
@@ -419,6 +425,7 @@ function timingFault(
       return no(
         `${nameOf(plan, id)} is not ready, or does not know the newest plan yet`,
         'check `muster status`, and repeat the command in a moment',
+        isAlive(state, id, now),
       )
     }
     case 'act-run':

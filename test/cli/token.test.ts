@@ -230,7 +230,7 @@ describe('muster token rotate', () => {
   it('asks first, and shows no token where it was refused', async () => {
     await lab().start()
     expect((await run(at())).code).toBe(2)
-    lab().daemon.answer = { ok: false, message: 'a rollout is under way', hint: 'wait', later: true }
+    lab().daemon.answer = { ok: false, message: 'a rollout is under way', hint: 'wait', later: false }
     expect(await run(at('--yes'))).toMatchObject({ code: 1, stdout: '' })
   })
 

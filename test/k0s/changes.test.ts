@@ -8,7 +8,6 @@ import { ADMINS, callAs } from '../../lab/kubernetes/administrator.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { K0S } from '../../src/host/distribution/k0s/program.ts'
-import { eventually } from '../eventually.ts'
 import { expectRollingStop } from '../k3s/clusters.ts'
 import { K3sWriter } from '../k3s/machines.ts'
 import { downloadSettings, publishRelease, type Release } from '../k3s/releases.ts'
@@ -106,7 +105,7 @@ describe('four machines that fetch k0s', () => {
     if (worker === undefined || last === undefined)
       throw new Error('there are three controllers and a worker')
     // A worker is promoted only once it reports the newest plan.
-    await eventually(() => runMuster(by, 'node', 'promote', worker.name))
+    await runMuster(by, 'node', 'promote', worker.name)
     await controllersAre(4)
     await runMuster(by, 'node', 'demote', last.name, '--yes')
     expect(await controllersAre(3)).not.toContain(last)

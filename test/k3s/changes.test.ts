@@ -251,15 +251,9 @@ describe(`${COUNT} machines that fetch k3s`, () => {
       const spare = hosts.find((host) => servers.every((each) => each.host !== host))
       if (spare === undefined) throw new Error('there are two agents')
       const order = async (verb: string, host: LabHost, ...more: string[]): Promise<void> => {
-        // An agent reports its plan now and then, and is not promoted before.
-        const { exitCode, stderr } = await untilSeen(
-          hosts,
-          `${host.name} knows the newest plan`,
-          async () => {
-            const answer = await by.host.muster(['node', verb, host.name, ...more])
-            return answer.stderr.includes('does not know the newest plan yet') ? null : answer
-          },
-        )
+        const { exitCode, stderr } = await by.host.muster(['node', verb, host.name, ...more], {
+          timeoutMs: PATIENCE_MS,
+        })
         expect(exitCode, stderr).toBe(0)
       }
       await order('promote', spare)

@@ -50,8 +50,9 @@ export async function confirmSendPrint(
   question: string | null,
   options: CommandOptions,
   context: Context,
+  send: typeof sendCommand = sendCommand,
 ): Promise<void> {
-  const message = await confirmAndSend(command, question, options, context)
+  const message = await confirmAndSend(command, question, options, context, send)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))
 }
@@ -61,6 +62,7 @@ export async function confirmAndSend(
   question: string | null,
   options: CommandOptions,
   context: Context,
+  send: typeof sendCommand = sendCommand,
 ): Promise<string> {
   reasonAndKeyOf(options, context)
   const isAsked = question !== null && options.yes !== true
@@ -72,7 +74,7 @@ export async function confirmAndSend(
     await confirm([question, ...(await levelLines(command, options, context))].join('\n'), context.io)
     await raiseFor(command, options, context)
   }
-  const { ok, message, hint } = await sendCommand(command, options, context)
+  const { ok, message, hint } = await send(command, options, context)
   if (!ok)
     throw new VerbError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
   return message
@@ -203,11 +205,15 @@ export function machinesNamed(word: string, nodes: readonly StatusNode[]): Statu
  * the node `pi-x7kq`.
  */
 function withIds(command: Command, nodes: readonly StatusNode[]): Command {
-  const idFor = (word: string): string => {
+  return withMachines(command, (word) => {
     if (nodes.some(({ id, name }) => name === word || id.startsWith(word))) return word
     const [found, ...others] = machinesNamed(word, nodes)
     return found === undefined || others.length > 0 ? word : found.id
-  }
+  })
+}
+
+/** Replaces each word of the command that names a machine. */
+export function withMachines(command: Command, idFor: (word: string) => string): Command {
   if ('node' in command) return { ...command, node: idFor(command.node) }
   return command.verb === 'replace'
     ? { ...command, old: idFor(command.old), new: idFor(command.new) }

@@ -15,6 +15,7 @@ import {
   withYesOption,
 } from './cluster-command.ts'
 import type { Context, SocketOption } from './context.ts'
+import { sendWhenPossible } from './send-when-possible.ts'
 
 export interface CommandSpec {
   readonly summary: string
@@ -28,6 +29,8 @@ export interface CommandSpec {
   readonly warning?: (status: StatusDocument, ...names: readonly string[]) => string | null
   /** The machine of the first argument leaves the cluster, with its volumes. */
   readonly departure?: Departure
+  /** The command waits while the cluster refuses it for a temporary reason. */
+  readonly waits?: true
   command(names: readonly string[], flags: ReadonlySet<string>): Command
   readonly help?: string
   /** @returns false to send the command after all */
@@ -90,6 +93,8 @@ export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, con
         : []
     if (!isAsked) remarkVolumes(volumes, context)
     const whole = question === null ? null : [question, ...volumes].join('\n')
-    await confirmSendPrint(spec.command(command.args, given), whole, options, context)
+    const recheck = (): Promise<unknown> => departingVolumes(spec.departure, command.args, options, context)
+    const send = spec.waits && ((sent: Command) => sendWhenPossible(sent, options, context, recheck))
+    await confirmSendPrint(spec.command(command.args, given), whole, options, context, send)
   })
 }

@@ -10,6 +10,7 @@ const about = (
   ...texts,
   args: { node: NODE },
   flags: {},
+  waits: true,
   command: ([node = '']) => ({ verb, node }),
 })
 
@@ -68,6 +69,7 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
     flags: {},
     question: (old, successor) => `${old} leaves the cluster for good, and ${successor} takes its name.`,
     departure: 'replace',
+    waits: true,
     command: ([old = '', successor = '']) => ({ verb: 'replace', old, new: successor }),
   },
 }

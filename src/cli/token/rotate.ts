@@ -10,6 +10,7 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
+import { sendWhenPossible } from '../framework/send-when-possible.ts'
 import { plain } from '../terminal/plain.ts'
 
 interface Options extends CommandOptions {
@@ -45,7 +46,13 @@ async function rotate(options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
   const { generation } = await client.networkToken()
   const acceptDowntime = options.acceptDowntime ?? false
-  const message = await confirmAndSend({ verb: 'rotate', acceptDowntime }, QUESTION, options, context)
+  const message = await confirmAndSend(
+    { verb: 'rotate', acceptDowntime },
+    QUESTION,
+    options,
+    context,
+    sendWhenPossible,
+  )
   const token = await tokenAfter(generation, client)
   if (options.json) return context.printJson({ ok: true, message, token })
   context.print(plain(message))

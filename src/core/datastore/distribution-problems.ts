@@ -12,7 +12,7 @@ import { type Act, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
 import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
-import { isDistributed } from './distribution.ts'
+import { awaitedName, isDistributed } from './distribution.ts'
 
 /** @param quorumlessMs how long {@link missingForQuorum} has named somebody */
 export function distributionProblems(state: NodeState, now: Millis, quorumlessMs: number): HostProblem[] {
@@ -173,6 +173,12 @@ export function waitingForDistribution(
       items.push({ key: 'members', text: `${names} to be ready for the datastore` })
     }
   }
+  const name = awaitedName(state, plan)
+  if (name !== null)
+    items.push({
+      key: 'name',
+      text: `the old Node ${name} to be deleted, so that this machine can take its name`,
+    })
   if (lacksSecret(state)) items.push({ key: 'secret', text: 'a server to send the agents’ secret' })
   if (items.length > 0 || isDistributed(state)) return items
   const { distribution: kind } = plan.settings

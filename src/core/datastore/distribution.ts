@@ -16,6 +16,7 @@ import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
 import { removalUnderWay } from '../membership/server-replacement.ts'
 import { fromOldKubernetes } from '../old-formats/settings.ts'
 import { backupToTake } from '../plan/backup.ts'
+import { pendingName } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
 import type { DatastoreMember, DistributionOrder } from '../plan/orders.ts'
 import {
@@ -77,7 +78,8 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const [agentSecret, otherAgentSecret] = inOrder(agentSecretsOf(step, plan), isBefore)
   // While the datastore is rebuilt, agents keep running.
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
-  const mayRun = member !== undefined && clusterId !== null && agentSecret !== null
+  const mayRun =
+    member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
   const isServing =
     member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
   const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
@@ -108,6 +110,16 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     source: action === 'reset' ? snapshotToTake(plan) : null,
     ...from,
   }
+}
+
+/**
+ * The name that this agent waits for before it first starts Kubernetes. Otherwise it would register a Node
+ * and receive pods under a temporary name. An agent that has already started keeps running. The holder of the
+ * disruption lock does not wait, because no machine is renamed until the lock is released.
+ */
+export function awaitedName(state: NodeState, plan: Plan): string | null {
+  const isFirstStart = isKubernetes(plan.settings.distribution) && state.distribution.revision === null
+  return isFirstStart && plan.act?.node !== state.id ? pendingName(plan, state.id) : null
 }
 
 /** Before its turn in a rotation a node uses the former one. */

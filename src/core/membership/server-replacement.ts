@@ -320,7 +320,7 @@ export function promotionFault(state: NodeState, plan: Plan, now: Millis): strin
   return isFormed ? null : 'there is no datastore yet'
 }
 
-const LEARNER_PENDING = 'another server is still joining the datastore'
+export const LEARNER_PENDING = 'another server is still joining the datastore'
 
 /** Null if the server can be removed (rule 6). */
 export function removalFault(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {

@@ -9,6 +9,7 @@ import type { Digest, NodeId } from '../base/ids.ts'
 import { levelNeeded } from '../base/levels.ts'
 import { countSchema, digestSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
+import { COMMAND_WAIT_MS } from '../base/timing.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
@@ -185,6 +186,21 @@ export const no = (message: string, hint: string, later = false): CommandAnswer 
   hint,
   later,
 })
+
+export const NO_LEADER: CommandAnswer = no(
+  `there was no leader for ${COMMAND_WAIT_MS / 1000} s: nothing was done`,
+  '`muster status` shows which servers are missing',
+  true,
+)
+export const LEADER_TIMEOUT: CommandAnswer = no(
+  `no leader answered within ${COMMAND_WAIT_MS / 1000} s`,
+  'the command may still be carried out: check `muster history` before you repeat it',
+  true,
+)
+
+/** Excludes timeouts: the daemon has already waited, and the command may have been carried out. */
+export const isTemporaryRefusal = ({ later, message }: CommandAnswer): boolean =>
+  later && message !== NO_LEADER.message && message !== LEADER_TIMEOUT.message
 
 export const commandStatement = (era: Digest, command: Command, index: number): Statement =>
   statement('command', era, command, index)

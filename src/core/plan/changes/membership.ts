@@ -14,6 +14,7 @@ import {
   isServer,
   memberOf,
   type NextPlan,
+  nameOf,
   type Plan,
   type RemoveAct,
 } from '../plan.ts'
@@ -167,11 +168,31 @@ export const takenNames = (plan: Plan): Set<string> =>
  * Probably the removed machine with a new identity: its host name is the same, so its name had to be
  * extended.
  */
-export const wantsNameOf = ({ id, name }: Member, left: DepartedMember): boolean =>
+export const wantsNameOf = (
+  { id, name }: Member,
+  left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,
+): boolean =>
   left.successor === null &&
   left.why !== 'revoked' &&
   name !== left.name &&
   name === uniqueName(left.name, id, new Set([left.name]))
+
+/** The name that an agent is about to take over from a machine that has left or is being removed. */
+export function pendingName(plan: Plan, id: NodeId): string | null {
+  const member = memberOf(plan, id)
+  if (member?.role !== 'agent') return null
+  const { act, departed, members } = plan
+  const leaving =
+    act?.kind === 'remove' && act.why !== 'demoted'
+      ? [{ id: act.node, name: nameOf(plan, act.node), why: act.why, successor: act.successor }]
+      : []
+  const predecessor = [...departed, ...leaving].findLast(
+    (left) =>
+      (left.successor === id || wantsNameOf(member, left)) &&
+      !members.some((other) => other.name === left.name && other.id !== left.id),
+  )
+  return predecessor?.name ?? null
+}
 
 export function rename(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const member = memberOf(plan, node)

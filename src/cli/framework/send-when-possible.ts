@@ -1,0 +1,43 @@
+/** Repeats a command while the cluster refuses it for a temporary reason, such as a server that is leaving. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
+import type { StatusNode } from '../../core/status/status.ts'
+import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
+import type { Context } from './context.ts'
+
+/** Long enough for a new machine to download and start Kubernetes. */
+const WAIT_MINUTES = 5
+const RETRY_MS = 500
+
+/** @param recheck repeats the caller's safety checks before each further attempt, and throws to end the wait */
+export async function sendWhenPossible(
+  command: Command,
+  options: CommandOptions,
+  context: Context,
+  recheck?: () => Promise<unknown>,
+): Promise<CommandAnswer> {
+  const { nodes } = await context.connect(options).status()
+  const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
+  let answer = await sendCommand(command, options, context)
+  let shown: string | null = null
+  while (isTemporaryRefusal(answer) && !deadline.aborted) {
+    if (answer.message !== shown) context.remark(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    shown = answer.message
+    await sleep(RETRY_MS)
+    await recheck?.()
+    answer = await sendCommand(pinned(command, nodes), options, context)
+  }
+  return answer
+}
+
+/**
+ * Replaces names by IDs, because a name can pass to another machine during the wait. The exception is
+ * promoting a server's name, which can only mean the machine that replaces that server.
+ */
+const pinned = (command: Command, nodes: readonly StatusNode[]): Command =>
+  withMachines(command, (word) => {
+    const member = nodes.find(({ name, role }) => name === word && role !== 'pending')
+    const [machine, ...others] = member === undefined ? machinesNamed(word, nodes) : [member]
+    if (machine === undefined || others.length > 0) return word
+    return command.verb === 'promote' && machine.role === 'server' ? word : machine.id
+  })
