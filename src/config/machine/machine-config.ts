@@ -10,7 +10,7 @@ import { holdsToken } from '../reading/secrecy.ts'
 import { checkCommands, NEEDLESS_KEYS, NO_IMPORTS, WHAT_INSTEAD } from './cloud-habits.ts'
 import { encryptionSchema } from './encryption.ts'
 import { networkSchema } from './network.ts'
-import { chpasswdSchema, isShadowField, LOCKED, passwordOf } from './password.ts'
+import { checkPasswords, chpasswdSchema, isShadowField, LOCKED, passwordOf } from './password.ts'
 import {
   between,
   cardAddress,
@@ -221,6 +221,7 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
     )
   if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null)
     into(faults)(['disk_encryption'], 'is empty', 'write true or false')
+  checkPasswords(written, into(faults), into(remarks))
   checkCommands(config, into(faults), into(remarks))
   return { document, config, written, faults, remarks, unread }
 }

@@ -1,6 +1,6 @@
 /** An account's password. As in Kairos, `passwd` may be the password itself; cloud-init takes only a hash there. */
 import * as z from 'zod'
-import { flag, listOf, mapOf, matching, refusing, text } from './values.ts'
+import { flag, listOf, mapOf, matching, type Refuse, refusing, text } from './values.ts'
 
 interface PasswordKeys {
   readonly passwd?: string | undefined
@@ -15,11 +15,29 @@ const NO_PASSWORD = /^([*!]+(\$\S+\$\S+|[01x]|LK|NP|lock(ed)?|disabled|invalid|n
 export const isShadowField = (given: string): boolean =>
   HASH.test(given.trim()) || NO_PASSWORD.test(given.trim())
 
+/** Text that is not a usable hash, but was probably not meant as a clear-text password either. */
+const AMBIGUOUS: readonly RegExp[] = [
+  // A marker for "no password", such as the x of /etc/passwd, or a marker with extra quotes.
+  /^["'\\]*(x+|NP|LK|locked|disabled|none|null|false|[*!]+)["']*$/i,
+  // A crypt(3) hash that is escaped, quoted, wrapped, part of a line of /etc/shadow, or lacks its first $.
+  /(^|[^a-z0-9])\$(1|2[abxy]?|[3567]|g?y|md5|sha1|apr1|argon2i?d?)\\*\$/i,
+  /^(1|2[abxy]?|[567]|g?y)\$\S+\$[./\w]{20}/,
+  // An LDAP hash.
+  /^\{(CRYPT|S?SHA|S?MD5|PBKDF2|ARGON2)[\w-]*\}/i,
+  // A DES hash, whose last character encodes only four bits.
+  /^!*(?=.*[a-z])(?=.*[A-Z])[./0-9A-Za-z]{12}[.26AEIMQUYcgkosw]$/,
+  // A template variable that was not expanded.
+  /^(\$\{.*\}|\$\(.*\)|\$[A-Z_]+|\{\{.*\}\}|<[\w -]+>)$/,
+]
+
+const isAmbiguous = (given: string): boolean =>
+  !isShadowField(given) && AMBIGUOUS.some((pattern) => pattern.test(given.trim()))
+
 /** The password under cloud-init's key for it, or null if none may work. A `|` block ends in a line break. */
 export function passwordOf({ passwd = '', ...given }: PasswordKeys): PasswordKeys | null {
   const field = (given.hashed_passwd ?? (isShadowField(passwd) ? passwd : '')).trim()
   if (field !== '') return HASH.test(field) ? { hashed_passwd: field } : null
-  const plain = (given.plain_text_passwd ?? passwd).replace(/\n+$/, '')
+  const plain = (given.plain_text_passwd ?? (isAmbiguous(passwd) ? '' : passwd)).replace(/\n+$/, '')
   return plain.trim() === '' ? null : { plain_text_passwd: plain }
 }
 
@@ -47,14 +65,18 @@ const change = z
         'is not the hash of a password',
         'make one with `openssl passwd -6`, or add `type: text`',
       )
-    const { hashed_passwd: hash = LOCKED, plain_text_passwd: plain } = passwordOf({ passwd: password }) ?? {}
+    const { hashed_passwd: hash = LOCKED, plain_text_passwd: plain } =
+      passwordOf(isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password }) ?? {}
     return { name, password: plain ?? hash, type: plain === undefined ? 'hash' : 'text' }
   })
 
+const passwordInLine = (given: string): string => given.slice(given.indexOf(':') + 1)
+const asLines = (given: unknown): unknown => text.safeParse(given).data?.match(/\S.*/g) ?? given
+
 const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
   .transform((given): z.input<typeof change> => {
-    const [name = '', ...rest] = given.split(':')
-    const password = rest.join(':')
+    const [name = ''] = given.split(':')
+    const password = isAmbiguous(passwordInLine(given)) ? LOCKED : passwordInLine(given)
     return { name: name.trim(), password, type: /^R(ANDOM)?$/.test(password) ? 'RANDOM' : 'text' }
   })
   .pipe(change)
@@ -63,5 +85,37 @@ const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
 export const chpasswdSchema = mapOf({
   expire: flag.optional(),
   users: listOf(change).nullish(),
-  list: z.preprocess((given) => text.safeParse(given).data?.match(/\S.*/g) ?? given, listOf(line).nullish()),
+  list: z.preprocess(asLines, listOf(line).nullish()),
 }).transform(({ users, list, ...rest }) => ({ ...rest, users: [...(users ?? []), ...(list ?? [])] }))
+
+const writtenPasswords = z.object({
+  users: z.array(z.object({ passwd: z.string() }).catch({ passwd: '' })).catch([]),
+  chpasswd: z.object({ list: z.preprocess(asLines, z.array(z.string())) }).catch({ list: [] }),
+})
+
+/**
+ * Refuses ambiguous passwords at build time. At boot they are only locked, because an error there would drop
+ * all accounts with their SSH keys.
+ */
+export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): void {
+  const { users, chpasswd } = writtenPasswords.parse(written)
+  const refuseAmbiguous = (path: readonly (string | number)[], clearTextKey: string): void =>
+    refuse(
+      path,
+      'looks like a placeholder, or a damaged or unsupported hash',
+      `write the output of \`openssl passwd -6\` on one line, or "!" for no password; if this is the password itself, use ${clearTextKey}`,
+    )
+  for (const [index, { passwd }] of users.entries()) {
+    const path = ['users', index, 'passwd']
+    if (isAmbiguous(passwd)) refuseAmbiguous(path, '`plain_text_passwd`')
+    else if (!isShadowField(passwd))
+      warn(
+        path,
+        'is not a hash, so it is read as a clear-text password',
+        'write the output of `openssl passwd -6`, or use `plain_text_passwd`',
+      )
+  }
+  for (const [index, entry] of chpasswd.list.entries())
+    if (isAmbiguous(passwordInLine(entry)))
+      refuseAmbiguous(['chpasswd', 'list', index], '`chpasswd.users` with `type: text`')
+}

@@ -144,6 +144,31 @@ describe('what cloud-init gets', () => {
   })
 
   it.each([
+    'x',
+    '"*"',
+    '\\$6\\$salt\\$hash',
+    '$6$salt$wrapped hash',
+    '"$y$j9T$salt$hash"',
+    '6$salt$tvQDSpnaWRWCPgoPHkOOghrK',
+    'a:$6$salt$hash:19000::::::',
+    '{CRYPT}$6$salt$hash',
+    '{SSHA}c2FsdA==',
+    'ab9lG5LSjoQfM',
+    '$PASSWORD_HASH',
+    '$(mkpasswd)',
+  ])('locks the ambiguous password %j, and keeps the SSH keys', (passwd) => {
+    const users = JSON.stringify([{ name: 'a', passwd, ssh_authorized_keys: [SSH_KEY] }])
+    boot(`${HEAD}users: ${users}\nchpasswd: {list: [${JSON.stringify(`root:${passwd}`)}]}`)
+    expect(written(CLOUD_INIT).users).toEqual([
+      { name: 'a', shell: '/bin/bash', uid: 1000, lock_passwd: true, ssh_authorized_keys: [SSH_KEY] },
+    ])
+    expect(written(CLOUD_INIT).chpasswd).toMatchObject({ users: [{ password: '!', type: 'hash' }] })
+  })
+
+  it.each([
+    ['passwd', 'Pa$$w0rd', 'plain_text_passwd'],
+    ['passwd', 'correcthorses', 'plain_text_passwd'],
+    ['plain_text_passwd', 'x', 'plain_text_passwd'],
     ['passwd', '$6$salt$hash', 'hashed_passwd'],
     ['hashed_passwd', '$6$salt$hash', 'hashed_passwd'],
     ['passwd', '!Secret7', 'plain_text_passwd'],

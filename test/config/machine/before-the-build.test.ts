@@ -53,6 +53,8 @@ describe('the machine’s part of a cloud-config', () => {
     ['chpasswd: {list: ["anna:RANDOM"]}', 'chpasswd.list.0: would show a new random password'],
     ['chpasswd: {users: [{name: anna, password: open}]}', 'add `type: text`'],
     ['chpasswd: {list: [anna]}', 'write NAME:PASSWORD'],
+    ['users:\n- default\n- {name: a, passwd: x}', '5: users.1.passwd: looks like a placeholder'],
+    ['chpasswd: {list: "a:{CRYPT}$6$salt$hash"}', '3: chpasswd.list.0: looks like a placeholder'],
     ['password: open', 'there is no default account'],
     ['users: [{name: a, ssh-import-id: [gh:a]}]', 'machines fetch no keys'],
     [`disable_root: true\nssh_authorized_keys: [${SSH_KEY}]`, 'give those keys to an account'],
@@ -86,6 +88,7 @@ describe('the machine’s part of a cloud-config', () => {
       [],
     ],
     ['network: {bridges: {vms: {addresses: [{10.1.0.1/24: {lifetime: 0}}]}}}', []],
+    ['users: [{name: a, passwd: open}, {name: b, plain_text_passwd: x}]', ['users.0.passwd']],
     ['package_update: true', ['package_update']],
     ['runcmd: [apt-get -y install htop, "curl -sfL https://get.k3s.io | sh -"]', ['runcmd.0', 'runcmd.1']],
     ['runcmd: ["test -e /srv/done || reboot", reboot-notifier]', []],
@@ -115,8 +118,8 @@ describe('the machine’s part of a cloud-config', () => {
 
   it.each([
     ['users: [anna]', false],
-    ['users: [{name: anna, passwd: x, lock_passwd: yes}]', false],
-    ['users: [{name: anna, passwd: x}]', true],
+    ['users: [{name: anna, passwd: open, lock_passwd: yes}]', false],
+    ['users: [{name: anna, passwd: open}]', true],
     ['users: [{name: anna, passwd: "*"}]', false],
     [`ssh_authorized_keys: [${SSH_KEY}]`, true],
   ])('knows whether %j lets somebody in', (text, hasLogin) => {
