@@ -11,11 +11,10 @@ import { readConfig } from '../../config.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { carriesConfig, type ImageFile } from '../../tools/disk-images/image-file.ts'
 import { copyCloudConfig, readDiskImage } from '../../tools/pxe/disk-image.ts'
+import type { FileToken } from '../framework/foreign-token.ts'
 
-export interface WithConfig extends ImageFile {
+export interface WithConfig extends ImageFile, FileToken {
   readonly config: MachineConfig
-  /** The name in its token. */
-  readonly network: string
 }
 
 export async function withConfig(system: ImageFile): Promise<WithConfig> {
@@ -43,17 +42,18 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
     // An encrypted machine refuses it whatever this file says, but only after the upload.
     const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_CURE)
-    const { network } = readConfig({
+    const { token, formerTokens } = readConfig({
       files: [file],
       env: {},
       flags: {},
       isForOthers: true,
       inImage: new Map(),
-    }).settings
+    })
     return {
       ...system,
       config,
-      network,
+      token,
+      formerTokens,
       async *read() {
         yield* system.read()
         yield trailerOf(written)

@@ -4,6 +4,7 @@ import { joinNames } from '../../core/base/join-names.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { turnsFor } from '../../host/base/turns.ts'
 import { UsageError } from '../framework/errors.ts'
+import { foreignCluster } from '../framework/foreign-token.ts'
 import type { WithConfig } from '../image/with-config.ts'
 import { plain } from '../terminal/plain.ts'
 
@@ -23,12 +24,14 @@ export async function configChanges(
   client: DaemonClient,
 ): Promise<ConfigChanges[]> {
   const { cluster, nodes } = await client.status()
-  const foreign = files.find(({ network }) => network !== cluster.network)
-  if (foreign !== undefined)
-    throw new UsageError(
-      `${foreign.name} has the accounts and the network of ${foreign.network}, and this cluster is ${cluster.network}`,
-      'build an image from this cluster’s file, or leave out --with-config',
-    )
+  for (const file of files) {
+    const foreign = foreignCluster(file, cluster)
+    if (foreign !== null)
+      throw new UsageError(
+        `${file.name} has the accounts and the network of ${foreign}, and this cluster is ${cluster.network}`,
+        'build an image from this cluster’s file, or leave out --with-config',
+      )
+  }
   const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
   if (others.some((other) => changesBetween(other, after).length > 0))
     throw new UsageError('these images have different cloud-configs', 'build them all from one file')

@@ -10,6 +10,7 @@ import {
   withSocket,
 } from '../framework/context.ts'
 import { VerbError } from '../framework/errors.ts'
+import { foreignCluster } from '../framework/foreign-token.ts'
 import { configuredToken, tokenOfFile } from './read-token.ts'
 
 interface Options extends ConfigOption, JsonOption, SocketOption {
@@ -83,10 +84,12 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
 
 async function genesisOfDaemon(options: Options, token: Token, context: Context): Promise<string> {
   const { cluster } = await context.connect(options).status()
-  if (cluster.network !== token.network) {
+  // The caller reports a wrong pin.
+  const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
+  if (foreign !== null) {
     throw new VerbError(
       'MUSTER_E_PINNED',
-      `the daemon belongs to the network ${cluster.network}, but the token to ${token.network}`,
+      `the daemon belongs to the network ${cluster.network}, but the token to ${foreign}`,
       'give the token of that network, or the right --genesis',
     )
   }

@@ -65,6 +65,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     cluster: {
       id: state.genesisId,
       network: state.settings.network,
+      networkId: state.settings.networkId,
       state: part('cluster', () => clusterState(state, now, problems), 'degraded'),
       expect: state.settings.expect,
       era: plan?.era ?? null,

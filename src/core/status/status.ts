@@ -118,6 +118,8 @@ export const statusSchema = z.object({
   cluster: z.object({
     id: z.string().nullable(),
     network: z.string(),
+    /** Identifies the network token without revealing it, and survives rotation. Absent up to 0.3.0. */
+    networkId: z.string().optional(),
     state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
     expect: z.number(),
     era: z.string().nullable(),

@@ -1,0 +1,22 @@
+/** Detects that a file or token belongs to another cluster than the one that a command addresses. */
+
+import type { NodeConfig } from '../../config.ts'
+import { deriveKeys } from '../../core/base/token.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+
+export type FileToken = Pick<NodeConfig, 'token' | 'formerTokens'>
+
+/**
+ * Compares network IDs, which token rotation preserves. Daemons up to 0.3.0 do not report the network ID.
+ * @returns a description of the token's cluster, or null if nothing shows that it is another one
+ */
+export function foreignCluster(
+  { token, formerTokens }: FileToken,
+  cluster: StatusDocument['cluster'],
+): string | null {
+  if (token.network !== cluster.network) return token.network
+  const ids: readonly string[] = [token, ...formerTokens].map((each) => deriveKeys(each).networkId)
+  const isOtherNetwork = cluster.networkId !== undefined && !ids.includes(cluster.networkId)
+  const isPinnedElsewhere = token.pin !== null && cluster.id !== null && token.pin !== cluster.id
+  return isOtherNetwork || isPinnedElsewhere ? `another cluster named ${token.network}` : null
+}
