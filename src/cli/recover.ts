@@ -4,6 +4,7 @@
  */
 import type { Command as Verb } from 'commander'
 import type { EraProposal, RecoverySurvey, SurveyNode } from '../core/eras/survey.ts'
+import { diskLines } from './framework/affected-disks.ts'
 import { whoAmI } from './framework/cluster-command.ts'
 import {
   type Context,
@@ -62,6 +63,7 @@ async function recover(options: Options, context: Context): Promise<void> {
   const survey = await client.survey({ from: options.from ?? null, who: whoAmI(), why: options.why ?? null })
   const { proposal, refused } = survey
   if (!options.json) context.print(surveyText(survey).map(plain).join('\n'))
+  for (const line of await diskLines(client, proposal?.dropped ?? [])) context.remark(line)
   if (options.dryRun) {
     if (options.json) context.printJson({ survey })
     else if (refused !== null) context.print(plain(`${refused.message}: ${refused.hint}`))

@@ -12,6 +12,7 @@ import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
+import { diskLines } from './framework/affected-disks.ts'
 import {
   refuseLastReplicas,
   remarkVolumes,
@@ -129,6 +130,8 @@ async function resetByDaemon(
 ): Promise<string> {
   const { self, cluster } = status
   if (!yes && self.role === 'server') await offerMove(client, self.name, context)
+  // A server stays a member until it is removed.
+  for (const line of await diskLines(client, self.role === 'agent' ? [self.id] : [])) context.remark(line)
   // A machine that waits to join may have the name of a member.
   const volumes =
     self.role === 'pending'

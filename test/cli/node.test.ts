@@ -38,6 +38,22 @@ describe('commands about the cluster', () => {
     ])
   })
 
+  it.each([['revoke'], ['remove'], ['reset'], ['replace', 'rack-4']])(
+    '%s warns about encrypted disks before it acts',
+    async (verb, ...more) => {
+      lab().daemon.diskWarnings = ({ leaving }) => ({ warnings: [`unprotected without ${leaving}`] })
+      await lab().start()
+      const words = at('node', verb, 'rack-1', ...more)
+      const warning = `unprotected without ${node(0).id}`
+      expect((await run(words, { isInteractive: true, stdin: 'n\n' })).stderr).toContain(warning)
+      expect(lab().daemon.orders).toEqual([])
+      expect(await run([...words, '--yes'])).toMatchObject({
+        code: 0,
+        stderr: expect.stringContaining(warning),
+      })
+    },
+  )
+
   it('a refusal ends with 1 and says what to do', async () => {
     await lab().start()
     lab().daemon.answer = {

@@ -77,7 +77,10 @@ it('binds a machine that joins later, which still opens after its removal, for i
   await d.startDaemon({ upArguments: [] })
   await keepersOf(d).toEqual(['a', 'b', 'c'])
   await keepersOf(c).toEqual(['a', 'b', 'd'])
-  expect(await a.muster(['node', 'remove', 'd', '--yes'])).toMatchObject({ exitCode: 0 })
+  expect(await a.muster(['node', 'remove', 'd', '--yes'])).toMatchObject({
+    exitCode: 0,
+    stderr: expect.not.stringContaining('disk'),
+  })
   await keepersOf(a).toEqual(['b', 'c'])
   await keepersOf(c).toEqual(['a', 'b'])
   expect(await d.muster(['disk', 'check'])).toMatchObject({ exitCode: 0 })
@@ -123,7 +126,10 @@ it('lets a machine open by itself when its last keeper is revoked, and says so',
     ({ nodes, act }) => act === null && nodes.some(({ name, role }) => name === 'b' && role === 'agent'),
     PATIENCE_MS,
   )
-  await onA('revoke', 'b')
+  expect(await a.muster(['node', 'revoke', 'b', '--yes'])).toMatchObject({
+    exitCode: 0,
+    stderr: expect.stringContaining('leaves the disk of a UNPROTECTED'),
+  })
   await keepersOf(a).toEqual(['itself'])
   await problemsOn(a).toEqual(['disk.unprotected.a'])
 })

@@ -5,6 +5,7 @@ import type { Command } from '../../core/plan/commands.ts'
 import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { offerMove } from '../volume/offer-move.ts'
+import { diskLines } from './affected-disks.ts'
 import { nullIfUnanswered, refuseLastReplicas, remarkVolumes, volumeLines } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
@@ -50,12 +51,13 @@ export async function warningOf(
   return warning === undefined ? null : warning(await context.connect(options).status(), ...names)
 }
 
-export async function departingVolumes(
+/** What a machine's departure does to volumes and encrypted disks. */
+export async function departureEffects(
   departure: CommandSpec['departure'],
   [word = '']: readonly string[],
   options: SocketOption,
   context: Context,
-  offersMove = false,
+  { offersMove = false, checksDisks = true } = {},
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
@@ -67,10 +69,11 @@ export async function departingVolumes(
   // A machine that is revoked is not to be trusted, and must go at once.
   const mayWait = departure !== 'revoke'
   if (offersMove && mayWait) await offerMove(client, machine.name, context)
-  return await volumeLines(client, status, (volumes) => {
+  const lines = await volumeLines(client, status, (volumes) => {
     if (mayWait) refuseLastReplicas(volumes, machine.name, status)
     return departureLines(volumes, machine.name, departure)
   })
+  return checksDisks ? [...lines, ...(await diskLines(client, [machine.id]))] : lines
 }
 
 export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, context: Context): void {
@@ -87,13 +90,14 @@ export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, con
     const question =
       spec.question?.(...command.args) ??
       (isAsked ? await warningOf(spec.warning, command.args, options, context) : null)
-    const volumes =
+    const effects =
       isAsked || options.yes
-        ? await departingVolumes(spec.departure, command.args, options, context, isAsked)
+        ? await departureEffects(spec.departure, command.args, options, context, { offersMove: isAsked })
         : []
-    if (!isAsked) remarkVolumes(volumes, context)
-    const whole = question === null ? null : [question, ...volumes].join('\n')
-    const recheck = (): Promise<unknown> => departingVolumes(spec.departure, command.args, options, context)
+    if (!isAsked) remarkVolumes(effects, context)
+    const whole = question === null ? null : [question, ...effects].join('\n')
+    const recheck = (): Promise<unknown> =>
+      departureEffects(spec.departure, command.args, options, context, { checksDisks: false })
     const send = spec.waits && ((sent: Command) => sendWhenPossible(sent, options, context, recheck))
     await confirmSendPrint(spec.command(command.args, given), whole, options, context, send)
   })

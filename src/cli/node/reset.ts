@@ -7,6 +7,7 @@ import { oldResetReason } from '../../core/old-formats/plan.ts'
 import { departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import { diskLines } from '../framework/affected-disks.ts'
 import { refuseLastReplicas, volumeLines } from '../framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
@@ -66,7 +67,8 @@ async function reset(word: string, options: CommandOptions, context: Context): P
     const lines = departureLines(all, name, 'erase')
     return lines.length > 0 ? lines : ['Kubernetes knows no volume that only this machine has.']
   })
-  if (options.yes === true) for (const line of volumes) context.remark(line)
+  const effects = [...volumes, ...(await diskLines(client, [id]))]
+  if (options.yes === true) for (const line of effects) context.remark(line)
   else {
     const question = [
       `${name} (${role}) leaves the cluster for good, and ALL ITS DATA IS ERASED, with the backups on it. Then it joins as a new agent.`,
@@ -74,7 +76,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
       ...(role === 'server' && servers <= 3
         ? ['Until another machine is a server, the cluster survives no failure.']
         : []),
-      ...volumes,
+      ...effects,
     ]
     await confirm(question.join('\n'), context.io)
   }

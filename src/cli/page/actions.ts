@@ -4,7 +4,7 @@ import { ACT_BREAK_DESCRIPTION, actBreakCommand } from '../act/act.ts'
 import { diffLines, effectLines, sendSettings } from '../config/change-settings.ts'
 import { changesBetween } from '../config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../framework/cluster-command.ts'
-import { type CommandSpec, departingVolumes, warningOf } from '../framework/command-spec.ts'
+import { type CommandSpec, departureEffects, warningOf } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { NODE_COMMANDS } from '../node/node-commands.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../rollout/rollout-commands.ts'
@@ -71,7 +71,7 @@ const actionOf = ({
     return {
       question: [
         question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
-        await departingVolumes(departure, words, options, context),
+        await departureEffects(departure, words, options, context),
       ].flat(),
       carryOut: (by) => confirmAndSend(command(words, chosen), null, by, context),
     }

@@ -85,3 +85,36 @@ export function lockOutRefusal(leaver: AskedMachine, rest: readonly AskedMachine
     'first bring back or add another encrypted machine, or name a server in `disk_encryption.tang`',
   )
 }
+
+export type DiskState = DiskReport | 'unencrypted' | 'unknown'
+
+/**
+ * Warns about disks whose last unlock server leaves, because `settle` then stores a clear key on them.
+ * @param remaining the members that stay
+ * @param ownDisk shows whether the cluster uses encryption, even if no other machine answers
+ */
+export function departureWarnings(
+  remaining: readonly { readonly id: string; readonly name: string; readonly disk: DiskState }[],
+  ownDisk: DiskState,
+): string[] {
+  const namesWhere = (matches: (disk: DiskState) => boolean): string =>
+    joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
+  // A report also lists tang servers that the disk is not bound to, so only a working server counts.
+  const stays = (keeper: DiskReport['keepers'][number]): boolean =>
+    isTang(keeper) ? keeper.opens : remaining.some(({ id }) => id === keeper.id)
+  const exposed = namesWhere(
+    (disk) => typeof disk === 'object' && !disk.keepers.every(isTang) && !disk.keepers.some(stays),
+  )
+  const unknown = namesWhere((disk) => disk === 'unknown')
+  const usesEncryption = ownDisk !== 'unencrypted' || remaining.some(({ disk }) => typeof disk === 'object')
+  const warnings: string[] = []
+  if (exposed !== '')
+    warnings.push(
+      `This leaves the disk of ${exposed} UNPROTECTED: its last unlock server leaves, so muster stores the key on the disk, and anyone who takes the machine can read it. To protect it, add another encrypted machine or a server in \`disk_encryption.tang\`.`,
+    )
+  if (unknown !== '' && usesEncryption)
+    warnings.push(
+      `The disk of ${unknown} could not be checked. If its last unlock server leaves, it needs the recovery key or becomes unprotected.`,
+    )
+  return warnings
+}

@@ -150,6 +150,11 @@ export const ROUTES = {
     answer: documentOf({ traffic: z.array(peerTrafficSchema) }).transform(({ traffic }) => traffic),
   }),
   health: get('/v1/health', 'read', { answer: healthSchema }),
+  /** Warns about encrypted disks that depend on the members in `leaving`, a comma-separated list of IDs or names. */
+  diskWarnings: get('/v1/disks/warnings', 'read', {
+    request: z.object({ leaving: text(4_096) }),
+    answer: z.object({ warnings: z.array(z.string()) }),
+  }),
   /** Lists Kubernetes' volumes, or gives null if no server can tell. */
   volumes: get('/v1/volumes', 'read', {
     answer: documentOf({ volumes: z.array(volumeSchema).nullable() }).transform(({ volumes }) => volumes),

@@ -121,6 +121,9 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     recover: driver.recover,
     beginShutdown: (request) => parts.shutdown.begin(request),
     prepareResetOf: (...request) => parts.power.prepareReset(...request),
+    diskWarnings: async ({ leaving }) => ({
+      warnings: await parts.disk.departureWarnings(leaving.split(',')),
+    }),
     adopt: () => adoptDisk(driver),
     reset: async () =>
       (await parts.disk.refusalToReset()) ??

@@ -1,10 +1,13 @@
-/** Connects an encrypted disk to the daemon's other parts. On any other machine all of this does nothing. */
+/** Connects an encrypted disk to the daemon's other parts. An unencrypted machine only checks departures. */
 import { EXPOSURE_CURE, encryptionOf, exposureIn, keepClearCopy } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
+import type { DiskState } from '../../core/disks/lock-out.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { ControllerLoop } from '../base/controller-loop.ts'
+import { checkDeparture } from '../disks/departure-check.ts'
 import { EncryptedDisk, refuseRebootIfShut } from '../disks/encrypted-disk.ts'
 import { diskPlaces, isEncrypted } from '../disks/places.ts'
+import type { MemberNetwork } from '../net/p2p/connections/connect-soon.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
@@ -21,14 +24,25 @@ const NOT_ENCRYPTED: HostProblem = {
 export interface DiskGuard {
   order(command: Command, send: () => Promise<CommandAnswer>): Promise<CommandAnswer>
   refusalToReset(): Promise<CommandAnswer | null>
+  departureWarnings(leaving: readonly string[]): Promise<string[]>
 }
 
 export function startDiskPart(base: DaemonContext, driver: CoreDriver): DiskGuard {
   const { identity, opened, problems } = base
+  let network: MemberNetwork | null = null
+  base.network.onOpen(async (joined) => {
+    network = joined
+  })
+  const check = (leaving: readonly string[], ownDisk: DiskState): Promise<string[]> =>
+    checkDeparture(leaving, { network, plan: driver.plan(), status: driver.status(), ownDisk })
   // What recovery writes is gone at the next boot.
   if (!isEncrypted('/') || base.standIn?.code === 'boot.recovery') {
     if (!isEncrypted('/') && encryptionOf('/') !== null) problems.push(() => [NOT_ENCRYPTED])
-    return { order: (_, send) => send(), refusalToReset: async () => null }
+    return {
+      order: (_, send) => send(),
+      refusalToReset: async () => null,
+      departureWarnings: (leaving) => check(leaving, isEncrypted('/') ? 'unknown' : 'unencrypted'),
+    }
   }
   const disk = new EncryptedDisk({
     places: diskPlaces('/'),
@@ -60,6 +74,7 @@ export function startDiskPart(base: DaemonContext, driver: CoreDriver): DiskGuar
       return remark === null ? answer : { ...answer, message: `${answer.message}; ${remark}` }
     },
     refusalToReset: () => disk.refusalToLose(identity.id),
+    departureWarnings: (leaving) => check(leaving, disk.report ?? 'unknown'),
   }
 }
 

@@ -103,6 +103,10 @@ export class EncryptedDisk {
     this.#network = network
   }
 
+  get report(): DiskReport | null {
+    return this.#binder.report
+  }
+
   problems(): HostProblem[] {
     const plan = this.#options.plan()
     const alive = new Set([

@@ -6,7 +6,7 @@ import {
   settle,
   wantedKeepers,
 } from '../../../src/core/disks/keepers.ts'
-import { diskProblems, lockOutRefusal } from '../../../src/core/disks/lock-out.ts'
+import { departureWarnings, diskProblems, lockOutRefusal } from '../../../src/core/disks/lock-out.ts'
 
 const TANG = { id: 'http://router', name: 'http://router' }
 const member = (id: string, more = {}) => ({
@@ -115,4 +115,25 @@ it.each([
     { id: 'c', name: 'c', report: null, keeps: keptByC },
   ])
   expect(refusal !== null).toBe(isRefused)
+})
+
+it.each([
+  ['only b', report({ b: true }), 'disk of a UNPROTECTED'],
+  ['only b, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
+  ['b and a tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
+  ['b and c, which is down', report({ b: true, c: false }), null],
+  ['only a tang server', report({ [TANG.id]: false }), null],
+  ['unknown machines', 'unknown', 'disk of a could not be checked'],
+] as const)('the warning when b leaves, and a is unlocked by %s', (_, disk, warning) => {
+  const remaining = [
+    { id: 'a', name: 'a', disk },
+    { id: 'c', name: 'c', disk: report({ a: true }) },
+  ]
+  expect(departureWarnings(remaining, 'unencrypted')).toEqual(
+    warning === null ? [] : [expect.stringContaining(warning)],
+  )
+})
+
+it('does not warn about unreachable machines in a cluster without encryption', () => {
+  expect(departureWarnings([{ id: 'a', name: 'a', disk: 'unknown' }], 'unencrypted')).toEqual([])
 })

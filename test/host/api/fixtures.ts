@@ -321,6 +321,8 @@ export class FakeDaemon implements DaemonView {
     return Promise.reject(new InquiryError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
   }
 
+  diskWarnings: DaemonView['diskWarnings'] = () => ({ warnings: [] })
+
   prepareResetOf: DaemonView['prepareResetOf'] = async () => ({ ok: true, way: 'muster' })
 
   readonly shutdowns: RequestOf<'shutdown'>[] = []
