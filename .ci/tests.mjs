@@ -46,7 +46,8 @@ const passed = results.filter((result) => result.status === 'passed').length
 const failed = results.filter((result) => result.status === 'failed').length
 // A test that did not run counts as one that failed, unless it says what it needs (test/left-out.ts).
 const leftOut = results.filter((result) => result.status !== 'passed' && result.title.includes('[left out: needs '))
-const lost = results.length - passed - failed - leftOut.length
+const notApplicable = results.filter((result) => result.status === 'skipped' && result.meta.isNotApplicable)
+const lost = results.length - passed - failed - leftOut.length - notApplicable.length
 notes.unshift(...leftOut.map((result) => result.fullName))
 writeFileSync(counts, JSON.stringify({ passed, failed: failed + lost, notes }))
 console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length} left out, ${lost} did not run`)

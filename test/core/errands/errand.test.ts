@@ -289,7 +289,6 @@ describe('a command under an act', () => {
     const holder = stage.actors.find((actor) => count === 1 || actor !== leaderOf(stage)) ?? leaderOf(stage)
     const server = planIn(holder).plan.voters.includes(holder.id) ? holder : leaderOf(stage)
     expect(askFor(stage, server)).toMatchObject({ ok: false, later: false })
-    if (planIn(server).plan.voters.length > 1 && server === leaderOf(stage)) return
     expect(askFor(stage, server, true).ok).toBe(true)
     stage.until(() => planIn(server).plan.act !== null)
     expect(begin(stage, server, { reboots: true }).ok).toBe(true)

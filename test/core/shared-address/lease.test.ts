@@ -46,12 +46,17 @@ describe('the shared address', () => {
   })
 
   it('stays where it is while another leader is elected', async () => {
-    const { stage, holder } = await held()
+    const { stage } = await held()
     const leader = leaderOf(stage)
-    if (leader === holder) return
+    // If the leader has the address, it hands the address to a follower first.
+    stage.tell(leader, { kind: 'address.leave' })
+    untilMoved(stage, leader)
+    const before = holders(stage)
+    expect(before).toHaveLength(1)
     stage.switchOff(leader)
     stage.pass(20_000)
-    expect(holders(stage)).toEqual([holder])
+    expect(leaderOf(stage)).not.toBe(leader)
+    expect(holders(stage)).toEqual(before)
   })
 
   it('moves within six seconds of a power cut, and never earlier than the lease ends', async () => {

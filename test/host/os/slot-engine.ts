@@ -11,6 +11,7 @@ import {
   type StageTarget,
   slotStatusSchema,
 } from '../../../src/host/os/slot-engine.ts'
+import { notApplicable } from '../../left-out.ts'
 
 export type Version = 'v2' | 'v3' | 'dies'
 
@@ -110,7 +111,7 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       })
     })
 
-    it('what another slot has is had again without its file', async () => {
+    it('what another slot has is had again without its file', async (test) => {
       const machine = await machineOn()
       const { declares } = await machine.engine()
       for (const [attempt, version] of (['v2', 'v3'] as const).entries()) {
@@ -121,7 +122,8 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
         ({ digest }) => digest === machine.target('v2').digest,
       )
       const { digest } = machine.target('v2')
-      if (declares.stageArms || former === undefined) return
+      if (declares.stageArms || former === undefined)
+        notApplicable(test, 'an engine that can stage from another slot')
       const slotted = { digest, version: null, path: null, size: null, ref: null }
       await expect(
         (await machine.engine()).stage({ ...slotted, digest: 'f'.repeat(64) }),
@@ -210,10 +212,10 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('a trial that was not booted can be taken back: what runs boots, and the next one is tried', async () => {
+    it('a trial that was not booted can be taken back: what runs boots, and the next one is tried', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
-      if (engine.declares.rollbackReboots) return
+      if (engine.declares.rollbackReboots) notApplicable(test, 'an engine that rolls back without a reboot')
       // So that there is an older version, too.
       await upgrade(machine, 'v2', 1)
       await (await machine.engine()).confirm(1)
@@ -227,10 +229,11 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 4)).toBe('v3')
     })
 
-    it('what was staged and never armed is taken back where staging arms', async () => {
+    it('what was staged and never armed is taken back where staging arms', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
-      if (!engine.declares.stageArms || engine.declares.rollbackReboots) return
+      if (!engine.declares.stageArms || engine.declares.rollbackReboots)
+        notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
       await upgrade(machine, 'v2', 1)
       await (await machine.engine()).confirm(1)
       await (await machine.engine()).stage(machine.target('v3'))
@@ -240,14 +243,14 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await upgrade(machine, 'v3', 2)).toBe('v3')
     })
 
-    it('what is armed and was not booted can be armed for another attempt', async () => {
+    it('what is armed and was not booted can be armed for another attempt', async (test) => {
       const machine = await machineOn()
       const target = machine.target('v2')
       const engine = await machine.engine()
       for (const attempt of [1, 2]) {
         if (attempt === 1 || engine.declares.stageArms) await engine.stage(target)
         await engine.arm({ attempt, digest: target.digest })
-        if (machine.isSilent === true) return
+        if (machine.isSilent === true) notApplicable(test, 'an engine that arms without a reboot')
         expect((await status(machine)).trial).toMatchObject({ attempt, isBooted: false })
       }
       expect(await machine.boot()).toBe('v2')
@@ -266,10 +269,11 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect(await machine.boot()).toBe('v1')
     })
 
-    it('a rollback that the tool had done, and muster had not written, may be asked for again', async () => {
+    it('a rollback that the tool had done, and muster had not written, may be asked for again', async (test) => {
       const machine = await machineOn()
       const engine = await machine.engine()
-      if (machine.record === undefined || engine.declares.rollbackReboots) return
+      if (machine.record === undefined || engine.declares.rollbackReboots)
+        notApplicable(test, 'an engine that has a state file, and rolls back without a reboot')
       await upgrade(machine, 'v2', 1)
       const before = readFileSync(machine.record)
       await (await machine.engine()).rollback(1, 'sick')
@@ -279,9 +283,9 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status(machine)).fallback).toMatchObject({ attempt: 1, reason: 'unhealthy' })
     })
 
-    it('an image is given up also where muster can note nothing, and the next boot knows of a fallback', async () => {
+    it('an image is given up also where muster can note nothing, and the next boot knows of a fallback', async (test) => {
       const machine = await machineOn()
-      if (machine.record === undefined) return
+      if (machine.record === undefined) notApplicable(test, 'an engine that has a state file')
       await upgrade(machine, 'v2', 1)
       // Blocks the temporary file's path.
       const full = `${machine.record}.new`
