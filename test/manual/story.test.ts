@@ -8,6 +8,7 @@ import { execa } from 'execa'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
 import { installMissing } from '../../lab/machines/packages.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
+import { until } from '../../lab/machines/until.ts'
 import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
 import { type DocCommand, filled, shownOutput } from '../../lab/manual/pages.ts'
 import { PATIENCE_MS } from '../k3s/machines.ts'
@@ -165,9 +166,23 @@ function updateApp(server: DebianMachine, greeting: string): Promise<string> {
   return shop.typeAsRoot(server, COMMANDS.updateApp)
 }
 
-/** A command returns when the cluster has decided. The other machines learn of it a moment later. */
-const soonShown = (machine: DebianMachine, command: DocCommand) =>
-  expect.poll(() => shop.typeAsRoot(machine, command), { timeout: PATIENCE_MS, interval: 1_000 })
+/**
+ * Repeats a command until its output passes `check`, because other machines learn of a change a moment after the
+ * cluster has committed it. If the command itself fails, the test fails at once.
+ */
+async function soonShown(
+  machine: DebianMachine,
+  command: DocCommand,
+  check: (output: string) => void,
+): Promise<void> {
+  const failed = new AbortController()
+  const attempt = async (): Promise<true> => {
+    await shop.typeAsRoot(machine, command).then(check, (error: unknown) => failed.abort(error))
+    return true
+  }
+  await until(`the output of ${command.text}`, attempt, { timeoutMs: PATIENCE_MS, everyMs: 1_000 })
+  failed.signal.throwIfAborted()
+}
 
 const watchRollout = (): Promise<string> => shop.typeAsRoot(rack1, COMMANDS.watchRollout)
 
@@ -221,7 +236,7 @@ it('applies an app, which answers at the shared address', async () => {
   rack1.write('shop.yaml', `${appManifest(now.greeting)}---\n${offer}`)
   await shop.type(rack1, COMMANDS.applyApp)
   expect(await configMaps()).toMatchObject({ shop: { greeting: 'welcome' }, offer: { a: 'b' } })
-  await soonShown(rack2, COMMANDS.listApps).toMatch(/^shop .*\bapplied\b/m)
+  await soonShown(rack2, COMMANDS.listApps, (output) => expect(output).toMatch(/^shop .*\bapplied\b/m))
   await expectAllWell()
 })
 
@@ -297,7 +312,7 @@ it('updates the packages of all machines, of which one then needs a reboot', asy
   await watchRollout()
   expect(members().map((rack) => rack.boots)).toEqual(boots)
   await expectAllWell()
-  await soonShown(rack3, COMMANDS.history).toContain('weekly updates')
+  await soonShown(rack3, COMMANDS.history, (output) => expect(output).toContain('weekly updates'))
 })
 
 it('adds to the files of the servers, and restarts muster there while k3s runs on', async () => {
@@ -423,7 +438,7 @@ it('removes the app', async () => {
   await shop.eventually('its objects are gone', async () =>
     expect(await configMaps()).not.toHaveProperty('shop'),
   )
-  await soonShown(rack1, COMMANDS.listApps).not.toMatch(/^shop /m)
+  await soonShown(rack1, COMMANDS.listApps, (output) => expect(output).not.toMatch(/^shop /m))
   await expectAllWell()
 })
 

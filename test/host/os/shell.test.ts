@@ -1,12 +1,25 @@
+import { mkdtemp, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { expect, it } from 'vitest'
+import { join } from 'node:path'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { runOrThrow, systemShell } from '../../../src/host/os/shell.ts'
 
-it('ends what a program has started when its time is over', async () => {
-  const shell = systemShell({ env: process.env, notes: tmpdir() })
-  // If it lived on, `sleep` would hold the output open for longer than a test may take.
-  const asked = shell.run('sh', ['-c', 'sleep 600; echo late'], { timeoutMs: 100 })
-  await expect(asked).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
+it('kills a program and its children as soon as the timeout expires', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'muster-shell-'))
+  onTestFinished(() => rm(directory, { recursive: true }))
+  const shell = systemShell({ env: process.env, notes: directory })
+  const fifo = join(directory, 'fifo')
+  await runOrThrow(shell, 'mkfifo', [fifo])
+
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], fakeNodeBuiltins: true })
+  onTestFinished(() => void vi.useRealTimers())
+  const running = shell.run('sh', ['-c', 'sleep 600 >"$0" & wait', fifo], { timeoutMs: 100 })
+  // The FIFO opens when the child has started, and reaches its end when the child has exited.
+  await using childOutput = await open(fifo)
+  // The clock stops at the timeout, so a kill that is scheduled any later never happens.
+  vi.advanceTimersByTime(100)
+  await expect(running).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_ADAPTER' })
+  expect(await childOutput.readFile('utf8')).toBe('')
 })
 
 it('lets a program log as much as it likes while it fetches, and keeps its last words', async () => {
