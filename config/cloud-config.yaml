@@ -1,6 +1,6 @@
 #cloud-config
-# User data for cloud-init, the same for all machines, which have muster in their image. cloud-init writes muster's
-# configuration before muster starts. For Kairos take kairos/cloud-config.yaml.
+# User data for cloud-init, the same for all machines, whose image has muster's package. For an image without the
+# package, see `muster user-data`. For Kairos, use kairos/cloud-config.yaml.
 #
 # The token is an example that everyone knows, and muster warns of it. Make one of your own, once, for all machines:
 #     muster token new --expect 3 --network shop-12
@@ -14,3 +14,6 @@ write_files:
     content: |
       muster:
         token: muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK
+# With this command, an error in the configuration also fails `cloud-init status`.
+runcmd:
+  - systemctl enable --now muster

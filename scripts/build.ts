@@ -5,7 +5,7 @@
  *     bin/muster            what people start; beside it agent-provider-muster for kairos-agent
  *     lib/muster/           the bundles and the Node that they were tested with
  *     lib/muster/carried/   in the tarball: what systems with another C library, or few tools, lack (carried.ts)
- *     lib/systemd/system/   the unit, where systemd looks below either prefix
+ *     lib/systemd/          the units and their preset, where systemd looks below either prefix
  *     share/muster/         the OpenRC service, and the steps that make a system of Debian (config/debian)
  *     share/man/man1/       a page for each verb; beside it what shells need to complete command lines (manual.ts)
  *     share/doc/muster/     README and docs, example configurations in config, licences

@@ -18,7 +18,9 @@ const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm
 export const INSTALLED = [
   'bin/{muster,agent-provider-muster}',
   'lib/muster/**',
-  'lib/systemd/system/muster{,-rendezvous}.service',
+  'lib/systemd/system/muster{,-rendezvous,-user-data}.service',
+  'lib/systemd/system/cloud-init.target.d/muster.conf',
+  'lib/systemd/system-preset/00-muster.preset',
   'share/{muster,doc/muster}/**',
   'share/man/man1/muster{,-*}.1.gz',
   'share/bash-completion/completions/muster',

@@ -27,6 +27,8 @@ export MUSTER_LAUNCHER="\${self%/agent-provider-muster}/muster"
 exec "$MUSTER_LAUNCHER" kairos-provider "$@"
 `
 
+const CLOUD_INIT_DROP_IN = '[Unit]\nWants=muster-user-data.service\n'
+
 /** The manual, and the examples that it links to. */
 const PAGES = [
   'README.md',
@@ -62,6 +64,9 @@ export function packageFiles(root: string): PackageFile[] {
     { path: 'bin/agent-provider-muster', bytes: KAIROS_PROVIDER, mode: 0o755 },
     ...found('dist/muster*.mjs').map((file) => copy(file, `lib/muster/${basename(file)}`)),
     ...found('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
+    { path: 'lib/systemd/system/cloud-init.target.d/muster.conf', bytes: CLOUD_INIT_DROP_IN, mode: 0o644 },
+    // The first preset that matches a unit wins, so this one must come before any `enable *`.
+    copy('config/muster.preset', 'lib/systemd/system-preset/00-muster.preset'),
     copy('config/muster.initd', 'share/muster/muster.initd', 0o755),
     ...system,
     ...found(PAGES).map((file) => copy(file, `share/doc/muster/${file}`)),
