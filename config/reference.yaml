@@ -4,7 +4,8 @@
 # name, and merges them in this order: a later file wins, key by key, and a list replaces a list. (Kairos' own blocks are
 # merged as Kairos does it: lists are joined.) Files that differ in token, token_file or expect are refused, because they
 # would lead to different clusters. Flags win over the environment (MUSTER_TOKEN_FILE, MUSTER_STATE, MUSTER_SOCKET), and
-# the environment over files; but MUSTER_TOKEN_FILE beside a token in a file is refused.
+# the environment over files; but MUSTER_TOKEN_FILE beside a token in a file is refused. A machine without any other
+# configuration uses the `muster:` block of cloud-init's user data.
 #
 # Once there is a cluster, it keeps these settings itself, and editing a machine's file changes none of them: servers,
 # admission, promote, replace_after, failover_after, volume_backups, operators, max_nodes, address, vpn.mode, vpn.cidr, and

@@ -24,7 +24,7 @@ import {
   nonEmpty,
   readHostSettings,
 } from './config/local/host-settings.ts'
-import { readDocuments } from './config/merging/config-documents.ts'
+import { ignoredUserData, readDocuments } from './config/merging/config-documents.ts'
 import { type MergedConfig, mergeBlocks } from './config/merging/merged-config.ts'
 import { readMusterBlock, TOKEN_HINT } from './config/merging/muster-block.ts'
 import { forOtherProvider, oldToken, remoteConfig } from './config/merging/overlooked.ts'
@@ -108,6 +108,8 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   const kairos = readKairosBlocks(documents, isNamed, faults)
 
   const text = tokenText(tokenFile, documents, muster, kairos, faults, warnings)
+  if (text === null && files.length === 0 && !env.MUSTER_CONFIG)
+    faults.push(...ignoredUserData(root, documents))
   const token = text === null ? null : readToken(text, kairos, faults, warnings)
   warnings.push(...publicFileWarnings(documents, blocks, kairos))
   warnings.push(...documents.flatMap(templateWarnings))

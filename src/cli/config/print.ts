@@ -1,5 +1,6 @@
 import { dirname, join } from 'node:path'
 import type { Command } from 'commander'
+import { USER_DATA_COPY } from '../../config/reading/config-files.ts'
 import { ConfigError, type ConfigInputs, printableConfig, printablePlan, readConfig } from '../../config.ts'
 import {
   type ConfigOption,
@@ -50,6 +51,10 @@ async function print(options: Options, context: Context): Promise<void> {
   if (context.cluster() !== null) return
   const last = lastSource(inputs)
   if (last === undefined) return
+  if (last === `/${USER_DATA_COPY}`)
+    return context.remark(
+      `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save this as /etc/muster/zz-plan.yaml.`,
+    )
   const file = join(dirname(last), 'zz-plan.yaml')
   const isNamed = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''
   const after = isNamed ? 'and list it after' : 'where it is read after'

@@ -1,4 +1,5 @@
-import { basename } from 'node:path'
+import { existsSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
 import { type ConfigFault, KEYS_TOLD, keyText, NOWHERE } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
@@ -7,7 +8,13 @@ import { MACHINE_KEYS } from '../machine/machine-config.ts'
 import { MANIFEST_BYTES_MAX } from '../manifest/read-manifest.ts'
 import { inManual } from '../manual.ts'
 import { writtenLater } from '../reading/cloud-init.ts'
-import { type ConfigFile, defaultFiles, defaultPlaces, readConfigFile } from '../reading/config-files.ts'
+import {
+  type ConfigFile,
+  defaultFiles,
+  defaultPlaces,
+  readConfigFile,
+  USER_DATA_COPY,
+} from '../reading/config-files.ts'
 import { ConfigDocument, mentions } from '../reading/document.ts'
 import { oldToken, overlookedFiles } from './overlooked.ts'
 
@@ -48,16 +55,36 @@ export function readDocuments(
     } else if (
       !ours.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
     ) {
-      const message = `no configuration found in ${defaultPlaces(root)}`
       const overlooked = overlookedFiles(root)
+      const isUnconfigured = ours.length === 0 && overlooked.length === 0 && !hasToken
+      const unreadable: ConfigFault[] = []
+      const userData = isUnconfigured ? userDataWithBlock(root, unreadable) : null
+      if (userData !== null) return [ConfigDocument.parse(userData, OURS, faults) ?? []].flat()
+      const message = `no configuration found in ${defaultPlaces(root)}`
       const hint =
         overlooked.length > 0
           ? 'correct the files that muster ignores'
           : `${FIRST}; for an example see ${inManual('config/minimal.yaml')}`
-      if (!hasToken || overlooked.length > 0) faults.push({ ...NOWHERE, message, hint }, ...overlooked)
+      if (!hasToken || overlooked.length > 0)
+        faults.push({ ...NOWHERE, message, hint }, ...overlooked, ...unreadable)
     }
   }
   return ours
+}
+
+/** Returns cloud-init's local copy of the user data, if it has a top-level `muster:` block. */
+function userDataWithBlock(root: string, faults: ConfigFault[]): ConfigFile | null {
+  const file = join(root, USER_DATA_COPY)
+  const source = existsSync(file) ? readConfigFile(file, true, faults) : null
+  return source !== null && mentions(source.text, ['muster']) ? source : null
+}
+
+/** Explains a missing token: a file that was added later hides the block in the user data. */
+export function ignoredUserData(root: string, [first]: readonly ConfigDocument[]): ConfigFault[] {
+  const file = userDataWithBlock(root, [])?.file
+  if (file === undefined || first === undefined || first.file === file) return []
+  const message = `is ignored, because ${first.file} configures muster`
+  return [{ file, line: null, key: 'muster', message, hint: `copy the block into ${first.file}` }]
 }
 
 /** Kubernetes objects that another of these files names, under `distribution.manifests`. */

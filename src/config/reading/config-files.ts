@@ -23,6 +23,8 @@ export const TOKEN_BYTES_MAX = 16_384
 
 /** In order of file names; later ones win. */
 const OWN_DIRECTORY = 'etc/muster'
+/** cloud-init's copy of the user data, after it has unpacked, rendered and merged all parts. Only root can read it. */
+export const USER_DATA_COPY = 'var/lib/cloud/instance/cloud-config.txt'
 /** Docker makes them world-readable in the container, which has no other users. */
 const CONTAINER_SECRETS = '/run/secrets/'
 

@@ -1,0 +1,57 @@
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { type NodeConfig, readConfig } from '../../src/config.ts'
+import { type Files, makeFiles, TOKEN, tokenFor } from './config-files.ts'
+
+let files: Files
+beforeEach(() => {
+  files = makeFiles()
+})
+afterEach(() => files.remove())
+
+/** In the layout that cloud-init writes. */
+const writeCopy = (yaml = `muster:\n    token: ${TOKEN}\nruncmd:\n- date\n`): string =>
+  files.write(
+    'var/lib/cloud/instance/cloud-config.txt',
+    `#cloud-config\n\n# from 1 files\n# part-001\n\n---\n${yaml}...\n`,
+  )
+
+const read = (env: Record<string, string> = {}): NodeConfig =>
+  readConfig({ files: [], env, flags: {}, root: files.directory })
+
+describe('a top-level block in cloud-init’s copy of the user data', () => {
+  it('configures a machine that has no other configuration', () => {
+    const sources = [writeCopy()]
+    expect(read()).toMatchObject({ sources, settings: { expect: 3 }, warnings: [] })
+  })
+
+  it.each(['etc/muster/a.yaml', 'oem/a.yaml'])('is ignored beside %s', (name) => {
+    writeCopy()
+    const sources = [files.write(name, `#cloud-config\nmuster: {token: ${tokenFor(5)}}`)]
+    expect(read()).toMatchObject({ sources, settings: { expect: 5 } })
+  })
+
+  it('is ignored beside MUSTER_TOKEN_FILE', () => {
+    writeCopy()
+    expect(read({ MUSTER_TOKEN_FILE: files.write('token', tokenFor(5)) }).sources).toEqual([])
+  })
+
+  it.each([
+    ['muster.yaml', 'muster: [', 'is not valid YAML'],
+    ['muster.conf', `muster: {token: ${tokenFor(5)}}`, 'does not end in .yaml'],
+    ['extra.yaml', 'muster: {discovery: {mdns: false}}', 'cloud-config.txt: muster: is ignored, because'],
+  ])('does not replace an unusable %s', (name, text, message) => {
+    writeCopy()
+    files.write(`etc/muster/${name}`, text)
+    expect(read).toThrow(message)
+  })
+
+  it('has its errors reported with their lines', () => {
+    const copy = writeCopy('muster:\n    tokn: x\n')
+    expect(read).toThrow(`${copy}:8: muster.tokn`)
+  })
+
+  it('is required: other user data is no configuration', () => {
+    writeCopy('k3s:\n    enabled: true\n')
+    expect(read).toThrow('no configuration found')
+  })
+})
