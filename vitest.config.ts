@@ -43,7 +43,7 @@ const unit: Project = {
   name: 'unit',
   setupFiles: 'test/seeded.ts',
   include: ['test/**/*.test.ts'],
-  exclude: [...LEFT_OUT, ...MACHINE, 'test/{k3s,k0s,boot,releases,manual}/**'],
+  exclude: [...LEFT_OUT, ...MACHINE, 'test/{k3s,k0s,boot,releases,manual,cloud}/**'],
   // A good half of the time they wait for sockets, disks and programs.
   maxWorkers: 2 * availableParallelism(),
   testTimeout: 300_000,
@@ -100,6 +100,15 @@ const manual: Project = {
   hookTimeout: 1_800_000,
 }
 
+/** Cloud images that boot with the real systemd and cloud-init. */
+const cloud: Project = {
+  name: 'cloud',
+  include: ['test/cloud/**/*.test.ts'],
+  fileParallelism: false,
+  testTimeout: 1_800_000,
+  hookTimeout: 900_000,
+}
+
 const mayTakeHours =
   process.env.MUSTER_BOOT === 'all' ||
   process.argv.some((word) => /from-(zero|blank)|built-|story|encrypted-/.test(word))
@@ -118,7 +127,7 @@ const boot: Project = {
 const projects = [
   unit,
   ...(reason === null ? [machine] : []),
-  ...(process.argv.some((word) => word.startsWith('--project')) ? [k3s, releases, manual, boot] : []),
+  ...(process.argv.some((word) => word.startsWith('--project')) ? [k3s, releases, manual, cloud, boot] : []),
 ]
 
 export default defineConfig({

@@ -2,13 +2,14 @@
 # Boots Debian on a lab machine: this computer's own programs under a real systemd, with a root directory on the
 # machine's disk. It runs as the first process of new PID and mount namespaces, and becomes systemd.
 # Nothing here may change the computer: /usr, /etc and dpkg's records are overlays, and the kernel's knobs are read-only.
+# With an image (lab/cloud), /usr comes from that image, and the rest of it is already on the machine's disk.
 set -eu
-disk=$1 shared=$2 person=$3
+disk=$1 shared=$2 person=$3 image=${4-}
 root=$disk/root
 
 overlay() {
   mkdir -p "$disk/layers$1/"{upper,work} "$root$1"
-  mount -t overlay overlay -o "lowerdir=$1,upperdir=$disk/layers$1/upper,workdir=$disk/layers$1/work" "$root$1"
+  mount -t overlay overlay -o "lowerdir=$image$1,upperdir=$disk/layers$1/upper,workdir=$disk/layers$1/work" "$root$1"
 }
 
 mount_disk() {
@@ -17,8 +18,9 @@ mount_disk() {
   mount --bind "$root" "$root"
   for link in /bin /sbin /lib /lib64 /var/run /var/lock; do [ ! -L $link ] || cp -PfT $link "$root$link"; done
   overlay /usr
-  overlay /var/lib/dpkg
   mount --bind "$disk/local" "$root/usr/local"
+  [ -z "$image" ] || return 0
+  overlay /var/lib/dpkg
   # The lab has made this overlay, with the machine's name and ID in it.
   mount --rbind /etc "$root/etc"
 }
@@ -56,7 +58,8 @@ mount_kernel() {
 
 # Of the computer's services only the journal, D-Bus and logind stay. Others would load modules or clear directories.
 install_system() {
-  rm -rf /etc/systemd/system /etc/apt/sources.list* /etc/apt/apt.conf.d /etc/sudoers.d /etc/{muster,rancher} /usr/sbin/policy-rc.d
+  [ -n "$image" ] || rm -rf /etc/systemd/system
+  rm -rf /etc/apt/sources.list* /etc/apt/apt.conf.d /etc/sudoers.d /etc/{muster,rancher} /usr/sbin/policy-rc.d
   mkdir -p /etc/systemd/{system,system-generators,system.conf.d,journald.conf.d} /etc/apt/{sources.list.d,apt.conf.d} /etc/sudoers.d
   for unit in /usr/lib/systemd/system/*.wants/*; do
     case ${unit##*/} in
@@ -76,6 +79,7 @@ install_system() {
   ln -sf ../bin/systemctl /usr/sbin/reboot
   useradd --create-home --skel /dev/null --shell /bin/bash "$person"
   echo "$person ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/person
+  [ -z "$image" ] || sh -e /root/customize-image
   touch /var/lib/installed
 }
 

@@ -36,13 +36,18 @@ export class DebianMachine {
   boots = 0
   readonly #lab: Lab
   readonly #host: LabHost
+  readonly #image: string
   /** Enters systemd's namespaces. Null while the machine boots. */
   #enter: readonly string[] | null = null
   #isOn = false
   #bootFailure: unknown = null
 
-  /** @param host of a lab with /etc among its `ownDirectories` */
-  constructor(lab: Lab, host: LabHost) {
+  /**
+   * @param host of a lab with /etc among its `ownDirectories`, unless there is an image
+   * @param image a root directory to boot instead of this computer's own system
+   */
+  constructor(lab: Lab, host: LabHost, image = '') {
+    this.#image = image
     this.#lab = lab
     this.#host = host
   }
@@ -147,6 +152,7 @@ export class DebianMachine {
       DISK_PATH,
       SHARED_PATH,
       PERSON,
+      this.#image,
     ])
     this.#enter = await until(
       `systemd runs on ${this.name}`,
@@ -156,7 +162,7 @@ export class DebianMachine {
         const { stdout } = await host.exec([...enter, 'systemctl', 'is-active', 'basic.target'])
         return stdout === 'active' && enter
       },
-      { everyMs: 250, describe: () => readFileSync(this.outside('../boot.log'), 'utf8') },
+      { everyMs: 500, timeoutMs: 300_000, describe: () => readFileSync(this.outside('../boot.log'), 'utf8') },
     )
     this.boots += 1
     // In a PID namespace the kernel answers a reboot by ending the first process.

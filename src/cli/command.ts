@@ -23,6 +23,7 @@ const VERBS: Verbs = {
   k3s: async () => (await import('./k3s.ts')).addK3s,
   k0s: async () => (await import('./k3s.ts')).addK0s,
   image: async () => (await import('./image/image.ts')).addImage,
+  'user-data': async () => (await import('./user-data.ts')).addUserData,
   bundle: async () => (await import('./bundle/bundle.ts')).addBundle,
   snapshot: async () => (await import('./snapshot/snapshot.ts')).addSnapshot,
   volume: async () => (await import('./volume/volume.ts')).addVolume,

@@ -12,6 +12,7 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'export RESTIC_',
     'restic ',
   ],
+  'test/cloud/cluster.test.ts runs these rules': ['ufw '],
   '.ci/run types it': ['npm test'],
   'lab/compose/story.ts plays it': [
     'docker compose ',
@@ -25,6 +26,7 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
 
   // Other tests run the same verbs, with arguments of their own.
+  'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
   'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
   'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
@@ -86,8 +88,8 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
   'it is for a machine with a k3s of its own, which no test has under systemd': [
     'systemctl disable --now k3s &&',
   ],
-  'no test has ufw or firewalld; test/lab/relayed-udp.slow.test.ts opens only the ports of the mesh': [
-    'ufw ',
+  'no test has Proxmox or Multipass': ['qm ', 'multipass '],
+  'no test has firewalld; test/lab/relayed-udp.slow.test.ts opens only the ports of the mesh': [
     'firewall-cmd ',
   ],
   'these are rules for a chain of the reader’s own nftables': ['tcp dport 7946', 'ip saddr 10.42.'],

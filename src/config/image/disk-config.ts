@@ -113,7 +113,11 @@ const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'toke
 const isManifest = (at: readonly PropertyKey[]): boolean => at[2] === 'manifests'
 
 /** Such as `password_file`; a manifest's is `file`. */
-function filesIn(value: unknown, at: readonly PropertyKey[]): readonly NamedFile[] {
+export function filesIn(
+  value: unknown,
+  at: readonly PropertyKey[],
+  fileKey = /(^|_)file$/,
+): readonly NamedFile[] {
   // The names of variables and labels are people's own.
   if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
@@ -121,7 +125,7 @@ function filesIn(value: unknown, at: readonly PropertyKey[]): readonly NamedFile
     const given: unknown = Reflect.get(value, key)
     const inside = at.at(-1) === 'manifests' ? manifestEntry(given) : given
     const path = [...at, key]
-    if (typeof inside === 'string' && /(^|_)file$/.test(String(key))) return [{ at: path, file: inside }]
-    return filesIn(inside, path)
+    if (typeof inside === 'string' && fileKey.test(String(key))) return [{ at: path, file: inside }]
+    return filesIn(inside, path, fileKey)
   })
 }

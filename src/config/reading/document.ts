@@ -185,7 +185,7 @@ export const ODD_SPACE = /[\u00A0\u2000-\u200A\u202F\u205F\u3000]/g
 export const CODE_FENCE = /^```[\w-]*[ \t]*$/gm
 
 /** What web pages, Mac keyboards and chat programs insert. Every character keeps its position. */
-const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
+export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').replace(CODE_FENCE, '')
 
 /** Empty, or none of our keys in a cloud-config: Kairos reads only the first document. */
 const saysNothing = (documents: string, ours: readonly string[] | null): boolean =>

@@ -1,0 +1,60 @@
+import type { Command } from 'commander'
+import { ConfigError, type ConfigFault, NOWHERE } from '../config/config-error.ts'
+import { fileNameOf, readChecksum } from '../config/reading/checksums.ts'
+import { makeUserData } from '../config/user-data/user-data.ts'
+import { type Context, type JsonOption, withJson } from './framework/context.ts'
+import { UsageError } from './framework/errors.ts'
+import { parseDuration } from './terminal/duration.ts'
+
+interface Options extends JsonOption {
+  readonly url: string
+  readonly checksum: string
+  readonly retryFor: string
+}
+
+const HELP = `
+The output is the same for every machine, and contains the network token. If the file is a cloud-config, its other keys
+are kept, and muster's entries are appended to its \`write_files\` and \`runcmd\`. The command itself downloads nothing.
+
+Exit codes: 0 the user data was printed, 2 wrong usage or configuration. With --json {"userData"}.
+
+Examples:
+  muster user-data my-cluster.yaml --url https://files.example/muster.deb --checksum SHA256SUMS >user-data.yaml`
+
+export function addUserData(program: Command, context: Context): void {
+  withJson(program.command('user-data'))
+    .summary('print cloud-init user data for a stock cloud image')
+    .description(
+      'Prints cloud-init user data that installs, configures and starts muster on a stock Debian or Ubuntu cloud image.',
+    )
+    .argument('<file>', 'a configuration file or cloud-config with a `muster:` block')
+    .requiredOption('--url <url>', 'where the machines download the Debian package of muster')
+    .requiredOption('--checksum <sha256>', 'SHA-256 of the package, or a file with the output of sha256sum')
+    .option('--retry-for <duration>', 'how long a machine waits for the network and for apt', '15m')
+    .addHelpText('after', HELP)
+    .action((file: string, options: Options) => printUserData(file, options, context))
+}
+
+function packageUrl(text: string): string {
+  const url = URL.parse(text)
+  if (url !== null && ['http:', 'https:'].includes(url.protocol)) return url.href
+  throw new UsageError(
+    '--url is not an HTTP or HTTPS URL',
+    'put the package on a web server that the machines can reach, and give its URL',
+  )
+}
+
+function printUserData(file: string, options: Options, context: Context): void {
+  const url = packageUrl(options.url)
+  const retrySeconds = Math.ceil(parseDuration(options.retryFor) / 1_000)
+  const errors: ConfigFault[] = []
+  const sha256 = readChecksum(options.checksum, fileNameOf(url), { ...NOWHERE, key: '--checksum' }, errors)
+  if (sha256 === null) throw new ConfigError(errors)
+  const { text, config } = makeUserData(file, { url, sha256, retrySeconds })
+  if (options.json) context.printJson({ userData: text })
+  else context.io.stdout.write(text)
+  for (const { severity, message, hint } of config.warnings)
+    context.remark(`${severity}: ${message}; ${hint}`)
+  if (config.settings.expect === 1 && config.token.pin === null)
+    context.remark('warning: the token expects one machine, so give this user data to only one machine.')
+}

@@ -1,0 +1,182 @@
+/** Three stock machines with identical user data. K3S_BIN and K3S_IMAGES select the real k3s, which also runs pods. */
+import { copyFileSync, cpSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { execa } from 'execa'
+import { expect, it } from 'vitest'
+import { parse, stringify } from 'yaml'
+import { installK3s } from '../../lab/k3s/install.ts'
+import {
+  archivesFor,
+  CONTAINERD,
+  CONTAINERD_PATH,
+  EXAMPLE_APP,
+  IMAGES_PATH,
+  WITHOUT_METRICS,
+} from '../../lab/k3s/with-add-ons.ts'
+import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
+import { until } from '../../lab/machines/until.ts'
+import type { DebianMachine } from '../../lab/manual/debian-machine.ts'
+import { commandsIn, filled, shownFile } from '../../lab/manual/pages.ts'
+import { TOKEN } from '../config/config-files.ts'
+import { FIRST_VERSION } from '../k3s/machines.ts'
+import { testedK3s } from '../k3s/tested-program.ts'
+import {
+  expectCloudInitDone,
+  listeningPorts,
+  PAGE,
+  readyStatus,
+  reboot,
+  shell,
+  useCloud,
+  WAIT,
+} from './helpers.ts'
+
+const cloud = useCloud()
+const UFW_RULES = commandsIn('docs/network.md').flatMap(({ text, place }) =>
+  place === 'block' && text.startsWith('ufw ') ? text : [],
+)
+const images = testedK3s.binary === null ? null : testedK3s.images
+
+/** @returns an /etc/default/muster with which muster downloads k3s from the lab's web server */
+async function publishK3s(): Promise<string> {
+  const { lab, origin } = cloud()
+  copyFileSync(process.execPath, join(lab.directory, 'shared/node'))
+  for (const name of ['etcd', 'etcdctl'])
+    copyFileSync(`/usr/bin/${name}`, join(lab.directory, 'shared', name))
+  const fake = { version: FIRST_VERSION, tempo: 0.5, node: `${SHARED_PATH}/node` }
+  const path = testedK3s.binary ?? (await installK3s(join(lab.directory, 'k3s'), fake))
+  const version =
+    testedK3s.binary === null ? FIRST_VERSION : /v1\.\S+/.exec((await execa(path, ['--version'])).stdout)?.[0]
+  const variables = Object.entries(await origin.publishK3s(path, version ?? ''))
+  return variables.map(([name, value]) => `${name}="${value}"\n`).join('')
+}
+
+/** The manual's ufw rules and its rule for the metadata service, for which the lab's web server stands in. */
+async function cloudConfig(): Promise<string> {
+  const { address } = cloud().origin.host
+  const manual: Record<'packages' | 'write_files' | 'runcmd', unknown[]> = parse(
+    filled(shownFile(PAGE, 'block-metadata'), { '169.254.169.254': address }),
+  )
+  return `#cloud-config\n${stringify({
+    packages: [...manual.packages, 'ufw'],
+    write_files: [
+      ...manual.write_files,
+      { path: '/etc/default/muster', content: await publishK3s() },
+      { path: CONTAINERD_PATH, content: CONTAINERD },
+      // Without this, k3s would make CoreDNS forward to a public name server.
+      { path: '/etc/resolv.conf', content: `nameserver ${address}\n` },
+    ],
+    runcmd: ['set -e', ...UFW_RULES, 'ufw --force enable', ...manual.runcmd],
+    muster: { token: TOKEN, distribution: { args: [WITHOUT_METRICS, '--kubelet-arg=fail-cgroupv1=false'] } },
+  })}`
+}
+
+const kubectl = (machine: DebianMachine, words: string, input?: string): Promise<string> =>
+  shell(machine, `k3s kubectl ${words}`, input)
+
+interface NodeList {
+  readonly items: readonly {
+    readonly metadata: { readonly uid: string }
+    readonly status: { readonly conditions: readonly { readonly type: string; readonly status: string }[] }
+  }[]
+}
+
+/** Waits until this machine sees three ready servers. @returns the IDs of the cluster and of Kubernetes' nodes */
+async function clusterIdentity(machine: DebianMachine): Promise<unknown> {
+  await expectCloudInitDone(machine)
+  const { cluster, nodes } = await readyStatus(machine, 3)
+  expect(nodes.map(({ role }) => role)).toEqual(['server', 'server', 'server'])
+  const readyNodes = async (): Promise<string[] | false> => {
+    const { items }: NodeList = JSON.parse(await kubectl(machine, 'get --raw /api/v1/nodes'))
+    const ready = items.filter((node) =>
+      node.status.conditions.some(({ type, status }) => type === 'Ready' && status === 'True'),
+    )
+    return ready.length === 3 && ready.map(({ metadata }) => metadata.uid)
+  }
+  return { cluster: cluster.id, nodes: await until('Kubernetes has three ready nodes', readyNodes, WAIT) }
+}
+
+async function expectFirewall(machine: DebianMachine): Promise<void> {
+  expect(await shell(machine, 'ufw status verbose')).toMatch(/Status: active.*deny \(incoming\)/s)
+  expect(await listeningPorts(machine)).toContain('6443/tcp')
+  expect(await listeningPorts(machine)).not.toContain('4001/tcp')
+  const { stderr } = await cloud().origin.host.exec([
+    'curl',
+    '-sSk',
+    '--connect-timeout',
+    '2',
+    `https://${machine.address}:6443`,
+  ])
+  expect(stderr).toContain('curl: (28)')
+}
+
+/** A pod reaches pods on all machines, and a Service by its name. Only the manual's rule keeps it from the web server. */
+async function expectPodNetwork(machine: DebianMachine): Promise<void> {
+  const pods = 'get pods -l app=shop --field-selector status.phase=Running'
+  const get = (url: string): Promise<string> =>
+    kubectl(
+      machine,
+      `exec $(k3s kubectl ${pods},spec.nodeName=${machine.name} -o name) -- busybox timeout 5 busybox wget -qO- ${url}`,
+    )
+  const reachesAll = async (): Promise<true> => {
+    const addresses = (await kubectl(machine, `${pods} -o 'jsonpath={.items[*].status.podIP}'`)).split(' ')
+    expect(new Set(addresses.map((address) => address.split('.')[2])).size).toBe(3)
+    for (const host of [...addresses.map((address) => `${address}:8080`), 'shop.default.svc.cluster.local'])
+      expect(await get(`http://${host}/`)).toContain('Welcome')
+    return true
+  }
+  await until('pods reach each other', reachesAll, { ...WAIT, everyMs: 3_000 })
+  const url = new URL('Packages', cloud().debianPackage.url).href
+  await expect(get(url)).rejects.toThrow('exit code 143')
+  await shell(machine, 'iptables -t mangle -D FORWARD 1')
+  expect(await get(url)).toContain('Package: ')
+}
+
+it('three machines behind ufw form one k3s cluster, and are the same cluster after a reboot', async () => {
+  // The fake k3s runs a real etcd.
+  const customize = testedK3s.binary === null ? `ln -s ${SHARED_PATH}/etcd* /usr/bin` : ''
+  const instance = { userData: await cloud().userData(await cloudConfig()), machineId: '', customize }
+  const machines = await Promise.all([
+    cloud().create(instance),
+    cloud().create(instance),
+    cloud().create(instance),
+  ])
+  const [first] = machines
+  // The lab has no container registry.
+  for (const archive of images === null ? [] : await archivesFor(images, cloud().lab.directory))
+    for (const machine of machines) cpSync(archive, machine.outside(join(IMAGES_PATH, basename(archive))))
+  await Promise.all(machines.map((machine) => machine.switchOn()))
+
+  const identity = await clusterIdentity(first)
+  for (const machine of machines) expect(await clusterIdentity(machine)).toEqual(identity)
+  await Promise.all(machines.map(expectFirewall))
+  if (images !== null) {
+    await kubectl(first, 'apply -f -', filled(EXAMPLE_APP, { ScheduleAnyway: 'DoNotSchedule' }))
+    await expectPodNetwork(first)
+  }
+
+  await Promise.all(machines.map(reboot))
+  for (const machine of machines) expect(await clusterIdentity(machine)).toEqual(identity)
+  await Promise.all(machines.map(expectFirewall))
+  if (images !== null) await expectPodNetwork(first)
+})
+
+it('clones with one host name and one machine ID form a cluster without multicast', async () => {
+  const peer = cloud().origin.host.address.replace(/\d+$/, String(cloud().lab.hosts.length + 1))
+  const block = filled(shownFile(PAGE, 'peers:'), { 'muster1…': TOKEN, '10.0.0.11, 10.0.0.12': peer })
+  const runcmd = [
+    'set -e',
+    'iptables -I INPUT -d 224.0.0.0/4 -j DROP',
+    'ip6tables -I INPUT -d ff02::fb -j DROP',
+  ]
+  const userData = await cloud().userData(
+    `#cloud-config\n${stringify({ packages: ['iptables'], runcmd })}${block}  distribution: {kind: none}\n`,
+  )
+  const instance = { userData, hostName: 'debian', machineId: '0123456789abcdef'.repeat(2) }
+  const machines = await Promise.all([1, 2, 3].map(() => cloud().boot(instance)))
+  for (const machine of machines) {
+    await expectCloudInitDone(machine)
+    const names = (await readyStatus(machine, 3)).nodes.map(({ name }) => name)
+    expect(new Set(names.filter((name) => name.startsWith('debian'))).size).toBe(3)
+  }
+})

@@ -1,0 +1,90 @@
+/** How the output of `muster user-data` handles failures and repeated runs. */
+import { readFileSync } from 'node:fs'
+import { expect, it } from 'vitest'
+import { until } from '../../lab/machines/until.ts'
+import {
+  cloudInitStatus,
+  expectCloudInitDone,
+  MESH_ONLY,
+  readyStatus,
+  reboot,
+  shell,
+  useCloud,
+  WAIT,
+} from './helpers.ts'
+
+const cloud = useCloud()
+const SEED = '/var/lib/cloud/seed/nocloud'
+
+it.each<[string, () => string[], RegExp]>([
+  [
+    'a wrong checksum',
+    () => ['--checksum', '0'.repeat(64)],
+    /muster: wrong checksum: expected 0{64}, downloaded \w{64}/,
+  ],
+  [
+    'a missing file',
+    () => ['--url', `${cloud().debianPackage.url}.gone`],
+    /muster: download failed: curl: .*404/,
+  ],
+  [
+    'a server that stays down',
+    () => ['--url', `http://${cloud().origin.host.address}:8001/muster.deb`, '--retry-for', '1s'],
+    /muster: download failed: curl: .*Failed to connect/,
+  ],
+  [
+    'the tarball’s URL',
+    () => ['--url', cloud().tarball.url, '--checksum', cloud().tarball.checksum],
+    /muster: wrong package: expected muster for \w+, downloaded no Debian package/,
+  ],
+  ['a missing dependency', () => ['--retry-for', '1s'], /muster: installation failed: E: .*iputils-arping/],
+])('%s fails `cloud-init status` with the cause, and installs nothing', async (_, options, cause) => {
+  // A later command that succeeds must not hide the failure.
+  const userData = `${await cloud().userData(MESH_ONLY, ...options())}  - echo done\n`
+  const machine = await cloud().boot({ userData, machineId: '', customize: ': >/etc/apt/sources.list' })
+  const { exitCode, stdout } = await cloudInitStatus(machine)
+  expect(stdout).toMatch(cause)
+  expect(exitCode).toBe(1)
+  expect(await shell(machine, 'command -v muster || echo missing')).toBe('missing')
+})
+
+it('the installation waits for the network and for the lock of apt', async () => {
+  const route = `unreachable ${cloud().origin.host.address}`
+  const lock =
+    'import fcntl, signal; f = open("/var/lib/dpkg/lock-frontend", "w"); fcntl.lockf(f, fcntl.LOCK_EX); signal.pause()'
+  const bootcmd = [`ip route add ${route}`, `systemd-run --no-block --unit=lock python3 -c '${lock}'`]
+  const userData = await cloud().userData(`#cloud-config\nbootcmd: ${JSON.stringify(bootcmd)}\n${MESH_ONLY}`)
+  const machine = await cloud().boot({ userData, machineId: '' })
+  const logged = (text: string): Promise<true> =>
+    until(
+      text,
+      () => readFileSync(machine.outside('/var/log/cloud-init-output.log'), 'utf8').includes(text),
+      WAIT,
+    )
+  await logged('retrying the download')
+  await shell(machine, `ip route del ${route}`)
+  await logged('Could not get lock')
+  await shell(machine, 'systemctl stop lock')
+  await expectCloudInitDone(machine)
+  await readyStatus(machine)
+})
+
+it('it works as vendor data, and a new instance ID neither reinstalls muster nor changes the cluster', async () => {
+  const machine = await cloud().boot({
+    userData: await cloud().userData(MESH_ONLY),
+    machineId: '',
+    customize: `mv ${SEED}/user-data ${SEED}/vendor-data
+      printf '#cloud-config\\nhostname: shop-1\\nmanage_etc_hosts: true\\n' >${SEED}/user-data`,
+  })
+  await expectCloudInitDone(machine)
+  const { cluster, nodes } = await readyStatus(machine)
+  expect(nodes.map(({ name }) => name)).toEqual(['shop-1'])
+
+  await shell(machine, `echo 'instance-id: changed' >${SEED}/meta-data`)
+  const sent = cloud().origin.sent()
+  await reboot(machine)
+  await expectCloudInitDone(machine)
+  expect(await shell(machine, 'readlink /var/lib/cloud/instance')).toMatch(/changed$/)
+  expect((await readyStatus(machine)).cluster.id).toBe(cluster.id)
+  expect(cloud().origin.sent() - sent).toBeLessThan(1_000_000)
+})
