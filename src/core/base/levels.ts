@@ -3,7 +3,7 @@
  * cluster may use. A machine's record has the highest level that its muster knows (`rules`).
  *
  *     15   0.2.0, and each plan that names no level
- *     16   0.3.0
+ *     16   0.3.0 and 0.4.0
  */
 
 /** The highest that this muster knows. */
@@ -43,7 +43,7 @@ export const SINCE = {
 } as const satisfies Record<string, number>
 
 /** A plan, or the cluster in a status. */
-interface Levelled {
+export interface Levelled {
   readonly level?: number | undefined
 }
 

@@ -12,6 +12,7 @@ import { type Act, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
 import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
+import { olderMusterHint } from '../status/older-muster-hint.ts'
 import { awaitedName, isDistributed } from './distribution.ts'
 
 /** @param quorumlessMs how long {@link missingForQuorum} has named somebody */
@@ -58,7 +59,7 @@ function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: numb
       code: 'datastore-lost',
       severity: 'error',
       message: `the datastore has no quorum: ${needed} of its ${members.length} members are needed, but ${names.join(', ')} ${are} not answer`,
-      hint: 'power them on or reconnect them: until then nothing can be changed. If they are lost for good, run `muster recover` on a server that still works',
+      hint: `power them on or reconnect them: until then nothing can be changed. If they are lost for good, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
   ]
 }
@@ -84,7 +85,7 @@ function serversUnreachable(state: NodeState, plan: Plan, now: Millis): HostProb
       code: 'distribution.no-server',
       severity: 'error',
       message: `this agent cannot reach any server: ${members.map((id) => nameOf(plan, id)).join(', ')}`,
-      hint: 'power them on, or check the network between them and this machine, which reconnects by itself',
+      hint: `power them on, or check the network between them and this machine, which reconnects by itself${olderMusterHint(plan)}`,
     },
   ]
 }

@@ -4,6 +4,7 @@
  */
 import * as z from 'zod'
 import { majorityOf } from '../plan/quorum.ts'
+import { olderMusterHint } from './older-muster-hint.ts'
 import {
   type HistoryEntry,
   rolloutKind,
@@ -399,16 +400,19 @@ function silentMachines(status: StatusDocument, isOlder: (since: string, ms: num
         notice:
           role === 'server'
             ? noticeOf({ ...said, severity: 'error' }, 'server.lost', noticeId, true)
-            : noticeOf(asleep(said.message), 'problem.appeared', noticeId, true),
+            : noticeOf(asleep(said.message, cluster), 'problem.appeared', noticeId, true),
       }
     })
 }
 
 /** Agents may be laptops, or tills that are off at night: no emergency. */
-const asleep = (message: string): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
+const asleep = (
+  message: string,
+  cluster: StatusDocument['cluster'],
+): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
   severity: 'warning',
   message: `${message}: it is off, asleep or cut off`,
-  hint: 'nothing needs to be done if somebody switched it off; otherwise check its power and network',
+  hint: `nothing needs to be done if somebody switched it off; otherwise check its power and network${olderMusterHint(cluster)}`,
 })
 
 const noticeOf = (

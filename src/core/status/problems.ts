@@ -40,6 +40,7 @@ import { excusedByShutdown } from './after-shutdown.ts'
 import { configDiffers } from './config-differs.ts'
 import { guarded, type OnBug } from './guard.ts'
 import { farFounders, latencyProblems } from './latency-problems.ts'
+import { olderMusterHint } from './older-muster-hint.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
@@ -271,12 +272,6 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
 const ALONE =
   ', or this machine if the servers are fine: machines at several sites need `muster.discovery`, set on all of them'
 
-/** An older muster stops at a state that it cannot read, so it cannot tell the others. */
-const olderMusterHint = ({ level, raisedFrom }: Plan): string =>
-  raisedFrom === undefined
-    ? ''
-    : `. A machine is also silent, with its data intact, if it fell back or booted recovery and muster there is too old for format level ${level}: boot its newer system, or update muster there`
-
 function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   // Recovery listens to nobody.
@@ -305,7 +300,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
           : `no leader: ${needed} of ${plan.voters.length} servers are needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} silent`,
       hint: isIn
         ? `everything keeps running${silent.length === 0 ? '' : mendSilent}`
-        : 'power on or reconnect the silent servers: only they can admit this node',
+        : `power on or reconnect the silent servers: only they can admit this node${olderMusterHint(plan)}`,
     })
   } else if (isIn && now - state.startedAt >= SILENT_MS) {
     const silent = plan.members.filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
