@@ -10,7 +10,9 @@ import { installProgram, type MusterProgram } from './program.ts'
 const ROOT = join(import.meta.dirname, '../..')
 
 /** The latest release: a cluster must run on it and on this one together, machine by machine. */
-export const RELEASE_BEFORE = '741021ba'
+export const RELEASE_BEFORE = 'ff7c959e'
+/** 0.2.0, which runs beside this release until the cluster leaves format level 15. */
+export const LEVEL_15_RELEASE = '741021ba'
 /** 0.1.0, whose installed disks must go on taking upgrades. */
 export const DEBIAN_12_RELEASE = '3613af61'
 /** Its clusters must be updated all at once. Later releases open its state. */

@@ -6,7 +6,7 @@ import { stringify } from 'yaml'
 import { BUNDLED, SOURCES } from '../../lab/boot/built-disk.ts'
 import { Rack } from '../../lab/boot/rack.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
-import { RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
 import { SSH_KEY } from '../config/machine/examples.ts'
 
 const SLOW_MS = 2 * 3_600_000
@@ -85,7 +85,7 @@ afterAll(() => ending.disposeAsync())
 
 describe('a machine that 0.2.0 installed', { timeout: SLOW_MS }, () => {
   beforeAll(async () => {
-    const [site, released] = [await siteOf(1), await release(RELEASE_BEFORE)]
+    const [site, released] = [await siteOf(1), await release(LEVEL_15_RELEASE)]
     ending.defer(() => rmSync(released.directory, { recursive: true }))
     await build(
       site,

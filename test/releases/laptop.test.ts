@@ -1,10 +1,10 @@
-/** What a person does from a laptop, while one of three servers still runs the previous release. */
+/** What a person does from a laptop, while one of three servers still runs 0.2.0, at format level 15. */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
+import { bringRelease, LEVEL_15_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import {
@@ -35,7 +35,7 @@ async function done(running: Promise<ExecResult>): Promise<ExecResult> {
 }
 
 beforeAll(async () => {
-  made = await release(RELEASE_BEFORE)
+  made = await release(LEVEL_15_RELEASE)
   cluster = await createCluster({
     name: 'sent',
     hosts: 4,

@@ -1,170 +1,14 @@
-/** The previous release and this one, in one cluster. */
+/** The previous release and this one in one cluster, and the update of a cluster at format level 15. */
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it } from 'vitest'
-import { installK3s } from '../../lab/k3s/install.ts'
+import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { OriginServer } from '../../lab/machines/origin.ts'
-import type { MusterProgram } from '../../lab/machines/program.ts'
-import { bringRelease, RELEASE_BEFORE, type Released, release } from '../../lab/machines/released.ts'
-import { createK3sCluster, machineOf, settings } from '../k3s/clusters.ts'
-import { FIRST_VERSION, NEXT_VERSION } from '../k3s/machines.ts'
-import {
-  type Cluster,
-  counted,
-  createCluster,
-  expectServes,
-  genesisOf,
-  logged,
-  PATIENCE_MS,
-  startAll,
-  statusOf,
-  theProgram,
-  untilReady,
-  untilSeen,
-} from '../lab/cluster.ts'
+import { bringRelease, LEVEL_15_RELEASE, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { createK3sCluster } from '../k3s/clusters.ts'
+import { genesisOf, logged, PATIENCE_MS, startAll, statusOf, theProgram, untilReady } from '../lab/cluster.ts'
+import { expectUnderstood, testMixedCluster, untilMotto, withShop } from './mixed-scenarios.ts'
 
-let made: Released
-
-beforeAll(async () => {
-  made = await release(RELEASE_BEFORE)
-})
-afterAll(() => rmSync(made.directory, { recursive: true }))
-
-async function expectUnderstood(hosts: readonly LabHost[]): Promise<void> {
-  for (const host of hosts) expect(await counted(host, 'message.refused'), host.name).toBe(0)
-}
-
-it('forms with the previous release, goes over to this one machine by machine and back, and takes in an old one', async ({
-  onTestFinished,
-}) => {
-  const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
-  onTestFinished(() => lab.destroy())
-  const { hosts } = lab
-  const [before, current] = [bringRelease(lab, made), await theProgram()]
-  for (const host of hosts) host.install(before)
-  await startAll(hosts)
-  const genesis = genesisOf(await untilReady(hosts))
-  const change = async (host: LabHost, program: MusterProgram): Promise<void> => {
-    await host.stop()
-    host.install(program)
-    await host.startDaemon()
-    const view = await untilReady(hosts)
-    expect(genesisOf(view)).toBe(genesis)
-    await expectServes(hosts, view, `after ${host.name}`)
-    await expectUnderstood(hosts)
-  }
-  for (const host of hosts) await change(host, current)
-  for (const host of hosts) await change(host, before)
-
-  const [first] = hosts
-  if (first === undefined) throw new Error('no hosts')
-  await change(first, current)
-  const late = await lab.addHost()
-  late.install(before)
-  await late.startDaemon()
-  expect(genesisOf(await untilReady(hosts))).toBe(genesis)
-  await expectUnderstood(hosts)
-})
-
-it.for([1, 2])(
-  'is founded by three machines, %i of them with the previous release',
-  async (old, { onTestFinished }) => {
-    const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
-    onTestFinished(() => lab.destroy())
-    const { hosts } = lab
-    const before = bringRelease(lab, made)
-    for (const host of hosts.slice(0, old)) host.install(before)
-    await startAll(hosts)
-    const view = await untilReady(hosts)
-    genesisOf(view)
-    expect([...view.values()].map(({ self }) => self.role)).toEqual(['server', 'server', 'server'])
-    expect((await statusOf(hosts[2] as LabHost)).cluster.level).toBe(15)
-    await expectServes(hosts, view, 'founded by both')
-    await expectUnderstood(hosts)
-  },
-)
-
-/** Below `distribution:`, with one manifest: a config map that holds the motto. */
-const withShop = (motto: string) => ({
-  manifests: [
-    {
-      name: 'shop',
-      content: `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: shop, namespace: default}\ndata: {motto: ${motto}}\n`,
-    },
-  ],
-})
-
-/** `muster config apply` of the cluster's first file, with this motto in its manifest. */
-function applyShop(cluster: Cluster, host: LabHost, motto: string) {
-  const up = cluster.upWith(motto, { settings: settings(withShop(motto)) })
-  return host.muster(['config', 'apply', '--yes', up[1] ?? ''])
-}
-
-const untilMotto = (cluster: Cluster, motto: string, server = cluster.host(1)) =>
-  untilSeen(cluster.lab.hosts, `Kubernetes has the motto ${motto}`, async () => {
-    const text = await machineOf(cluster, server).raw('/api/v1/namespaces/default/configmaps/shop')
-    return text?.includes(`"motto":"${motto}"`)
-  })
-
-it('applies changed manifests while its machines go over to this release, whichever release is asked', async ({
-  onTestFinished,
-}) => {
-  const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })
-  onTestFinished(() => cluster.lab.destroy())
-  const { hosts } = cluster.lab
-  const before = bringRelease(cluster.lab, made)
-  for (const host of hosts) host.install(before)
-  await startAll(hosts)
-  await untilReady(hosts)
-  await untilMotto(cluster, 'founded')
-  // The first change is typed at this release, the second at the previous one, the third when none has that.
-  for (const [updated, asked] of [
-    [1, 1],
-    [2, 3],
-    [3, 2],
-  ] as const) {
-    const host = cluster.host(updated)
-    await host.stop()
-    host.install(await theProgram())
-    await host.startDaemon()
-    await untilReady(hosts)
-    const { exitCode, stderr } = await applyShop(cluster, cluster.host(asked), `updated-${updated}`)
-    expect(exitCode, stderr).toBe(0)
-    await untilMotto(cluster, `updated-${updated}`)
-    await untilReady(hosts)
-    await expectUnderstood(hosts)
-  }
-})
-
-it.for([
-  ['has k3s, which the others get', true],
-  ['has none, so that one of them downloads it', false],
-] as const)(
-  'forms a k3s with a server of the previous release that %s',
-  async ([, hasK3s], { onTestFinished }) => {
-    const cluster = await createK3sCluster({
-      name: `mixed-k3s-${hasK3s}`,
-      hosts: 3,
-      settings: { bin: undefined },
-    })
-    const { lab } = cluster
-    onTestFinished(() => lab.destroy())
-    const hosts = [...lab.hosts]
-    const tested = await installK3s(join(lab.directory, 'tested'), { version: NEXT_VERSION })
-    const env = await (await OriginServer.start(lab)).publishK3s(tested, NEXT_VERSION)
-    const old = cluster.host(1)
-    old.install(bringRelease(lab, made))
-    await old.startDaemon(hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env })
-    for (const host of hosts.slice(1)) await host.startDaemon({ env })
-    const view = await untilReady(hosts)
-    const versions = [...view.values()].map(({ distribution }) => distribution.version)
-    expect(versions).toEqual(hosts.map(() => (hasK3s ? FIRST_VERSION : NEXT_VERSION)))
-    expect(hosts.some((host) => logged(host, 'content.origin.asked').length > 0)).toBe(!hasK3s)
-    expect(logged(old, 'inquiry.failed')).toEqual([])
-    await expectUnderstood(hosts)
-  },
-)
+testMixedCluster(RELEASE_BEFORE, 16)
 
 async function typed(host: LabHost, ...words: string[]): Promise<string> {
   const { exitCode, stdout, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
@@ -179,9 +23,11 @@ const untilTold = (host: LabHost, text: RegExp) =>
     PATIENCE_MS,
   )
 
-it('is taken over one by one and raised; then the previous release harms nothing, as a member or a newcomer', {
+it('a 0.2.0 cluster is updated machine by machine and raised; then 0.2.0 harms nothing, as a member or a newcomer', {
   timeout: 10 * PATIENCE_MS,
 }, async ({ onTestFinished }) => {
+  const made = await release(LEVEL_15_RELEASE)
+  onTestFinished(() => rmSync(made.directory, { recursive: true }))
   const cluster = await createK3sCluster({
     name: 'raised',
     hosts: 3,
