@@ -5,6 +5,7 @@
 
 import { assertNever, type Millis, millis, type NodeId } from '../src/core/base/ids.ts'
 import type { Settings } from '../src/core/base/settings.ts'
+import type { FounderLevels } from '../src/core/consensus/level.ts'
 import type { Effect, Event } from '../src/core/events.ts'
 import type { KeptSilence } from '../src/core/membership/silence.ts'
 import { type Durable, levelOfState, type NodeState } from '../src/core/state.ts'
@@ -19,7 +20,7 @@ import { probeKubelets } from './kubelets.ts'
 import { addressesOf, type Endpoint } from './network.ts'
 import { createMeshPart, type MeshPart } from './parts.ts'
 import { type Random, randomFrom } from './random.ts'
-import { type Core, PRESENT, previousCore } from './releases.ts'
+import { type Core, coreOf } from './releases.ts'
 import type { MachinePlan } from './schedule.ts'
 import { ShutdownPart } from './shutdown.ts'
 import { createOsPart, type OsPart } from './slots.ts'
@@ -88,7 +89,7 @@ export function createMachine(
   const name = index < 26 ? String.fromCharCode(97 + index) : `n${index}`
   const random: Random = randomFrom(world.seed, `machine ${index}`)
   const { counters, oracles } = world
-  let core = plan.isPrevious === true ? previousCore() : PRESENT
+  let core = coreOf(plan.release ?? 'present')
   /** The machine is on, and its muster exits at a state of a later level (host/state/state-format.ts). */
   let isTooOld = false
   let life = 0
@@ -113,6 +114,7 @@ export function createMachine(
   let copy: { readonly durable: Durable | null; readonly datastore: DatastoreCopy } | null = null
   let armed: Trap | null = null
   let silence: KeptSilence | null = null
+  let founderLevels: FounderLevels = []
 
   const clock = (): Millis => {
     const elapsed = world.now - bootedAt
@@ -157,6 +159,7 @@ export function createMachine(
       fingerprint: hasFingerprint ? sha256(new TextEncoder().encode(`machine ${index} ${life}`)) : null,
       boot: errand?.bootId() ?? null,
       silence,
+      founderLevels,
       shutdown: shutdown.start(),
       ephemeral: null,
       damaged: null,
@@ -229,7 +232,10 @@ export function createMachine(
 
   const carryOut = (effects: readonly Effect[]): void => {
     let newest: Durable | null = null
-    for (const effect of effects) if (effect.kind === 'persist') newest = effect.durable
+    for (const effect of effects) {
+      if (effect.kind === 'founder-levels') founderLevels = effect.levels
+      if (effect.kind === 'persist') newest = effect.durable
+    }
     if (newest === null) perform(effects, 0)
     else save(newest, effects)
   }
@@ -293,6 +299,7 @@ export function createMachine(
     world.trace?.effect(machine, effect)
     switch (effect.kind) {
       case 'persist':
+      case 'founder-levels':
       case 'signs':
       case 'network-secret':
         return
@@ -410,6 +417,7 @@ export function createMachine(
     disk = createDisk(random, plan.diskMs, world.encoded)
     copy = null
     silence = null
+    founderLevels = []
     shutdown.wiped()
     hasFingerprint = true
     mesh.wiped()

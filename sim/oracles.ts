@@ -9,6 +9,7 @@ import { createDatastoreOracle } from './oracles/datastores.ts'
 import { createEraOracle, type EraOracle } from './oracles/eras.ts'
 import { createFailoverOracle, type FailoverOracle } from './oracles/failover.ts'
 import { createFoundingOracle } from './oracles/founding.ts'
+import { createInitialLevelOracle, type InitialLevelOracle } from './oracles/initial-level.ts'
 import { createLevelOracle, type LevelOracle } from './oracles/levels.ts'
 import { createManifestOracle, type ManifestOracle } from './oracles/manifests.ts'
 import { createOsOracle } from './oracles/os.ts'
@@ -41,6 +42,7 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   readonly founding: ReturnType<typeof createFoundingOracle>
   readonly eras: EraOracle
   readonly levels: LevelOracle
+  readonly initialLevel: InitialLevelOracle
   readonly addresses: AddressOracle
   readonly manifests: ManifestOracle
   readonly shutdowns: ShutdownOracle
@@ -68,8 +70,10 @@ export function createOracles(
   const os = createOsOracle(violate, world, copies, liars, turns, quorums)
   const returns = createRestoreOracle(violate)
   const levels = createLevelOracle(violate, world)
+  const initialLevel = createInitialLevelOracle(world)
   const all: readonly Oracle[] = [
     levels,
+    initialLevel,
     founding,
     replication,
     eras,
@@ -91,6 +95,7 @@ export function createOracles(
     copies,
     bounds,
     levels,
+    initialLevel,
     copied: (id, how, durable) => {
       copies.copied(id, how, durable, how === 'restored' ? (disks.get(id) ?? null) : null)
       if (durable === null) disks.delete(id)

@@ -1,4 +1,4 @@
-/** The cores that a machine can run: this one, and that of the previous release from the repository's history. */
+/** The cores that a machine can run: this one, and those of earlier releases from the repository's history. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -11,25 +11,32 @@ import { messageSchema } from '../src/core/protocol.ts'
 import { durableSchema } from '../src/core/state.ts'
 import { statusOf } from '../src/core/status/report.ts'
 
-export const PREVIOUS_COMMIT = '741021ba'
-const PREVIOUS_LEVEL = 15
+export const RELEASES = {
+  /** 0.3.0, the latest release. */
+  previous: { commit: 'ff7c959e', level: 16 },
+  /** 0.2.0, the oldest release that can run in one cluster with this one. */
+  oldest: { commit: '741021ba', level: 15 },
+} as const
+export type Release = keyof typeof RELEASES
 
 export const PRESENT = { level: LEVEL, start, step, nextDeadline, statusOf, messageSchema, durableSchema }
-/** The previous one has the present types only as far as the simulator looks. */
+/** An earlier core matches these types only in the parts that the simulator uses. */
 export type Core = typeof PRESENT
 
-let previous: Core | null = null
+const loaded: Partial<Record<Release, Core>> = {}
 
-export function previousCore(): Core {
-  previous ??= load()
-  return previous
+export function coreOf(release: Release | 'present'): Core {
+  if (release === 'present') return PRESENT
+  loaded[release] ??= load(release)
+  return loaded[release]
 }
 
-function load(): Core {
+function load(release: Release): Core {
+  const { commit, level } = RELEASES[release]
   const root = join(import.meta.dirname, '..')
   const directory = mkdtempSync(join(tmpdir(), 'muster-previous-'))
   try {
-    const input = execFileSync('git', ['archive', `${PREVIOUS_COMMIT}:src/core`], {
+    const input = execFileSync('git', ['archive', `${commit}:src/core`], {
       cwd: root,
       maxBuffer: 2 ** 26,
     })
@@ -42,12 +49,12 @@ function load(): Core {
     const core: Core = Object.assign({}, ...modules)
     return {
       ...core,
-      level: PREVIOUS_LEVEL,
+      level,
       // Its own host reads the configuration into that form.
       start: (crypto, now, { settings, ...given }) =>
         core.start(crypto, now, {
           ...given,
-          settings: { ...settings, cluster: settingsAt(PREVIOUS_LEVEL, settings.cluster) },
+          settings: { ...settings, cluster: settingsAt(level, settings.cluster) },
         }),
     }
   } finally {

@@ -18,7 +18,10 @@ export interface Story {
   readonly distribution?: 'k3s' | 'etcd' | 'none'
   readonly k3s?: Partial<KubernetesSettings>
   readonly membership?: Partial<
-    Pick<ClusterSettings, 'promote' | 'replaceAfterMs' | 'admission' | 'maxNodes' | 'failoverAfterMs'>
+    Pick<
+      ClusterSettings,
+      'promote' | 'replaceAfterMs' | 'admission' | 'maxNodes' | 'failoverAfterMs' | 'volumeBackupsMs'
+    >
   >
   readonly operator?: boolean
   readonly hasSlots?: boolean

@@ -9,6 +9,7 @@ import type { LiarPlan } from './liar.ts'
 import type { NetworkPlan } from './network.ts'
 import { CLUSTER } from './ordinary.ts'
 import { type Random, randomFrom } from './random.ts'
+import type { Release } from './releases.ts'
 import { withCommandsForAll } from './seeds/commands-for-all.ts'
 import { type OwnFile, withDifferingFiles } from './seeds/differing-files.ts'
 import { withFailoverSetting } from './seeds/failovers.ts'
@@ -38,8 +39,8 @@ export interface MachinePlan {
   readonly diskMs: readonly number[]
   /** Absent if the machine has the first day's file, which is the schedule's `cluster`. */
   readonly file?: OwnFile
-  /** It begins with the previous release. */
-  readonly isPrevious?: boolean
+  /** The earlier release that the machine starts with. */
+  readonly release?: Release
 }
 
 export interface Schedule {

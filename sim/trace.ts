@@ -153,6 +153,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return `orders its slots to ${effect.order.step.kind} (rollout ${effect.order.number})`
     case 'signs':
     case 'silence':
+    case 'founder-levels':
       return null
     case 'errand-order':
       return effect.order === null

@@ -226,7 +226,9 @@ export async function runSchedule(
       : firstMissing(world, wanted, lastMissing)
     lastMissing = missing?.[0] ?? null
     const lacking =
-      missing === undefined ? (owes(world) ?? world.oracles.addresses.missing()) : notReady(missing)
+      missing === undefined
+        ? (owes(world) ?? world.oracles.addresses.missing() ?? world.oracles.initialLevel.missing())
+        : notReady(missing)
     if (lacking === null && excuse === null) readySince ??= now
     else readySince = null
     if (readySince !== null && now - readySince >= QUIET_MS) {

@@ -1,19 +1,20 @@
-/** A machine is updated, or falls back to the previous release on the same disk. */
-import { PRESENT, previousCore } from '../releases.ts'
+/** A machine is updated, or falls back to an earlier release on the same disk. */
+import { coreOf, PRESENT, type Release } from '../releases.ts'
 import type { FaultType } from './fault.ts'
 
 export interface Install {
   readonly kind: 'install'
-  /** `needed`: the present one if the level was raised, as the hints say. */
-  readonly release: 'present' | 'previous' | 'needed'
+  /** `needed`: the present release, if the machine's own is too old for the cluster's level. */
+  readonly release: Release | 'present' | 'needed'
 }
 
 export const install: FaultType<Install> = {
   strike: ({ world, machine, told }, { release }) => {
-    const core = release === 'previous' ? previousCore() : PRESENT
-    if (core === machine.core || (release === 'needed' && !world.oracles.levels.isRaised())) return
-    told(`gets the muster of level ${core.level}`)
-    world.counters.add(core === PRESENT ? 'updates of muster' : 'fallbacks to the previous release')
+    const core = coreOf(release === 'needed' ? 'present' : release)
+    const isTooOld = world.oracles.levels.isRaised() && machine.core.level < PRESENT.level
+    if (core === machine.core || (release === 'needed' && !isTooOld)) return
+    told(`gets the ${release} release, of level ${core.level}`)
+    world.counters.add(core === PRESENT ? 'updates of muster' : 'fallbacks to an earlier release')
     machine.install(core)
   },
 }

@@ -1,5 +1,6 @@
 /** Every kind of fault. sim/README.md says how to add one. */
 import type { World } from '../world.ts'
+import { bootstrapPowerCut } from './bootstrap-power-cut.ts'
 import { breakLink } from './break.ts'
 import { clockJump } from './clock-jump.ts'
 import { clone } from './clone.ts'
@@ -81,6 +82,7 @@ const KINDS = {
   shutdown,
   'run-all': runAll,
   'steer-all': steerAll,
+  'bootstrap-power-cut': bootstrapPowerCut,
   install,
   raise,
 }

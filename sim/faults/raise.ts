@@ -1,13 +1,16 @@
 /** A person raises the format level, on a server whose muster knows that command. */
 import { LEVEL } from '../../src/core/base/levels.ts'
-import { PRESENT } from '../releases.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './person.ts'
 
 export const raise: FaultType<{ readonly kind: 'raise' }> = {
   strike: ({ world: { machines, operator } }, { machine }) =>
-    commandOnServer({ machines: machines.filter(({ core }) => core === PRESENT), operator }, machine, () => ({
-      verb: 'raise',
-      level: LEVEL,
-    })),
+    commandOnServer(
+      { machines: machines.filter(({ core }) => core.level >= LEVEL), operator },
+      machine,
+      () => ({
+        verb: 'raise',
+        level: LEVEL,
+      }),
+    ),
 }

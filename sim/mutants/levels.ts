@@ -13,8 +13,15 @@ export const levelMutants: readonly Mutant[] = [
     plays: 'mixed',
     name: 'level: a cluster with an older founder begins at the new one',
     file: 'consensus/level.ts',
-    from: 'level !== undefined && level < LEVEL',
-    to: 'level === 0',
+    from: 'known ?? FIRST_LEVEL',
+    to: 'LEVEL',
+  },
+  {
+    plays: 'mixed',
+    name: 'level: a power cut loses the levels of the founders',
+    file: 'node.ts',
+    from: 'new Map(given.founderLevels)',
+    to: 'new Map()',
   },
   {
     plays: 'mixed',

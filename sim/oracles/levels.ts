@@ -1,4 +1,4 @@
-/** Rule 16. The previous release's own schemas and voters say what it can read and compute. */
+/** Rule 16. The schemas and voters of earlier releases say what those releases can read and compute. */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -18,13 +18,14 @@ export interface LevelOracle extends Oracle {
 const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records', 'genesis.share'])
 
 export function createLevelOracle(violate: Violate, world: () => World): LevelOracle {
-  const [ranPresent, ranPrevious] = [new Set<NodeId>(), new Set<NodeId>()]
-  /** Eras in which the previous release held a plan beyond the genesis. */
+  /** The machines that ever ran a release that supports the highest level, and those that ran an earlier release. */
+  const [supportedLevel, ranEarlier] = [new Set<NodeId>(), new Set<NodeId>()]
+  /** Cluster generations in which a release of a lower level held a plan beyond the genesis. */
   const shared = new Set<string>()
   const raised = new Set<string>()
 
   const checkRaised = (plan: Plan): void => {
-    const old = plan.members.find(({ id }) => ranPrevious.has(id) && !ranPresent.has(id))
+    const old = plan.members.find(({ id }) => ranEarlier.has(id) && !supportedLevel.has(id))
     if (old !== undefined) violate(16, `${old.id} is a member at level ${plan.level}, and was never updated`)
     if (/MUSTER_|reader:|etcd-heartbeat:/.test(JSON.stringify([plan.settings, plan.rollout])))
       violate(16, `a plan of level ${plan.level} still keeps a fact in another’s field`)
@@ -32,40 +33,41 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
     raised.add(plan.era)
     world().counters.add(plan.raisedFrom === undefined ? 'clusters begun at the new level' : 'levels raised')
     if (plan.raisedFrom === undefined && shared.has(plan.era))
-      violate(16, 'the level of a cluster with the previous release rose without a person')
+      violate(16, 'the level of a cluster with an earlier release rose without a person')
   }
 
   return {
     isRaised: () => raised.size > 0,
     started: ({ core, keys: { id }, disk: { durable } }) => {
-      if (core === PRESENT) return void ranPresent.add(id)
-      ranPrevious.add(id)
+      if (core.level === PRESENT.level) supportedLevel.add(id)
+      if (core === PRESENT) return
+      ranEarlier.add(id)
       if (durable !== null && !core.durableSchema.safeParse(durable).success)
-        violate(16, `the previous release takes the state of ${id} for damaged, and moves it aside`)
+        violate(16, `an earlier release takes the state of ${id} for damaged, and moves it aside`)
     },
     reads: ({ core }, message) => {
       if (core === PRESENT || core.messageSchema.safeParse(message).success) return true
       // A machine may have gone back while the message was on its way.
       const isLate = message.kind === 'command' && message.ordered.command.verb === 'raise'
-      if ((raised.size === 0 && !isLate) || OF_ALL_LEVELS.has(message.kind))
-        violate(16, `the previous release cannot read a '${message.kind}'`)
+      if (core.level === PRESENT.level || (raised.size === 0 && !isLate) || OF_ALL_LEVELS.has(message.kind))
+        violate(16, `an earlier release cannot read a '${message.kind}'`)
       return false
     },
     logged: ({ keys }, event, { why }) => {
       if (
-        ranPrevious.size > 0 &&
+        ranEarlier.size > 0 &&
         event === 'message.refused' &&
         /does not follow from its base/.test(String(why))
       )
         violate(16, `${keys.id} computes another plan than the leader`)
     },
     persisted: (id, { certified, voting }, before) => {
-      if (ranPrevious.size === 0) return
+      if (ranEarlier.size === 0) return
       for (const plan of [voting.accepted?.plan, certified?.plan])
         if (plan?.level !== undefined) checkRaised(plan)
       const [was, is] = [before?.certified?.plan, certified?.plan]
       if (is === undefined || was?.era !== is.era) return
-      if (!ranPresent.has(id) && is.history.length > 0) shared.add(is.era)
+      if (!supportedLevel.has(id) && is.history.length > 0) shared.add(is.era)
       if ((is.level ?? 0) < (was.level ?? 0)) violate(16, `the level goes down on ${id}`)
       const hidden = was.settings.k3s?.server.env.MUSTER_FAILOVER_AFTER_MS
       const isOnlyRaised = is.level !== was.level && certified?.index === (before?.certified?.index ?? 0) + 1

@@ -1,16 +1,20 @@
 /**
- * Adds the previous release to an ordinary seed. Machines are updated one by one, and a person raises the level, too
- * early and in time, while machines crash and fall back.
+ * Adds earlier releases to an ordinary seed. Machines are updated one by one, and a person raises the level, too
+ * early and in time, while machines crash and fall back. Some seeds cut the power during bootstrap.
  */
+
+import type { Install } from '../faults/install.ts'
 import type { Fault } from '../faults/list.ts'
 import { randomFrom } from '../random.ts'
+import type { Release } from '../releases.ts'
 import { drawSchedule, type Schedule } from '../schedule.ts'
 
 export const MIXED_MUST_MOVE = [
   'levels raised',
-  'fallbacks to the previous release',
+  'fallbacks to an earlier release',
   'states left to a newer muster',
   'ruins',
+  'power cuts during bootstrap',
 ]
 
 /** Longer than a command is repeated. */
@@ -22,20 +26,24 @@ export function drawMixed(seed: number): Schedule {
   const { length } = schedule.machines
   if (length > MACHINES_MAX) return { ...drawMixed(seed + 1), seed }
   const random = randomFrom(seed, 'releases')
-  const raiseAt = random.between(20_000, Math.max(schedule.calmAt, 60_000))
+  const releases = random.pick<readonly Release[]>([['previous'], ['oldest'], ['previous', 'oldest']])
+  const offMs = random.perMille(250) ? random.pick([5_000, 30_000, 90_000]) : 0
+  const raiseAt = offMs + random.between(20_000, Math.max(schedule.calmAt, 60_000))
   const lateAt = raiseAt + 20_000
   const calmAt = Math.max(schedule.calmAt, lateAt + LAST_RAISE_MS)
-  const share = random.pick([1_000, 1_000, 400])
+  const share = random.pick(offMs > 0 ? [0, 400] : [1_000, 1_000, 400])
   const faults: Fault[] = [...schedule.faults]
+  if (offMs > 0) faults.push({ kind: 'bootstrap-power-cut', at: 0, machine: random.below(length), offMs })
   for (const at of [random.below(raiseAt), raiseAt, lateAt])
     faults.push({ kind: 'raise', at, machine: random.below(length) })
   const machines = schedule.machines.map((plan, machine) => {
-    const install = (release: 'present' | 'previous' | 'needed', at: number) =>
+    const earlier = random.pick(releases)
+    const install = (release: Install['release'], at: number) =>
       faults.push({ kind: 'install', at, machine, release })
     if (random.perMille(930)) install('present', random.below(raiseAt - 5_000))
     if (random.perMille(250)) {
       const at = raiseAt + random.pick([-3_000, 0, 5, 30, 200, 10_000])
-      install('previous', at)
+      install(earlier, at)
       install('present', at + random.pick([2_000, 15_000]))
     } else if (random.perMille(300)) {
       const point = random.pick(['in-write', 'after-write', 'between-effects'] as const)
@@ -48,10 +56,10 @@ export function drawMixed(seed: number): Schedule {
         power: true,
         offMs: 3_000,
       })
-      if (random.perMille(500)) install('previous', raiseAt + 2_000)
+      if (random.perMille(500)) install(earlier, raiseAt + 2_000)
     }
     install('needed', calmAt)
-    return { ...plan, isPrevious: random.perMille(share) }
+    return random.perMille(share) ? { ...plan, release: earlier } : plan
   })
   // Lies and flipped bits would be messages that no release sent.
   const network = { ...schedule.network, corruptPerMille: 0 }

@@ -5,6 +5,7 @@ import type { Claim } from './base/record.ts'
 import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
+import type { FounderLevels } from './consensus/level.ts'
 import type { Era } from './eras/era.ts'
 import type { RecoverySurvey } from './eras/survey.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
@@ -40,6 +41,7 @@ export interface NodeStart {
   readonly knownSigns?: HardwareIds | null
   /** Of other members, when the last run ended. */
   readonly silence?: KeptSilence | null
+  readonly founderLevels?: FounderLevels
   readonly boot: string | null
   readonly shutdown?: ShutdownHold
   /** Why the state directory does not survive a reboot. */
@@ -149,6 +151,8 @@ export type LogFields = Readonly<Record<string, string | number | boolean | null
 /** Carried out in order: nothing may happen before `persist` succeeded. */
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
+  /** Written before `persist`, so that the levels are on disk whenever the genesis is. */
+  | { readonly kind: 'founder-levels'; readonly levels: FounderLevels }
   | { readonly kind: 'send'; readonly to: NodeId; readonly message: Message }
   | { readonly kind: 'dial'; readonly peer: NodeId; readonly addresses: readonly string[] }
   | { readonly kind: 'mesh'; readonly order: MeshOrder }

@@ -32,6 +32,7 @@ import {
   voterConnected,
 } from './consensus/heartbeats.ts'
 import { farServers } from './consensus/latencies.ts'
+import { storeFounderLevels } from './consensus/level.ts'
 import { isAnyUnreachable } from './consensus/mesh-paths.ts'
 import { beginRecall, keepSignatures, recallDeadlines, recallFrom, tickRecall } from './consensus/recall.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
@@ -140,6 +141,7 @@ export function start(
     heard: new Map(),
     gossip: startGossip(now, durable.seq),
     founding: { ...startFounding(now), problems: (given.preflight ?? []).filter(blocksFounding) },
+    founderLevels: new Map(given.founderLevels),
     recover: startRecover(),
     joining: startJoining(now),
     membership: startMembership(now),
@@ -350,6 +352,7 @@ function finish(step: Step): Effect[] {
   tickFailover(step, (request) => handleProbe(step, step.state.id, request))
   showAll(step)
   storeHardware(step)
+  storeFounderLevels(step)
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
   return onlyReports(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
 }

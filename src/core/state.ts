@@ -218,6 +218,8 @@ export interface NodeState extends StateOfEra {
   readonly heard: Map<NodeId, Millis>
   gossip: GossipState
   founding: FoundingState
+  /** The founders' format levels as stored on disk (consensus/level.ts). */
+  founderLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState
   joining: JoiningState
   readonly membership: MembershipState

@@ -9,6 +9,7 @@ import { type Core, PRESENT } from '../../sim/releases.ts'
 import { type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { Claim } from '../../src/core/base/record.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
+import type { FounderLevels } from '../../src/core/consensus/level.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { KeptSilence } from '../../src/core/membership/silence.ts'
 import { start } from '../../src/core/node.ts'
@@ -32,6 +33,7 @@ export interface Actor {
   /** What a power cut leaves. */
   disk: Durable | null
   silence: KeptSilence | null
+  founderLevels: FounderLevels
   /** Everything that it ever sent. */
   readonly said: { readonly to: NodeId; readonly message: Message }[]
   /** All effects but messages. */
@@ -102,6 +104,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       damaged: null,
       boot: casting.boot?.(index, boots.get(actor) ?? 0) ?? null,
       silence: actor.silence,
+      founderLevels: actor.founderLevels,
       entropy: randomBytes(randomFrom(stage.now, `entropy ${index}`), 32),
       wallMs: 1_700_000_000_000 + stage.now,
       durable: actor.disk,
@@ -135,6 +138,9 @@ export async function cast(casting: Casting): Promise<Cast> {
           break
         case 'silence':
           actor.silence = effect.silence
+          break
+        case 'founder-levels':
+          actor.founderLevels = effect.levels
           break
         case 'send':
           actor.said.push({ to: effect.to, message: effect.message })
@@ -283,6 +289,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       isOn: false,
       disk: null,
       silence: null,
+      founderLevels: [],
       said: [],
       effects: [],
       order: null,

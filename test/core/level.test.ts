@@ -1,11 +1,11 @@
-/** The format level, with the real core of the previous release beside this one. */
+/** The format level, with the real cores of earlier releases beside this one. */
 import { describe, expect, test } from 'vitest'
 import * as z from 'zod'
-import { RELEASE_BEFORE } from '../../lab/machines/released.ts'
-import { type Core, PRESENT, PREVIOUS_COMMIT, previousCore } from '../../sim/releases.ts'
+import { LEVEL_15_RELEASE, RELEASE_BEFORE } from '../../lab/machines/released.ts'
+import { type Core, coreOf, PRESENT, RELEASES } from '../../sim/releases.ts'
 import { encode } from '../../src/core/base/codec.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
-import { LEVEL, SINCE } from '../../src/core/base/levels.ts'
+import { LEVEL, levelOf, SINCE } from '../../src/core/base/levels.ts'
 import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { MARK_FORGOTTEN, resetMarkOf } from '../../src/core/membership/factory-reset.ts'
@@ -30,7 +30,8 @@ import {
 import { agentsOf, configure, orderOf, running, work } from './k3s-stage.ts'
 import { slotted, upgrade } from './os-stage.ts'
 
-const PREVIOUS = previousCore()
+const OLDEST = coreOf('oldest')
+const PREVIOUS = coreOf('previous')
 const RAISE = { verb: 'raise', level: LEVEL } as const
 const HIDDEN = { failoverAfterMs: 20_000, operators: [nodeId('boss')], readers: [nodeId('guest')] }
 const planOf = (stage: Cast) => planIn(leaderOf(stage)).plan
@@ -55,12 +56,12 @@ function install(stage: Cast, actors: readonly Actor[], core: Core = PRESENT): v
 }
 
 describe('a new cluster', () => {
-  test('begins at the new level in its first entry, and the previous release reads its genesis', async () => {
+  test('begins at the new level in its first entry, and 0.2.0 reads its genesis', async () => {
     const stage = await running({ count: 3, cluster: HIDDEN })
     expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: HIDDEN })
     expect(sent(leaderOf(stage), 'offer')[0]?.causes.map(({ what }) => what.kind)).toEqual(['level', 'lead'])
     const { id: _, ...certified } = genesisIn(stage.actor(0))
-    expect(PREVIOUS.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
+    expect(OLDEST.messageSchema.safeParse({ kind: 'genesis.share', certified }).success).toBe(true)
   })
 
   test('shows itself to an older machine, tells both sides why it stays out, and admits it once updated', async () => {
@@ -68,7 +69,7 @@ describe('a new cluster', () => {
       count: 2,
       expect: 1,
       off: (i) => i === 1,
-      core: (i) => (i === 1 ? PREVIOUS : PRESENT),
+      core: (i) => (i === 1 ? OLDEST : PRESENT),
     })
     const [server, old] = [stage.actor(0), stage.actor(1)]
     stage.switchOn(old)
@@ -84,16 +85,93 @@ describe('a new cluster', () => {
   })
 })
 
-describe('a cluster of the previous release', () => {
+describe('after a power cut between the genesis and the first entry', () => {
+  const BACKUPS = { volumeBackupsMs: 3_600_000 }
+
+  /** Cuts the power of three founders. The last one stays off. */
+  async function cutPower(cores: readonly Core[], { losesLevels = false } = {}): Promise<Cast> {
+    const stage = await cast({
+      count: 3,
+      cluster: BACKUPS,
+      core: (i) => cores[i] ?? PRESENT,
+      off: () => true,
+    })
+    stage.drop = (_from, _to, { kind }) => kind === 'poll'
+    for (const actor of stage.actors) stage.switchOn(actor)
+    stage.until(() => stage.actors.every(({ disk }) => disk?.genesis != null))
+    for (const actor of stage.actors) {
+      expect(actor.disk).toMatchObject({ certified: { index: 0 }, voting: { accepted: null } })
+      stage.switchOff(actor)
+      if (losesLevels) actor.founderLevels = []
+    }
+    stage.drop = () => false
+    for (const actor of stage.actors.slice(0, 2)) stage.switchOn(actor)
+    stage.until(() => isFormed(stage))
+    return stage
+  }
+
+  test.each(['present', 'previous'] as const)(
+    'the cluster gets its level and volume backups while a founder of the %s release is still off',
+    async (release) => {
+      const stage = await cutPower([PRESENT, PRESENT, coreOf(release)])
+      expect(planOf(stage)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
+    },
+  )
+
+  test('the first entry waits for a founder of unknown level, also across a change of leader', async () => {
+    const stage = await cutPower([], { losesLevels: true })
+    stage.pass(30_000)
+    expect(planIn(leaderOf(stage)).index).toBe(0)
+    install(stage, [leaderOf(stage), stage.actor(2)])
+    expect(planOf(stage)).toMatchObject({ level: LEVEL, settings: BACKUPS })
+  })
+
+  test.each([
+    ['the missing founder runs 0.2.0', [PRESENT, PRESENT, OLDEST], false],
+    ['the level of the missing founder stays unknown', [], true],
+    ['0.3.0 left it there', [PREVIOUS, PREVIOUS, PREVIOUS], false],
+  ])('the cluster keeps level 15 until a person raises it, if %s', async (_, cores, losesLevels) => {
+    const stage = await cutPower(cores, { losesLevels })
+    stage.pass(90_000)
+    expect(logged(leaderOf(stage), 'level.founders-unknown')).toHaveLength(losesLevels ? 1 : 0)
+    install(stage, stage.actors.toReversed())
+    expect(levelOf(planOf(stage))).toBe(15)
+    expect(give(stage, RAISE)).toBe('ok')
+  })
+})
+
+test.each([
+  ['formed at level 16', PRESENT, false, true],
+  ['was raised to level 16', OLDEST, true, true],
+  ['has level 15', OLDEST, false, false],
+])(
+  'hints about unreachable machines mention an older muster only above level 15: the cluster %s',
+  async (_, core, isRaised, isNamed) => {
+    const stage = await running({ count: 3, core: () => core })
+    install(stage, stage.actors)
+    if (isRaised) expect(give(stage, RAISE)).toBe('ok')
+    const codesAfterLossOf = (index: number): string[] => {
+      stage.switchOff(stage.actor(index))
+      work(stage, () => ({ healthy: false }))
+      stage.pass(60_000)
+      const { problems } = statusIn(stage, stage.actor(0))
+      return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
+    }
+    expect(codesAfterLossOf(2).includes('node.silent.host-2')).toBe(isNamed)
+    expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
+  },
+)
+
+describe('a cluster of 0.2.0', () => {
   test('keeps its level and can go back, until all are updated and up, and a person raises it', async () => {
-    const stage = await formed({ count: 3, core: (i) => (i === 2 ? PREVIOUS : PRESENT) })
+    const stage = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
     const [first, old] = [stage.actor(0), stage.actor(2)]
     expect(give(stage, RAISE, null, first)).toBe('muster on host-2 is too old for format level 16')
     install(stage, stage.actors)
     expect(give(stage, { verb: 'config', settings: HIDDEN, acceptDowntime: false })).toContain(
       'needs format level 16',
     )
-    for (const { disk } of stage.actors) expect(PREVIOUS.durableSchema.safeParse(disk).success).toBe(true)
+    for (const { disk } of stage.actors) expect(OLDEST.durableSchema.safeParse(disk).success).toBe(true)
     stage.switchOff(old)
     stage.pass(30_000)
     expect(give(stage, RAISE)).toBe('it is not known which muster runs on host-2')
@@ -103,7 +181,7 @@ describe('a cluster of the previous release', () => {
   })
 
   test('moves each fact into its field, also in the middle of a rollout, and no order changes', async () => {
-    const stage = await running({ count: 3, cluster: HIDDEN, core: () => PREVIOUS })
+    const stage = await running({ count: 3, cluster: HIDDEN, core: () => OLDEST })
     install(stage, followersOf(stage))
     const { k3s } = planOf(stage).settings
     const version = 'v1.30.1+k3s1'
@@ -131,7 +209,7 @@ describe('a cluster of the previous release', () => {
       const stage = await cast({
         count: 3,
         cluster: { ...HIDDEN, servers: 3, distribution, k3s },
-        core: (i) => (i === 0 ? PREVIOUS : PRESENT),
+        core: (i) => (i === 0 ? OLDEST : PRESENT),
       })
       for (const actor of stage.actors)
         stage.tell(actor, {
@@ -151,10 +229,10 @@ describe('a cluster of the previous release', () => {
 
   test('tells a leader of the other release that its datastore is damaged', async () => {
     for (const isLeaderOld of [true, false]) {
-      const stage = await running({ count: 3, core: () => PREVIOUS })
+      const stage = await running({ count: 3, core: () => OLDEST })
       if (!isLeaderOld) install(stage, stage.actors)
       const [server = stage.actor(0)] = followersOf(stage)
-      install(stage, [server], isLeaderOld ? PRESENT : PREVIOUS)
+      install(stage, [server], isLeaderOld ? PRESENT : OLDEST)
       const problems = [{ code: DATA_DAMAGED, severity: 'error', message: 'torn', hint: 'wait' }] as const
       work(stage, (actor) => (actor === server ? { healthy: false, problems } : {}))
       stage.pass(5_000)
@@ -164,7 +242,7 @@ describe('a cluster of the previous release', () => {
 })
 
 test('with A/B slots, the level waits for an image’s rollout, and no rollback leads below it', async () => {
-  const stage = await slotted({ count: 3, core: () => PREVIOUS })
+  const stage = await slotted({ count: 3, core: () => OLDEST })
   install(stage, stage.actors)
   const tellSlots = (fallback: number): void => {
     for (const [actor, slots] of stage.slots) {
@@ -213,8 +291,8 @@ describe('the mark of a factory reset', () => {
   test.each([
     [true, MARK],
     [false, MARK_FORGOTTEN],
-  ])('of the previous release, raised %s, is then %s', async (isRaised, mark) => {
-    const stage = await formed({ count: 4, core: () => PREVIOUS })
+  ])('of 0.2.0, raised %s, is then %s', async (isRaised, mark) => {
+    const stage = await formed({ count: 4, core: () => OLDEST })
     const [{ id } = stage.actor(0)] = agentsOf(stage)
     give(stage, { verb: 'remove', node: id }, `factory reset ${MARK}: full`)
     install(stage, stage.actors)
@@ -260,21 +338,34 @@ function pathsOf(schema: unknown, path: string): string[] {
   ]
 }
 
-test('the table names all that the previous release does not know, and nothing else', () => {
-  expect(PREVIOUS_COMMIT).toBe(RELEASE_BEFORE)
-  const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
-    Object.entries({ message, state }).flatMap(([root, schema]) =>
-      pathsOf(z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' }), root),
-    )
-  const before = new Set(known(PREVIOUS))
-  const added = [...new Set(known(PRESENT))].filter((path) => !before.has(path))
-  const topmost = added.filter((path) => !added.some((other) => path.startsWith(`${other}.`)))
-  const rows = Object.entries(SINCE).filter(
-    ([path, level]) => level > PREVIOUS.level && !path.startsWith('backup.'),
-  )
-  // These two raise the level, so they are given below it.
-  expect(topmost.sort()).toEqual([...rows.map(([path]) => path), 'cause.level', 'command.raise'].sort())
+test('the simulator and the lab use the same earlier releases', () => {
+  expect(RELEASES).toMatchObject({
+    previous: { commit: RELEASE_BEFORE },
+    oldest: { commit: LEVEL_15_RELEASE },
+  })
 })
+
+test.each([
+  // These two raise the level, so they are valid below it.
+  ['oldest', ['cause.level', 'command.raise']],
+  ['previous', []],
+] as const)(
+  'the table names all that the %s release does not know, and nothing else',
+  (release, unlisted) => {
+    const earlier = coreOf(release)
+    const known = ({ messageSchema: message, durableSchema: state }: Core): string[] =>
+      Object.entries({ message, state }).flatMap(([root, schema]) =>
+        pathsOf(z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' }), root),
+      )
+    const before = new Set(known(earlier))
+    const added = [...new Set(known(PRESENT))].filter((path) => !before.has(path))
+    const topmost = added.filter((path) => !added.some((other) => path.startsWith(`${other}.`)))
+    const rows = Object.entries(SINCE).filter(
+      ([path, level]) => level > earlier.level && !path.startsWith('backup.'),
+    )
+    expect(topmost.sort()).toEqual([...rows.map(([path]) => path), ...unlisted].sort())
+  },
+)
 
 test('archives of images reach the agents’ plans without a rollout, and stay through a change of settings', async () => {
   const stage = await running({ count: 4 })

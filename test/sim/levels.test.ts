@@ -7,11 +7,11 @@ import { ends, planOf, play } from './play.ts'
 const ALL = [0, 1, 2]
 const founded: Story = {
   expect: 3,
-  machines: ALL.map(() => ({ isPrevious: true })),
+  machines: ALL.map(() => ({ release: 'oldest' })),
   membership: { replaceAfterMs: 0 },
 }
 
-const install = (at: number, machine: number, release: 'present' | 'previous'): Fault => ({
+const install = (at: number, machine: number, release: 'present' | 'oldest'): Fault => ({
   kind: 'install',
   at,
   machine,
@@ -25,16 +25,16 @@ const recovered: Fault[] = [
   { kind: 'recover', at: 125_000, machine: 2, signed: false },
 ]
 
-describe('a cluster of the previous release that is updated, loses two of three servers, and is recovered', () => {
+describe('a cluster of 0.2.0 that is updated, loses two of three servers, and is recovered', () => {
   test.each([
     ['keeps the level that a person raised', [raise(80_000)], LEVEL],
     [
       'keeps it although the last server fell back in between',
-      [raise(80_000), install(101_000, 2, 'previous'), install(106_000, 2, 'present')],
+      [raise(80_000), install(101_000, 2, 'oldest'), install(106_000, 2, 'present')],
       LEVEL,
     ],
     ['can be raised afterwards', [raise(160_000)], LEVEL],
-    ['can still go back if nobody raised it', [install(160_000, 2, 'previous')], FIRST_LEVEL],
+    ['can still go back if nobody raised it', [install(160_000, 2, 'oldest')], FIRST_LEVEL],
   ])('%s', async (_, faults, level) => {
     const played = await play({ ...founded, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
     ends(played)

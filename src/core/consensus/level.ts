@@ -1,30 +1,71 @@
-import { LEVEL, levelNeeded, levelOf } from '../base/levels.ts'
-import type { Step } from '../base/step.ts'
+/**
+ * Chooses the format level of a new cluster (rule 16): the highest level that all founders support. The genesis always
+ * has the first level, so the first entry sets the level. After that entry, only a person can raise it.
+ */
+import * as z from 'zod'
+import type { NodeId } from '../base/ids.ts'
+import { FIRST_LEVEL, LEVEL, levelNeeded, upToLevel } from '../base/levels.ts'
+import { FOUNDERS_MAX, levelSchema, nodeIdSchema } from '../base/record.ts'
+import { log, type Step } from '../base/step.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { toOldSettings } from '../old-formats/settings.ts'
 import { type Plan, settingsOf } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
 import type { Leadership } from './roles.ts'
 
-/** So long the first leader waits for the founders' records. A founder that comes later may have been updated since. */
-const FOUNDERS_KNOWN_MS = 60_000
+/** How long the first entry waits for a founder whose level the leader has never seen. */
+const UNKNOWN_FOUNDER_WAIT_MS = 60_000
 
-/** A cluster that only this release founded begins at its level, nearly always in its first entry. */
-export function raiseNewCluster({ state, now }: Step, leadership: Leadership, plan: Plan): void {
+/** The highest format level that each founder supported during bootstrap. */
+export const founderLevelsSchema = z.array(z.tuple([nodeIdSchema, levelSchema])).max(FOUNDERS_MAX)
+export type FounderLevels = z.infer<typeof founderLevelsSchema>
+
+const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
+  recordOf(state, id)?.rules ?? state.founderLevels.get(id)
+
+/**
+ * Stores the founders' levels, from this machine's first promise until the first entry. Records are kept only in
+ * memory, so after a power cut the leader would otherwise not know the level of a founder that is still off.
+ */
+export function storeFounderLevels({ state, effects }: Step): void {
+  const { founding, genesis, certified } = state.durable
+  if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
+  const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
+  if (!mayLead) return
+  // Until the genesis is certified, any machine may become a founder.
+  const founders =
+    genesis?.genesis.members.map(({ id }) => id) ??
+    [...new Set([...state.founderLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
+  if (founders.every((id) => levelOfFounder(state, id) === state.founderLevels.get(id))) return
+  const levels = founders.flatMap((id): FounderLevels => {
+    const level = levelOfFounder(state, id)
+    return level === undefined ? [] : [[id, level]]
+  })
+  state.founderLevels = new Map(levels)
+  effects.push({ kind: 'founder-levels', levels })
+}
+
+/** Queues the level for the first entry. `leadership.isFirst` stays true while that entry must wait for a founder. */
+export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Plan): void {
+  const { state, now } = step
   if (!leadership.isFirst) return
-  const levels = plan.members.map(({ id }) => recordOf(state, id)?.rules)
-  const isMixed = levels.some((level) => level !== undefined && level < LEVEL)
-  if (isMixed || levelOf(plan) === LEVEL || now - leadership.since > FOUNDERS_KNOWN_MS)
-    leadership.isFirst = false
-  if (!leadership.isFirst || levels.includes(undefined)) return
+  const levels = plan.members.map(({ id }) => levelOfFounder(state, id))
+  if (levels.includes(undefined) && !levels.includes(FIRST_LEVEL)) {
+    if (now - leadership.since < UNKNOWN_FOUNDER_WAIT_MS) return
+    const unknown = plan.members.filter((_, i) => levels[i] === undefined).map(({ name }) => name)
+    log(step, 'warn', 'level.founders-unknown', { founders: unknown.join(), formatLevel: FIRST_LEVEL })
+  }
   leadership.isFirst = false
-  // The genesis had no place for these settings.
-  const later = Object.entries(toOldSettings(state.settings.cluster)).filter(
-    ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > levelOf(plan),
+  const level = Math.min(LEVEL, ...levels.map((known) => known ?? FIRST_LEVEL))
+  if (level <= FIRST_LEVEL) return
+  // The genesis has no fields for these settings.
+  const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
+    ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
   )
-  // It goes before any newcomer, which may be older.
+  // The level precedes any admission, because a newcomer may run an older release.
   leadership.queue.unshift({
     kind: 'level',
-    level: LEVEL,
+    level,
     settings: { ...settingsOf(plan), ...Object.fromEntries(later) },
   })
 }

@@ -52,7 +52,7 @@ import {
   tickElection,
   voterAnswered,
 } from './election.ts'
-import { raiseNewCluster } from './level.ts'
+import { chooseInitialLevel } from './level.ts'
 import { adoptCertified, pullNewer, sharePlan } from './plan-sync.ts'
 import { isRecalling, keepEntry, noteSigned } from './recall.ts'
 import { becomeIdle, type Leadership } from './roles.ts'
@@ -106,7 +106,8 @@ function appendNext(step: Step): void {
   const certified = certifiedOf(state)
   if (leadership === null || leadership.pending !== null || certified === null) return
   const { voting } = state.durable
-  raiseNewCluster(step, leadership, voting.accepted?.plan ?? certified.plan)
+  chooseInitialLevel(step, leadership, certified.plan)
+  if (leadership.isFirst) return
   if (voting.accepted === null && (leadership.queue.length === 0 || isWaiting(step, leadership))) return
   const index = Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
   const causes: Cause[] = [...(voting.accepted?.causes ?? [])]

@@ -51,7 +51,7 @@ export interface Leadership {
   publishAt: Millis
   /** When a large cluster admits its next newcomers. */
   admitAt: Millis
-  /** It leads a new cluster, whose format level is still open (level.ts). */
+  /** The cluster has no entry yet, and this leader has still to choose its format level (level.ts). */
   isFirst: boolean
 }
 
@@ -160,7 +160,7 @@ export function becomeLeader(step: Step, certified: CertifiedPlan): void {
     heartbeatAt: now,
     publishAt: now,
     admitAt: now,
-    isFirst: certified.index === 0,
+    isFirst: certified.index === 0 && state.durable.voting.accepted === null,
   }
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()

@@ -16,7 +16,7 @@ export function volumeProblems(volumes: readonly LocalVolume[], site: Site): Hos
 const UNSCHEDULED: HostProblem = {
   code: 'volume.unscheduled',
   severity: 'info',
-  message: 'volumes have no regular backups: this cluster is older than muster’s automatic ones',
+  message: 'volumes have no regular backups: `volume_backups` is not set in this cluster',
   hint: 'run `muster config set volume_backups 1h`, or set it to `never` to hide this message',
 }
 

@@ -18,6 +18,7 @@ import { type PreflightConfig, runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
 import { whyEphemeral } from '../state/ephemeral.ts'
+import { readFounderLevels, saveFounderLevels } from '../state/founder-levels-file.ts'
 import { keepSigns, readKnownSigns } from '../state/hardware-ids-file.ts'
 import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineSigns } from '../state/identity/fingerprint.ts'
@@ -52,6 +53,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
     signs: machineSigns(),
     knownSigns: readKnownSigns(stateDirectory),
     silence: readSilence(stateDirectory),
+    founderLevels: readFounderLevels(stateDirectory),
     boot: bootId(),
     shutdown: holdOf(base.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
@@ -99,6 +101,7 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     lookup,
     shun,
     save: base.store.save,
+    saveFounderLevels: (levels) => saveFounderLevels(stateDirectory, levels),
     orderMesh: (order) => {
       mesh.apply(order)
       names.update(config.names ? meshNames(order) : [])

@@ -16,6 +16,7 @@ import {
   type LeaderRecord,
   leaderRecordKey,
 } from '../../core/consensus/leader-record.ts'
+import type { FounderLevels } from '../../core/consensus/level.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import type { Era } from '../../core/eras/era.ts'
 import type { RecoverySurvey } from '../../core/eras/survey.ts'
@@ -85,6 +86,7 @@ export interface CoreHost {
   /** To notice at the next start that the disk was moved. */
   keepSigns(signs: HardwareIds): void
   keepSilence(silence: KeptSilence): void
+  saveFounderLevels(levels: FounderLevels): Promise<void>
   /** Each call replaces the list. */
   shun(peers: readonly NodeId[]): void
   /** The token was rotated. */
@@ -283,27 +285,25 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     })
 
   const carryOut = async (effects: readonly Effect[]): Promise<void> => {
+    const founders = effects.findLast((effect) => effect.kind === 'founder-levels')
+    if (founders !== undefined) await save(() => machine.saveFounderLevels(founders.levels))
     const newest = effects.findLast((effect) => effect.kind === 'persist')
-    if (newest?.kind === 'persist') await save(newest.durable)
+    if (newest?.kind === 'persist') await save(() => machine.save(newest.durable))
     for (const effect of effects) if (running) perform(effect)
   }
 
-  const save = async (durable: Durable): Promise<void> => {
+  const save = async (write: () => Promise<void>): Promise<void> => {
     const since = clock()
     const isRunning = (): boolean => running
-    await saveUntilDone(
-      () => machine.save(durable),
-      isRunning,
-      (problem) => {
-        if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
-        machine.count('store.failed')
-        storeProblem = problem
-        lookAtHost(clock())
-        const step = { now: clock(), crypto, state, effects: [], dirty: false }
-        const order = rollbackWhileDiskFull(step, since, queue)
-        if (order !== null) machine.orderOs(order)
-      },
-    )
+    await saveUntilDone(write, isRunning, (problem) => {
+      if (storeProblem === null) machine.log('error', 'store.failed', { message: problem.message })
+      machine.count('store.failed')
+      storeProblem = problem
+      lookAtHost(clock())
+      const step = { now: clock(), crypto, state, effects: [], dirty: false }
+      const order = rollbackWhileDiskFull(step, since, queue)
+      if (order !== null) machine.orderOs(order)
+    })
     if (storeProblem === null || !running) return
     machine.log('info', 'store.recovered', {})
     storeProblem = null
@@ -317,6 +317,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   const perform = (effect: Effect): void => {
     switch (effect.kind) {
       case 'persist':
+      case 'founder-levels':
         return
       case 'send':
         machine.count('message.sent', { kind: effect.message.kind })

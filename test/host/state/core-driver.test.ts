@@ -5,7 +5,7 @@ import { performance } from 'node:perf_hooks'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { CLUSTER, NO_DATASTORE } from '../../../sim/ordinary.ts'
-import { digest, type NodeId } from '../../../src/core/base/ids.ts'
+import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
 import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import type { NodeStart } from '../../../src/core/events.ts'
 import { DEFAULT_POLICY, type OsOrder } from '../../../src/core/plan/os.ts'
@@ -91,6 +91,10 @@ class Notes implements CoreHost {
     this.saved.push(durable)
     this.done.push('saved')
   }
+  async saveFounderLevels(): Promise<void> {
+    await this.disk()
+    this.done.push('saved founder levels')
+  }
   send(to: NodeId, bytes: Uint8Array): void {
     this.done.push(`sent ${decodeMessage(bytes).kind} to ${to === peer ? 'peer' : to}`)
   }
@@ -149,6 +153,15 @@ describe('the driver', () => {
     writing.resolve()
     await eventually(() => expect(sent()).toContain('sent records to peer'))
     expect(machine.done[0]).toBe('saved')
+  })
+
+  it('stores the levels of the founders before its promise, and sends the promise last', async () => {
+    const node = run()
+    await eventually(() => expect(machine.done).toEqual(['saved']))
+    node.handle({ kind: 'connected', peer })
+    node.handle({ kind: 'message', from: peer, message: { kind: 'prepare', term: term(1), expect: 3 } })
+    await eventually(() => expect(sent()).toContain('sent promise to peer'))
+    expect(machine.done.slice(1, 3)).toEqual(['saved founder levels', 'saved'])
   })
 
   it('gives the answer to a command to who gave it', async () => {

@@ -1,0 +1,54 @@
+/**
+ * Rule 16: a cluster that only this release forms reaches its format level and has its volume backups, whichever
+ * machines lose power. The exception is a first leader that never saw the record of some founder.
+ */
+import type { NodeId } from '../../src/core/base/ids.ts'
+import { LEVEL, levelOf } from '../../src/core/base/levels.ts'
+import { PRESENT } from '../releases.ts'
+import type { World } from '../world.ts'
+import type { Oracle } from './watch.ts'
+
+export interface InitialLevelOracle extends Oracle {
+  /** Describes what the new cluster still lacks, or returns null. */
+  missing(): string | null
+}
+
+export function createInitialLevelOracle(world: () => World): InitialLevelOracle {
+  /** The records that each machine held when it wrote its state during bootstrap. */
+  const seenBy = new Map<NodeId, Set<NodeId>>()
+  let isDecided = false
+  /** The cluster generation that must reach the level. */
+  let expectedEra: string | null = null
+
+  return {
+    persisted: (id, { founding, genesis, certified }, before) => {
+      if (isDecided || (founding.term === 0 && genesis === null)) return
+      const { machines, oracles, counters } = world()
+      isDecided = oracles.liars.size > 0 || machines.some(({ core }) => core !== PRESENT)
+      if (isDecided) return
+      const first = certified?.plan.history[0]
+      if (first === undefined) {
+        if (before?.voting.accepted != null) return
+        const records = machines.find(({ keys }) => keys.id === id)?.state?.gossip.records.keys() ?? []
+        seenBy.set(id, new Set([...(seenBy.get(id) ?? []), ...records]))
+        return
+      }
+      isDecided = true
+      if (first.cause !== 'lead' || first.node === null || oracles.copies.has(first.node)) return
+      const seen = seenBy.get(first.node)
+      if (genesis?.genesis.members.every((member) => seen?.has(member.id)))
+        expectedEra = certified?.plan.era ?? null
+      else if (levelOf(certified?.plan) < LEVEL) counters.add('excused: the first leader never saw a founder')
+    },
+    missing: () => {
+      const { machines, oracles } = world()
+      const plan = oracles.plans.newest()?.plan
+      if (plan === undefined || plan.era !== expectedEra) return null
+      const initial = plan.raisedFrom ?? levelOf(plan)
+      if (initial < LEVEL) return `the new cluster was left at format level ${initial}`
+      const wantsBackups = machines.every(({ settings }) => settings.cluster.volumeBackupsMs !== undefined)
+      const isLost = wantsBackups && plan.settings.volumeBackupsMs === undefined
+      return isLost ? 'the new cluster has no volume backups' : null
+    },
+  }
+}

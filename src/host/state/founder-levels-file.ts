@@ -1,0 +1,29 @@
+/**
+ * Stores the founders' format levels during bootstrap (core/consensus/level.ts). They have a file of their own because
+ * earlier releases reject a state file with an unknown key.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type FounderLevels, founderLevelsSchema } from '../../core/consensus/level.ts'
+import { writeDurably } from '../base/files/durable-file.ts'
+import { storeErrorOf } from './store-errors.ts'
+
+const FILE = 'founder-levels.json'
+
+/** If the file is missing or damaged, no level is known. */
+export function readFounderLevels(directory: string): FounderLevels {
+  try {
+    return founderLevelsSchema.parse(JSON.parse(readFileSync(join(directory, FILE), 'utf8')))
+  } catch {
+    return []
+  }
+}
+
+export async function saveFounderLevels(directory: string, levels: FounderLevels): Promise<void> {
+  const path = join(directory, FILE)
+  try {
+    await writeDurably(path, JSON.stringify(levels))
+  } catch (error) {
+    throw storeErrorOf(error, `cannot write ${path}`)
+  }
+}
