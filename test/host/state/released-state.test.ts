@@ -1,6 +1,8 @@
+import { hash } from 'node:crypto'
 import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { CLUSTER, NO_DATASTORE } from '../../../sim/ordinary.ts'
 import { decode } from '../../../src/core/base/codec.ts'
@@ -9,10 +11,13 @@ import { parseToken } from '../../../src/core/base/token.ts'
 import { start } from '../../../src/core/node.ts'
 import { genesisRoot, settingsOf, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
 import { openBackup } from '../../../src/host/distribution/backups/backup-file.ts'
+import { DefaultSchedule } from '../../../src/host/distribution/backups/default-schedule.ts'
 import { lastStart } from '../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { readFormerKeys } from '../../../src/host/net/p2p/admission/former-keys.ts'
+import { readRememberedPeers } from '../../../src/host/net/p2p/discovery/remembered-peers.ts'
 import { openNoticeOutbox } from '../../../src/host/observe/notices/outbox.ts'
 import { lastArmed } from '../../../src/host/os/engines/tool-engine.ts'
+import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { KeptImages } from '../../../src/host/os/sources/kept-images.ts'
 import { readTurn } from '../../../src/host/os/turn/turn-file.ts'
 import { openEnvelope } from '../../../src/host/state/envelope.ts'
@@ -21,6 +26,7 @@ import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
+import { clusterKey, readRecords, recordName } from '../../../src/host/volumes/kubernetes/records.ts'
 
 const FIXTURES = join(import.meta.dirname, '../../fixtures')
 
@@ -83,6 +89,14 @@ describe.each([
   {
     ...{ release: 'level-16', name: 'node-2', role: 'agent', term: 2, index: 7, last: 'raised' },
     id: '12D3KooWJV6aP3Y8pweoC8dR34XAmTUUwnGinqggZuFDM4XtpJFz',
+  },
+  {
+    ...{ release: 'ff7c959e', name: 'node-1', role: 'agent', term: 1, index: 4, last: 'configured' },
+    id: '12D3KooWAD3ePBhMyQX4pv3hMF3jKwQwLrCKv7i5nsqLy531AcSN',
+  },
+  {
+    ...{ release: 'ff7c959e', name: 'node-2', role: 'server', term: 1, index: 4, last: 'configured' },
+    id: '12D3KooWKjGAZLSR33KLGonL1nLqQWEz8J97yNCZvJFAc5dAhktn',
   },
 ])('the state that $release left on $name', ({ release, name, id, role, term, index, last }) => {
   const written = join(FIXTURES, release, name)
@@ -213,9 +227,74 @@ describe('what 3613af61 left beside the state', () => {
   })
 })
 
+describe('the data that ff7c959e stored', () => {
+  let directory = ''
+  const at = (path: string): string => join(directory, path)
+  const read = (path: string): string => readFileSync(at(path), 'utf8')
+  beforeEach(() => {
+    directory = mkdtempSync(join(tmpdir(), 'muster-released-'))
+    cpSync(join(FIXTURES, 'ff7c959e'), directory, { recursive: true })
+  })
+  afterEach(() => rmSync(directory, { recursive: true }))
+
+  it('keeps every field of the state, and both backup schedules', () => {
+    const durable = STATE_FORMAT.parse(rawState(at('node-2')))
+    expect(durable).toEqual(rawState(at('node-2')))
+    expect(durable.certified?.plan.settings.volumeBackupsMs).toBe(3_600_000)
+    expect(new DefaultSchedule(at('node-2/backups'), false).isDaily).toBe(true)
+  })
+
+  it('has the peers, and how k3s was started', async () => {
+    expect(await readRememberedPeers(at('node-2'))).toMatchObject([
+      { addresses: ['/ip4/10.77.0.1/tcp/7946'] },
+    ])
+    expect(lastStart(at('node-2/k3s')).started).toMatchObject({ role: 'server', k3s: 'v1.33.10+k3s1' })
+    expect(lastStart(at('node-1/k3s')).started).toMatchObject({ role: 'agent' })
+  })
+
+  it('has a datastore backup with its snapshot, password, flags and manifest', async () => {
+    const file = at('node-2/backups/lab-20261229-021726.backup')
+    const { path, secrets, settings } = await openBackup(
+      file,
+      [parseToken(read('token').trim())],
+      at('open'),
+      file,
+    )
+    expect(hash('sha256', readFileSync(path))).toBe(
+      'c5156330f39b2615ab1ff13ad855d3f21a1e73473faee2d79a955c341a127fa0',
+    )
+    expect(secrets).toEqual({ 'server-password': expect.stringMatching(/^cd8686c3.{56}$/) })
+    expect(settings).toMatchObject({
+      manifests: [{ name: 'shop' }],
+      fixed: { 'cluster-cidr': '10.42.0.0/16' },
+    })
+    const { packed, sha256 } = settings?.manifests[0] ?? expect.fail('the backup has no manifest')
+    expect(String(gunzipSync(Buffer.from(packed ?? '', 'base64')))).toBe(read(`node-2/content/${sha256}`))
+  })
+
+  it('has the record of a volume, and the key of its backups', async () => {
+    const configMap = JSON.parse(read('volume-record.json'))
+    expect(recordName('pvc-till')).toBe(configMap.metadata.name)
+    const records = await readRecords({ request: async () => JSON.stringify({ items: [configMap] }) })
+    expect(records).toMatchObject([JSON.parse(configMap.data.record)])
+    const key = await clusterKey({ request: async () => read('volume-secret.json') }, at('key'))
+    expect(key).toBe(read('node-2/volumes/key'))
+  })
+
+  it('has the format level of the image that it ran on', async () => {
+    const slot = { slot: 'a', digest: 'a'.repeat(64), version: null, state: 'good' } as const
+    const booted = { ...slot, slot: 'b', digest: 'b'.repeat(64) }
+    const levelsOf = trackSlotLevels(at('os'), false)
+    expect(await levelsOf({ booted, slots: [slot, booted], reversible: null })).toMatchObject({
+      fallback: 16,
+    })
+  })
+})
+
 it.each([
   ['741021ba', 1, 6_000],
   ['level-16', 16, 45_000],
+  ['ff7c959e', 16, 6_000],
 ])(
   'the state of %s keeps its version %i, its reader and its failover',
   (release, version, failoverAfterMs) => {

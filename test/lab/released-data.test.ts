@@ -1,0 +1,83 @@
+/** Opens the volume repository and the LUKS2 header of 0.3.0 with the real restic, cryptsetup, clevis and tang. */
+import { cpSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { until } from '../../lab/machines/until.ts'
+import { Clevis } from '../../src/host/disks/clevis.ts'
+import { KeptKeys } from '../../src/host/disks/kept-keys.ts'
+import { Luks } from '../../src/host/disks/luks.ts'
+import { checkDisk, openByRecoveryKey } from '../../src/host/disks/opening.ts'
+import { diskPlaces, KEEPER_PORT } from '../../src/host/disks/places.ts'
+import { directoryStore } from '../../src/host/volumes/keeper/stores.ts'
+import { listSnapshots, readBack, restoreSnapshot } from '../../src/host/volumes/restic.ts'
+
+const FIXTURE = join(import.meta.dirname, '../fixtures/ff7c959e')
+const { signal } = new AbortController()
+let root: string
+
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-released-'))
+})
+afterEach(() => {
+  vi.restoreAllMocks()
+  rmSync(root, { recursive: true })
+})
+
+it('lists, verifies and restores every volume backup', async () => {
+  cpSync(join(FIXTURE, 'node-2'), root, { recursive: true })
+  const pace = { signal, isUrgent: true }
+  const key = readFileSync(join(root, 'volumes/key'), 'utf8')
+  const store = directoryStore('server', root, () => 'node-2')
+  const repository = (await store.find(key, 'default/till')) ?? expect.fail('the repository was not found')
+  await readBack(repository, 100, pace)
+  const snapshots = await listSnapshots(repository, pace)
+  const tags = {
+    kind: 'consistent',
+    machine: 'node-1',
+    volume: 'pvc-till',
+    cluster: expect.stringMatching(/^8171d753/),
+  }
+  expect(snapshots).toMatchObject([
+    { ...tags, at: 1_798_510_711_000, bytes: 8_209 },
+    { ...tags, at: 1_798_510_746_000, bytes: 8_210 },
+  ])
+  for (const [i, { id }] of snapshots.entries()) {
+    await restoreSnapshot(repository, id, join(root, id), pace)
+    const volume = join(root, id, ...readdirSync(join(root, id)))
+    expect(readdirSync(volume).sort()).toEqual(['books', 'latest', 'receipts'])
+    expect(readFileSync(join(volume, 'books'), 'utf8')).toBe(['monday\n', 'tuesday\n'][i])
+    expect(statSync(join(volume, 'books')).mode & 0o777).toBe(0o640)
+    expect(readlinkSync(join(volume, 'latest'))).toBe('books')
+    expect(readFileSync(join(volume, 'receipts/käse'), 'utf8')).toBe('4.20\n')
+  }
+})
+
+it('unlocks the disk with its recovery key, and with the tang keys that another machine stored', async () => {
+  const places = diskPlaces(root)
+  cpSync(join(FIXTURE, 'disk/tang'), places.tang, { recursive: true })
+  cpSync(join(FIXTURE, 'disk/header.gz'), `${places.device}.gz`)
+  await execa('gunzip', [`${places.device}.gz`])
+  await openByRecoveryKey(places.device, readFileSync(join(FIXTURE, 'disk/recovery-key'), 'utf8'), null)
+
+  const { key } = await new KeptKeys(places).offerFor('a')
+  expect((await new Luks(places.device).read()).bindings).toMatchObject([{ owner: 'a', key }])
+
+  // The binding fixes the port, so each test process uses a loopback address of its own.
+  const host = [127, 64 + (process.pid >> 16), (process.pid >> 8) & 255, process.pid & 255].join('.')
+  const address = `${host}:${KEEPER_PORT}`
+  const tang = execa(
+    'systemd-socket-activate',
+    ['-l', address, '-a', '--inetd', '/usr/libexec/tangd', places.tang],
+    { reject: false },
+  )
+  onTestFinished(() => void tang.kill('SIGKILL'))
+  await until('tang', () => execa('curl', ['-sf', '--noproxy', '*', `http://${address}/adv`]))
+  // The real lookup would broadcast on this computer's LAN.
+  vi.spyOn(Clevis.prototype, 'find').mockResolvedValue([host])
+  expect(await checkDisk(places, signal)).toMatchObject({
+    isProtected: true,
+    keepers: [{ name: 'node-2', fault: null }],
+  })
+})
