@@ -13,7 +13,7 @@ import {
   readTokenFile,
   type TokenText,
 } from './config/cluster/network-token.ts'
-import { readSettings } from './config/cluster/settings.ts'
+import { readCluster, readSettings } from './config/cluster/settings.ts'
 import { unsetSettings } from './config/cluster/unset-settings.ts'
 import { ConfigError, type ConfigFault, locationText, NOWHERE } from './config/config-error.ts'
 import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
@@ -33,7 +33,7 @@ import { isAbsence } from './config/reading/config-files.ts'
 import type { ConfigDocument } from './config/reading/document.ts'
 import { lookalike, stray } from './config/reading/pasted-text.ts'
 import type { HostProblem } from './core/base/problem.ts'
-import type { Settings } from './core/base/settings.ts'
+import type { ClusterSettings, Settings } from './core/base/settings.ts'
 import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
@@ -86,7 +86,27 @@ export interface ConfigInputs {
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
-export function readConfig(inputs: ConfigInputs): NodeConfig {
+export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 'advice'> {
+  readonly cluster: ClusterSettings
+  /** Null if the files have no token. */
+  readonly token: Pick<NodeConfig, 'token' | 'formerTokens'> | null
+}
+
+/** Reads the cluster-wide settings for a running cluster. The files do not need a token. */
+export function readClusterFiles(files: readonly string[], env: ConfigInputs['env']): ClusterFiles {
+  const config = read({ files, env, flags: {}, isForOthers: true }, false)
+  if (config.token === null) return config
+  const { settings, token, formerTokens, unsaid, manifests, advice } = config
+  return { cluster: settings.cluster, token: { token, formerTokens }, unsaid, manifests, advice }
+}
+
+export const readConfig = (inputs: ConfigInputs): NodeConfig => read(inputs, true)
+
+type WithoutToken = ClusterFiles & { readonly token: null }
+
+function read(inputs: ConfigInputs, needsToken: true): NodeConfig
+function read(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
+function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
   const { files, env, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
   const faults: ConfigFault[] = []
   const foundingFaults: ConfigFault[] = []
@@ -107,7 +127,10 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   const isNamed = (key: string): boolean => muster.isNamed(key) || (key === 'token' && hasTokenFile)
   const kairos = readKairosBlocks(documents, isNamed, faults)
 
-  const text = tokenText(tokenFile, documents, muster, kairos, faults, warnings)
+  const hasToken =
+    isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
+  const skipsToken = !needsToken && !hasToken
+  const text = skipsToken ? null : tokenText(tokenFile, documents, muster, kairos, faults, warnings)
   if (text === null && files.length === 0 && !env.MUSTER_CONFIG)
     faults.push(...ignoredUserData(root, documents))
   const token = text === null ? null : readToken(text, kairos, faults, warnings)
@@ -121,7 +144,7 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
   }
   const beside = documents.flatMap((document) => forOtherProvider(document, root) ?? [])
   foundingFaults.push(...beside)
-  const settings = readSettings({
+  const settingsInputs = {
     muster,
     kairos,
     text,
@@ -132,11 +155,15 @@ export function readConfig(inputs: ConfigInputs): NodeConfig {
     advice,
     brought,
     inImage,
-  })
+  }
+  const settings = skipsToken ? null : readSettings(settingsInputs)
+  const cluster = skipsToken ? readCluster(settingsInputs) : null
   const host = readHostSettings({ flags, env, root, muster, kairos, faults, warnings })
 
   const here = faults.filter((fault) => !isForOthers || !isAbsence(fault))
   if (!mayBeMember || here.length > 0) here.push(...foundingFaults)
+  if (here.length === 0 && cluster !== null)
+    return { cluster, token: null, unsaid: unsetSettings(muster, kairos), manifests: brought, advice }
   if (here.length > 0 || token === null || settings === null) {
     throw new ConfigError(inOrder(here).map((fault) => explained(fault, texts)))
   }

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { nodeId } from '../../src/core/base/ids.ts'
-import { encodeToken, makeToken } from '../../src/core/base/token.ts'
+import { digest, nodeId } from '../../src/core/base/ids.ts'
+import { deriveKeys, encodeToken, makeToken, pinToken, rotatedToken } from '../../src/core/base/token.ts'
 import type { HistoryEntry } from '../../src/core/status/status.ts'
 import { historyOfThree, node, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
@@ -184,10 +184,11 @@ describe('acts', () => {
 })
 
 describe('config apply', () => {
-  const text = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
-  const file = (more: string): string => {
+  const own = makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null)
+  const text = encodeToken(own)
+  const file = (more: string, token = `token: ${text}`): string => {
     const path = join(lab().directory, 'muster.yaml')
-    writeFileSync(path, `muster:\n  token: ${text}\n  distribution: {kind: etcd}\n${more}`, { mode: 0o600 })
+    writeFileSync(path, `muster:\n  ${token}\n  distribution: {kind: etcd}\n${more}`, { mode: 0o600 })
     return path
   }
   const settings = {
@@ -202,6 +203,43 @@ describe('config apply', () => {
     distribution: 'etcd',
     k3s: null,
   } as const
+
+  const { networkId } = deriveKeys(own)
+  const id = digest('a'.repeat(64))
+  const otherSecret = new Uint8Array(32).fill(8)
+  const applyWith = async (token: string) => {
+    await lab().start()
+    const { daemon } = lab()
+    daemon.planSettings = { index: 4, settings }
+    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, id, networkId } }
+    return await run(at('config', 'apply', '--yes', file('  admission: approve\n', token)))
+  }
+
+  it.each([
+    ['another network', makeToken(otherSecret, 3, 'shop-2', null)],
+    ['another network with the same name', makeToken(otherSecret, 3, 'shop-12', null)],
+    ['another cluster of this network', pinToken(own, 'b'.repeat(64))],
+  ])('refuses the token of %s', async (_, token) => {
+    expect(await applyWith(`token: ${encodeToken(token)}`)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('but this cluster is shop-12'),
+    })
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('refuses a damaged token', async () => {
+    expect((await applyWith(`token: ${text.slice(0, -1)}`)).code).toBe(2)
+  })
+
+  it.each([
+    ['the original token', `token: ${text}`],
+    ['a rotated token', `token: ${encodeToken(rotatedToken(own, otherSecret, id, networkId))}`],
+    ['no token', ''],
+  ])('accepts %s', async (_, token) => {
+    const { code, stderr } = await applyWith(token)
+    expect([code, stderr.includes('token')]).toEqual([0, false])
+    expect(lab().daemon.orders).toMatchObject([{ command: { settings: { admission: 'approve' } } }])
+  })
 
   it('leaves the keys of people as they are, unless the file speaks of them', async () => {
     await lab().start()

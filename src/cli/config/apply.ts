@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as Verb } from 'commander'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
-import { readConfig } from '../../config.ts'
+import { readClusterFiles } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
 import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
@@ -9,6 +9,8 @@ import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { manifestWarnings } from '../app/manifest-warnings.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
+import { VerbError } from '../framework/errors.ts'
+import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
@@ -57,26 +59,21 @@ interface ApplyOptions extends ChangeOptions {
 }
 
 async function apply(files: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
-  const { settings, unsaid, manifests, advice } = readConfig({
-    files,
-    env: context.io.env,
-    flags: {},
-    isForOthers: true,
-  })
+  const { cluster, token, unsaid, manifests, advice } = readClusterFiles(files, context.io.env)
+  if (token !== null) await refuseForeignToken(token, options, context)
   const { settings: current } = await context.connect(options).settings()
   const stays: readonly string[] = settingsWhere(
     ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
   )
   // Downloads of the old version are useless once the file has another version.
-  const isOtherVersion =
-    !unsaid.includes('k3s.version') && settings.cluster.k3s?.version !== current.k3s?.version
+  const isOtherVersion = !unsaid.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
   const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
-  const kept = keepingCurrent(current, settings.cluster, keepable)
+  const kept = keepingCurrent(current, cluster, keepable)
   const wanted = options.keep
     ? kept
     : keepingCurrent(
         current,
-        settings.cluster,
+        cluster,
         keepable.filter((setting) => stays.includes(setting)),
       )
   remarkAdvice(advice, context)
@@ -120,6 +117,19 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   if (chosen === null) throw declined()
   await uploadManifests(manifests, options, context)
   await sendAndPrintSettings(current, chosen, options, context)
+}
+
+async function refuseForeignToken(token: FileToken, options: ApplyOptions, context: Context): Promise<void> {
+  const { cluster } = await context.connect(options).status()
+  const foreign = foreignCluster(token, cluster)
+  if (foreign !== null)
+    throw new VerbError(
+      'MUSTER_E_REFUSED',
+      `the configuration has the token of ${foreign}, but this cluster is ${cluster.network}; nothing was changed`,
+      'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
+    )
+  if (cluster.networkId === undefined && token.token.pin === null)
+    context.remark('The daemon runs an older muster, so only the token’s network name was checked.')
 }
 
 const BACK = ' (reset to the default: no file sets it)'
