@@ -32,6 +32,9 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
  && printf '#!/bin/sh\nexec /var/lib/muster/k3s/bin/k3s kubectl "$@"\n' >/usr/local/bin/kubectl \
  && chmod +x /usr/local/bin/kubectl
+# The machines run with apparmor=unconfined, so the host's AppArmor profiles attach to their programs by path. The profile
+# for /usr/bin/curl denies access to muster's socket, which the health check needs.
+RUN mv /usr/bin/curl /usr/local/bin/
 COPY config/compose config/examples/shop.yaml /opt/compose/
 # A clone on Windows has other line ends.
 RUN sed -i 's/\r$//' /opt/compose/*

@@ -32,8 +32,9 @@ services:
   node-2: { <<: *node, hostname: node-2, volumes: ["node-2:/var/lib", "token:/mnt/token:ro"] }
   node-3: { <<: *node, hostname: node-3, volumes: ["node-3:/var/lib", "token:/mnt/token:ro"] }
   # These two are off until `--scale` asks for them. In a profile, `down` would leave them running.
-  node-4: { <<: *node, hostname: node-4, volumes: ["node-4:/var/lib", "token:/mnt/token:ro"], scale: 0 }
-  node-5: { <<: *node, hostname: node-5, volumes: ["node-5:/var/lib", "token:/mnt/token:ro"], scale: 0 }
+  # Compose before 2.24 ignores `scale: 0`, but obeys `replicas: 0`.
+  node-4: { <<: *node, hostname: node-4, volumes: ["node-4:/var/lib", "token:/mnt/token:ro"], deploy: { replicas: 0 } }
+  node-5: { <<: *node, hostname: node-5, volumes: ["node-5:/var/lib", "token:/mnt/token:ro"], deploy: { replicas: 0 } }
 
   # The operator's computer, outside of the cluster. It makes the token, and passes the ports on to a machine that is on.
   laptop:

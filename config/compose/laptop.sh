@@ -58,6 +58,8 @@ open_shop() {
   wait_for 'k3s (`docker compose exec node-1 muster status` tells more)' api_answers 127.0.0.1:30443
   wait_for 'the cluster' muster context add compose node-1 node-2 node-3 node-4 node-5 --key /root/operator.pem --yes
   muster context use compose
+  # node-4 and node-5 wait for this file.
+  touch /mnt/token/formed
   wait_for 'the kubeconfig' kubeconfig
   if [ ! -e applied ]; then
     # Any sooner, all replicas would start on the first machine.
@@ -74,5 +76,7 @@ open_shop() {
 
 once /mnt/token/token muster token new --expect 3 --network compose
 once /mnt/token/operator.yaml operator_settings
+# A cluster from 0.3.0 lacks the file, and may need node-4 or node-5 for its quorum.
+[ ! -e applied ] || touch /mnt/token/formed
 open_shop &
 exec haproxy -q -db -f /opt/compose/haproxy.cfg

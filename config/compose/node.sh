@@ -3,7 +3,7 @@
 set -eu
 
 refuse() {
-  echo "$(hostname) cannot start: $1" >&2
+  echo "$(uname -n) cannot start: $1" >&2
   exit 1
 }
 
@@ -28,6 +28,21 @@ Desktop under Settings > Resources, with WSL 2 by memory= in .wslconfig."
   limit=$(cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || true)
   [ "${limit:-max}" = max ] || [ $((limit >> 20)) -ge 1024 ] ||
     refuse "it may use $((limit >> 20)) MiB of memory, and needs 1024. Raise its mem_limit, or remove that."
+}
+
+# On cgroup v2 containerd uses one inotify instance for each container. All machines share the host's limit.
+check_inotify() {
+  instances=$(cat /proc/sys/fs/inotify/max_user_instances)
+  [ "$instances" -lt 256 ] && [ -e /sys/fs/cgroup/cgroup.controllers ] || return 0
+  echo "warning: all machines share $instances inotify instances, so pods may fail with 'too many open files'." \
+    'Run this on the Docker host: sudo sysctl fs.inotify.max_user_instances=1024' >&2
+}
+
+# The token expects three machines, and five could form two clusters. Additional machines therefore wait for the bootstrap.
+wait_for_bootstrap() {
+  case $(uname -n) in node-[123]) return ;; esac
+  [ -e /mnt/token/formed ] || echo 'waiting until node-1, node-2 and node-3 have formed the cluster'
+  until [ -e /mnt/token/formed ]; do sleep 1; done
 }
 
 mount() {
@@ -85,6 +100,7 @@ forward_dns() {
 
 check_rights
 check_memory
+check_inotify
 open_network_settings
 shield_kernel
 open_cgroups
@@ -97,4 +113,5 @@ install -D -m 644 /opt/compose/containerd.toml /var/lib/rancher/k3s/agent/etc/co
 # The laptop writes this file after the token.
 until [ -e /mnt/token/operator.yaml ]; do sleep 0.2; done
 install -D -m 644 -t /etc/muster /opt/compose/muster.yaml /mnt/token/operator.yaml
+wait_for_bootstrap
 exec muster up

@@ -28,14 +28,19 @@ describe('a configuration without faults', () => {
 
 describe('compose.yaml', () => {
   const text = readFileSync(join(DIRECTORY, '../../compose.yaml'), 'utf8')
-  const services: Record<string, { scale?: number; ports?: string[] }> = parse(text, { merge: true }).services
+  const services: Record<string, { deploy?: { replicas: number }; ports?: string[] }> = parse(text, { merge: true }).services
 
   it('has five machines that differ in nothing but name and volume', () => {
     const machines = Object.entries(services)
       .filter(([name]) => name !== 'laptop')
-      .map(([name, { scale: _, ...rest }]) => JSON.stringify(rest).replaceAll(name, 'NAME'))
+      .map(([name, { deploy: _, ...rest }]) => JSON.stringify(rest).replaceAll(name, 'NAME'))
     expect(machines).toHaveLength(5)
     expect(new Set(machines).size).toBe(1)
+  })
+
+  it('starts three machines, also with a Compose that ignores `scale: 0`', () => {
+    const started = Object.keys(services).filter((name) => services[name]?.deploy?.replicas !== 0)
+    expect(started).toEqual(['node-1', 'node-2', 'node-3', 'laptop'])
   })
 
   it('publishes its ports on localhost only', () => {
