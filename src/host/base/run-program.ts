@@ -4,18 +4,21 @@
  */
 import type { Readable } from 'node:stream'
 import { execa } from 'execa'
+import { explainDenial } from './security-policy.ts'
 
 export interface RunProgramOptions {
   /** Variables beside those of this process. */
   readonly env?: Readonly<Record<string, string | undefined>>
   /** The program gets only `env`, because this process's own variables may hold a secret. */
   readonly isEnvWhole?: boolean
-  /** Standard input, as text, a stream or a file descriptor. Without it the program reads nothing. */
-  readonly input?: string | Readable | number | undefined
+  /** Standard input, as text or a stream. Without it the program reads nothing. */
+  readonly input?: string | Readable | undefined
   readonly timeoutMs?: number
   readonly signal?: AbortSignal | undefined
   /** What ends the program at the timeout or the signal. SIGKILL follows SIGTERM after five seconds. */
   readonly killSignal?: 'SIGTERM' | 'SIGKILL'
+  /** Also kills the program's children, such as the commands of a shell pipeline. */
+  readonly killDescendants?: boolean
 }
 
 export interface ProgramOutcome {
@@ -44,6 +47,7 @@ export async function runProgram(
     timeoutMs = 0,
     signal,
     killSignal = 'SIGTERM',
+    killDescendants = false,
   }: RunProgramOptions = {},
 ): Promise<ProgramOutcome> {
   const result = await execa(program, args, {
@@ -52,9 +56,9 @@ export async function runProgram(
     extendEnv: !isEnvWhole,
     timeout: timeoutMs,
     killSignal,
+    killDescendants,
     ...(signal && { cancelSignal: signal }),
-    // execa's types know descriptors 3 to 9 only.
-    ...(input === undefined || typeof input === 'number' ? { stdin: (input ?? 'ignore') as 3 } : { input }),
+    ...(input === undefined ? { stdin: 'ignore' as const } : { input }),
   })
   const [stdout, stderr] = [result.stdout ?? '', result.stderr ?? '']
   return {
@@ -64,6 +68,6 @@ export async function runProgram(
     stderr,
     isTimedOut: result.timedOut,
     errno: result.code ?? null,
-    why: result.failed ? stderr.trim() || (result.shortMessage ?? program) : '',
+    why: result.failed ? explainDenial(program, stderr.trim() || (result.shortMessage ?? program)) : '',
   }
 }

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { execa } from 'execa'
 import { ipv4FromNumber, ipv4ToNumber } from '../../core/base/ipv4.ts'
+import { explainDenial } from '../../host/base/security-policy.ts'
 import type { Card } from './card.ts'
 import { ServeError } from './errors.ts'
 
@@ -66,7 +67,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
     const said = last.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
-      `dnsmasq exited: ${said || 'it gave no reason'}`,
+      `dnsmasq exited: ${explainDenial('dnsmasq', said) || 'it gave no reason'}`,
       '`ss -lunp` shows which program uses the ports 67, 69 and 4011 here',
     )
   })

@@ -1,6 +1,5 @@
-import { closeSync, openSync } from 'node:fs'
 import { Readable } from 'node:stream'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it } from 'vitest'
 import { runProgram } from '../../../src/host/base/run-program.ts'
 
 const shell = (script: string, options = {}) => runProgram('/bin/sh', ['-c', script], options)
@@ -32,12 +31,10 @@ it('a program that hangs is ended by its timeout, or by the signal', async () =>
   expect(await running).toMatchObject({ ok: false, isTimedOut: false })
 })
 
-it('a program reads text, a stream or a file, and never waits for input that nobody gives', async () => {
-  const file = openSync(import.meta.filename, 'r')
-  onTestFinished(() => closeSync(file))
-  const inputs = ['string', Readable.from(['stream']), file, undefined]
+it('a program reads text or a stream, and never waits for input that nobody gives', async () => {
+  const inputs = ['string', Readable.from(['stream']), undefined]
   const outcomes = await Promise.all(inputs.map((input) => runProgram('head', ['-c', '6'], { input })))
-  expect(outcomes.map(({ stdout }) => stdout)).toEqual(['string', 'stream', 'import', ''])
+  expect(outcomes.map(({ stdout }) => stdout)).toEqual(['string', 'stream', ''])
 })
 
 it('a program can be kept from the variables of this process', async () => {

@@ -1,5 +1,6 @@
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
+import type { PolicyDenial } from '../../base/security-policy.ts'
 import type { IpRoute } from './network-survey.ts'
 
 export class MeshError extends Error {
@@ -59,6 +60,24 @@ export const notPermitted = (what: string): MeshError =>
     `muster is not permitted to run ${what}`,
     'run muster as root or with the capability NET_ADMIN; a container needs --cap-add NET_ADMIN',
   )
+
+export function deniedByPolicy(
+  command: string,
+  error: string,
+  { module, logCommand }: PolicyDenial,
+): MeshError {
+  // `wg show` opens a file only for wireguard-go, whose socket AppArmor's profile does not allow.
+  const name = /^wg show (\S+)/.exec(command)?.[1]
+  const fix =
+    module === 'AppArmor' && name !== undefined
+      ? `if it names the socket of wireguard-go, switch to kernel WireGuard: run \`modprobe wireguard\` on the host, then \`ip link delete ${name}\``
+      : `allow that access in the local ${module} policy`
+  return failure(
+    'mesh.not-permitted',
+    `${command} was probably denied by ${module}: ${error.trim().slice(0, 300)}`,
+    `\`${logCommand}\` on the host shows the denial; ${fix}`,
+  )
+}
 
 export const portTaken = (port: number): MeshError =>
   failure(

@@ -1,9 +1,8 @@
 /** Runs `ip` or `wg`. Arguments never carry a secret; a key goes in by standard input. */
 
-import { randomUUID } from 'node:crypto'
-import { closeSync, constants, openSync, unlinkSync, writeSync } from 'node:fs'
 import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
-import { notPermitted, toolFailed, toolMissing } from './mesh-problems.ts'
+import { likelyDenial } from '../../base/security-policy.ts'
+import { deniedByPolicy, type MeshError, notPermitted, toolFailed, toolMissing } from './mesh-problems.ts'
 import { TOOL_TIMEOUT_MS } from './mesh-timing.ts'
 
 export type NetworkTool = 'ip' | 'wg'
@@ -24,39 +23,39 @@ export async function runNetworkTool(
   args: readonly string[],
   stdin?: { readonly text: string } | { readonly secret: string },
 ): Promise<ProgramOutcome> {
-  const key = stdin !== undefined && 'secret' in stdin ? namelessFile(stdin.secret) : null
-  try {
-    const result = await runProgram(tool, args, {
-      env: toolEnvironment(),
-      isEnvWhole: true,
-      input: key ?? (stdin !== undefined && 'text' in stdin ? stdin.text : undefined),
-      timeoutMs: TOOL_TIMEOUT_MS,
-      killSignal: 'SIGKILL',
-    })
-    if (result.errno === 'ENOENT') throw toolMissing(tool)
-    if (result.errno === 'EACCES') throw notPermitted(tool)
-    const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
-    if (result.isTimedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
-    if (/Operation not permitted|Permission denied/.test(result.stderr)) throw notPermitted(what)
-    return result
-  } finally {
-    if (key !== null) closeSync(key)
-  }
+  const options = {
+    env: toolEnvironment(),
+    isEnvWhole: true,
+    timeoutMs: TOOL_TIMEOUT_MS,
+    killSignal: 'SIGKILL',
+  } as const
+  const result =
+    stdin !== undefined && 'secret' in stdin
+      ? await runProgram('/bin/sh', ['-c', PIPE_SECRET, tool, ...args], {
+          ...options,
+          input: stdin.secret,
+          killDescendants: true,
+        })
+      : await runProgram(tool, args, { ...options, input: stdin?.text })
+  if (result.errno === 'ENOENT') throw toolMissing(tool)
+  if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
+  const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
+  if (result.isTimedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
+  if (/Operation not permitted|Permission denied/.test(result.stderr))
+    throw permissionError(tool, what, result.stderr)
+  return result
 }
 
 /**
- * An unlinked file for a child's standard input: `wg set … private-key` opens its input by a path, which
- * Node's pipes do not have, being sockets. A file with a name would outlive a crash.
+ * Passes one line to a program through a real pipe. `wg set … private-key` opens its input by path, which fails for the
+ * socket that Node gives a child. A file fails too, even an unlinked one: AppArmor's profile lets `wg` open files only
+ * below /etc/wireguard. `read` and `echo` are shell builtins, so the secret is in no process's arguments.
  */
-function namelessFile(secret: string): number {
-  const path = `/run/.muster-${randomUUID()}`
-  const fd = openSync(path, constants.O_RDWR | constants.O_CREAT | constants.O_EXCL, 0o600)
-  try {
-    unlinkSync(path)
-    writeSync(fd, secret)
-    return fd
-  } catch (error) {
-    closeSync(fd)
-    throw error
-  }
+const PIPE_SECRET = 'read -r secret; echo "$secret" | "$0" "$@"'
+
+/** Distinguishes a denial by AppArmor or SELinux from missing privileges. */
+export function permissionError(program: string, command: string, error: string): MeshError {
+  // This is the kernel's error for a process without NET_ADMIN.
+  const denial = error.includes('Operation not permitted') ? null : likelyDenial(program, error)
+  return denial === null ? notPermitted(command) : deniedByPolicy(command, error, denial)
 }

@@ -16,7 +16,6 @@ import {
   MeshError,
   nameTaken,
   noTun,
-  notPermitted,
   noWireguard,
   socketTaken,
   toolFailed,
@@ -24,7 +23,7 @@ import {
 } from './mesh-problems.ts'
 import { USERSPACE_END_MS, USERSPACE_START_MS } from './mesh-timing.ts'
 import { type IpLink, linkNamed, surveyNetwork } from './network-survey.ts'
-import { runNetworkTool, toolEnvironment } from './network-tools.ts'
+import { permissionError, runNetworkTool, toolEnvironment } from './network-tools.ts'
 import { parseDump, type WireguardDump } from './wg.ts'
 
 export type WireguardKind = 'kernel' | 'userspace'
@@ -139,7 +138,7 @@ async function startUserspace(name: string, onExit: () => void): Promise<void> {
       cause?.code === 'ENOENT'
         ? noWireguard()
         : cause?.code === 'EACCES'
-          ? notPermitted('wireguard-go')
+          ? permissionError('wireguard-go', 'wireguard-go', cause.code)
           : userspaceFailed(name, `exited with ${result.signal ?? `exit code ${result.exitCode}`}`)
   })
   const deadline = performance.now() + USERSPACE_START_MS

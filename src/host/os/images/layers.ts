@@ -16,6 +16,7 @@ import { pipe } from 'it-pipe'
 import { errorText } from '../../../core/base/error-text.ts'
 import { tarEntries } from '../../base/files/tar.ts'
 import { runProgram } from '../../base/run-program.ts'
+import { explainDenial, likelyDenial } from '../../base/security-policy.ts'
 import { SlotError } from '../slot-engine.ts'
 import { unpackedFrames } from './zstd.ts'
 
@@ -222,6 +223,9 @@ async function untar(
     env: { LC_ALL: 'C' },
     signal,
   })
+  // tar only warns if AppArmor stops it from setting file capabilities, and the image would then lack them.
+  if (result.ok && likelyDenial('tar', result.stderr)?.module === 'AppArmor')
+    throw new Error(explainDenial('tar', result.stderr).slice(0, 500))
   if (result.ok) return
   if (/No space left on device/.test(result.stderr)) {
     throw new SlotError(

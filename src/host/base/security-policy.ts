@@ -1,0 +1,50 @@
+/**
+ * Attributes a program's permission error to AppArmor or SELinux. Only the audit log can prove a denial, and a container
+ * cannot read that log. So the result is a likely cause, with the command that confirms it.
+ */
+import { readFileSync } from 'node:fs'
+import { basename } from 'node:path'
+
+export interface PolicyDenial {
+  readonly module: 'AppArmor' | 'SELinux'
+  /** The shell command that lists the denials. */
+  readonly logCommand: string
+}
+
+const APPARMOR: PolicyDenial = { module: 'AppArmor', logCommand: 'journalctl -b --grep apparmor=.DENIED' }
+const SELINUX: PolicyDenial = { module: 'SELinux', logCommand: 'ausearch -m avc -ts boot' }
+
+/** The programs that muster runs and that have a profile in AppArmor 5.0. */
+const UPSTREAM_PROFILES = ['wg', 'tar', 'curl', 'dnsmasq']
+
+/** @param error the program's standard error, or the reason why it did not start */
+export function likelyDenial(program: string, error: string, read = readOrNull): PolicyDenial | null {
+  const isAccessDenied = /Permission denied|EACCES/.test(error)
+  if (!isAccessDenied && !error.includes('Operation not permitted')) return null
+  // For users other than root, ordinary file permissions are the more likely cause.
+  if (!/^Uid:\t\d+\t0\t/m.test(read('/proc/self/status') ?? '')) return null
+  if (read('/sys/fs/selinux/enforce') === '1') return isAccessDenied ? SELINUX : null
+  if (read('/sys/module/apparmor/parameters/enabled') !== 'Y') return null
+  const name = basename(program)
+  const profiles = read('/sys/kernel/security/apparmor/profiles')?.split('\n')
+  if (profiles?.includes(`${name} (enforce)`)) return APPARMOR
+  const isMusterConfined = read('/proc/self/attr/current')?.endsWith('(enforce)') ?? false
+  // A container cannot list the host's profiles, but they still attach to its programs.
+  const mayBeConfined = profiles === undefined && UPSTREAM_PROFILES.includes(name)
+  return isAccessDenied && (isMusterConfined || mayBeConfined) ? APPARMOR : null
+}
+
+/** Returns the error, preceded by the security module that probably caused it, if there is one. */
+export function explainDenial(program: string, error: string): string {
+  const denial = likelyDenial(program, error)
+  if (denial === null) return error
+  return `probably denied by ${denial.module} (check with \`${denial.logCommand}\`): ${error}`
+}
+
+function readOrNull(path: string): string | null {
+  try {
+    return readFileSync(path, 'utf8').trim()
+  } catch {
+    return null
+  }
+}

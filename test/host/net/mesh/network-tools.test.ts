@@ -1,0 +1,18 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { runNetworkTool } from '../../../../src/host/net/mesh/network-tools.ts'
+
+it('wg gets its key through a pipe, because AppArmor denies key files outside /etc/wireguard', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-wg-'))
+  onTestFinished(() => {
+    vi.unstubAllEnvs()
+    rmSync(directory, { recursive: true })
+  })
+  const script = '#!/bin/sh\n[ -p "$1" ] && read -r key <"$1" && echo "$key $2"\nexit 3'
+  writeFileSync(join(directory, 'wg'), script, { mode: 0o755 })
+  vi.stubEnv('PATH', directory)
+  const outcome = await runNetworkTool('wg', ['/dev/fd/0', '$(literal) *'], { secret: 'a+b/c=\n' })
+  expect(outcome).toMatchObject({ exitCode: 3, stdout: 'a+b/c= $(literal) *' })
+})
