@@ -3,7 +3,7 @@ import { execa } from 'execa'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { SUITE } from '../../src/tools/system/mmdebstrap.ts'
 
-const MIRROR = 'http://deb.debian.org/debian'
+export const MIRROR = 'http://deb.debian.org/debian'
 
 /** Of the ten largest packages that have another version, that one is only unpacked: the system need not run. */
 const INSIDE = `export DEBIAN_FRONTEND=noninteractive

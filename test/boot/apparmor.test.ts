@@ -1,0 +1,37 @@
+/** The mesh under AppArmor's profile for wg, which Ubuntu enforces from 25.04 on. lab/boot/apparmor/init.sh has the steps. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { beforeAll, expect, it } from 'vitest'
+import { runAppArmorGuest } from '../../lab/boot/apparmor/machine.ts'
+
+let output = ''
+const linesOf = (label: string): string[] => output.match(new RegExp(`(?<=${label}: ).*`, 'g')) ?? []
+
+beforeAll(async () => {
+  const directory = mkdtempSync('/var/tmp/muster-apparmor-')
+  output = await runAppArmorGuest(directory).finally(() => rmSync(directory, { recursive: true }))
+})
+
+it.each(['host', 'container'])(
+  'wg may not read a key file on the %s, and the error names AppArmor',
+  (node) => {
+    expect(linesOf('profile'), output).toContain('wg (enforce)')
+    expect(linesOf(`${node}: key file`).join(), output).toMatch(
+      /denied by AppArmor.*fopen: Permission denied/,
+    )
+  },
+)
+
+it('with wireguard-go, the problem names AppArmor and the switch to kernel WireGuard', () => {
+  expect(linesOf('host').join('\n'), output).toMatch(
+    /mesh.not-permitted.*denied by AppArmor.*`modprobe wireguard`.*`ip link delete muster0`/,
+  )
+})
+
+it('with kernel WireGuard, the mesh carries traffic between the host and a container', () => {
+  expect(linesOf('ping').join(), output).toContain('1 packets received')
+})
+
+it('AppArmor denies nothing but the key file and the socket of wireguard-go', () => {
+  const denied = linesOf('denial').map((line) => / name="(.*?)"/.exec(line)?.[1] ?? line)
+  expect(new Set(denied)).toEqual(new Set(['/init', '/run/wireguard/muster0.sock']))
+})
