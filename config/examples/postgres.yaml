@@ -5,7 +5,8 @@ kind: Cluster
 metadata: {name: books, namespace: default}
 spec:
   instances: 3
-  imageName: ghcr.io/cloudnative-pg/postgresql:15
+  # The latest 15.x on Debian 13. Read docs/replicated-data.md before you change the image of an existing database.
+  imageName: ghcr.io/cloudnative-pg/postgresql:15-standard-trixie
   storage: {size: 10Gi}
   resources:
     requests: {cpu: 200m, memory: 256Mi}
