@@ -72,7 +72,7 @@ async function cloudConfig(): Promise<string> {
 }
 
 const kubectl = (machine: DebianMachine, words: string, input?: string): Promise<string> =>
-  shell(machine, `k3s kubectl ${words}`, input)
+  shell(machine, `PATH=/var/lib/muster/k3s/bin:$PATH; k3s kubectl ${words}`, input)
 
 interface NodeList {
   readonly items: readonly {
