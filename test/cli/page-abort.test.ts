@@ -23,7 +23,7 @@ async function started(
 ): Promise<{ child: ChildProcess; said: (word: string) => Promise<void> }> {
   const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', verb(cleaning)], {
     cwd: import.meta.dirname,
-    stdio: ['ignore', 'pipe', 'inherit'],
+    stdio: ['pipe', 'pipe', 'inherit'],
   })
   let text = ''
   child.stdout.on('data', (piece) => {
@@ -42,11 +42,14 @@ async function started(
 it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
   'leaves time to clean up after %s, though another program runs, and though it comes twice at once',
   async (signal) => {
-    const { child, said } = await started('await new Promise((resolve) => setTimeout(resolve, 200))')
+    // The child's clock stands still, and its cleanup lasts until the test closes its input.
+    const { child, said } = await started(`performance.now = () => 0
+      for await (const _ of process.stdin);`)
     const ended = once(child, 'exit')
     child.kill(signal)
     await said('cleans up')
     child.kill(signal)
+    child.stdin?.end()
     await said('clean')
     expect(await ended).toEqual([0, null])
   },

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import * as timing from '../../../src/core/base/timing.ts'
 import { artefactOf, type ContentNode, MEBIBYTE, makeNodes, type Nodes, noise, sha256 } from './nodes.ts'
 
 /** Says nothing about speed. */
@@ -11,6 +12,18 @@ const scene = (): Nodes => {
   const nodes = makeNodes()
   onTestFinished(() => nodes.end())
   return nodes
+}
+
+/**
+ * A node asks the origin itself if the node before it stalls for a few seconds, as it can on a busy disk. Tests that
+ * count the origin's bytes disable these timeouts. test/core/file-sources.test.ts covers them with a fake clock.
+ */
+function disableOriginFallback(): void {
+  const timeouts: Record<`CONTENT_${'SETTLE' | 'TURN' | 'STALL'}_MS`, number> = timing
+  for (const name of ['CONTENT_SETTLE_MS', 'CONTENT_TURN_MS', 'CONTENT_STALL_MS'] as const) {
+    const spy = vi.spyOn(timeouts, name, 'get').mockReturnValue(3_600_000)
+    onTestFinished(() => spy.mockRestore())
+  }
 }
 
 const allConnected = async (all: readonly ContentNode[]): Promise<void> => {
@@ -24,6 +37,7 @@ const fetched = (all: readonly ContentNode[]): Record<string, unknown>[] =>
 
 describe('an artefact', { timeout: 120_000 }, () => {
   it('is downloaded from its origin once, and reaches all nodes that want it at the same moment', async () => {
+    disableOriginFallback()
     const nodes = scene()
     const bytes = noise(8 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -115,6 +129,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('is served to members only', async () => {
+    disableOriginFallback()
     const nodes = scene()
     const bytes = noise(3 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
@@ -145,6 +160,7 @@ describe('an artefact', { timeout: 120_000 }, () => {
   })
 
   it('with a wrong checksum at its origin is downloaded by one node, and reported by all', async () => {
+    disableOriginFallback()
     const nodes = scene()
     const wrong = noise(6 * MEBIBYTE)
     const origin = await nodes.origin(wrong)

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { startPageServer } from '../../../../src/host/api/page/page-server.ts'
 import { eventually } from '../../../eventually.ts'
@@ -127,8 +127,11 @@ describe('the page', () => {
     const port = await freePort()
     open(port, ['0.0.0.0'])
     await opened('127.0.0.1', port)
+    // The clock stands still, so the rate limit does not refill however long the requests take.
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    onTestFinished(() => clock.mockRestore())
     const statuses = await Promise.all(Array.from({ length: 100 }, () => statusAt('127.0.0.1', port)))
-    expect(statuses.filter((status) => status === 429).length).toBeGreaterThan(50)
+    expect(statuses.filter((status) => status === 429).length).toBeGreaterThanOrEqual(70)
     const asked = request({ host: '127.0.0.1', port, path: '/metrics', localAddress: '127.0.0.9' }).end()
     const [answer] = await once(asked, 'response')
     answer.resume()

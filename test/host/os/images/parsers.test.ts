@@ -211,10 +211,15 @@ describe('before a layer is extracted', () => {
   it('60,000 files beside 3,000 whiteouts take a moment, not that for each whiteout', async () => {
     const names = (count: number, name: string): LayerEntry[] =>
       Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
-    const before = process.cpuUsage()
-    const { remove } = await planLayer([...names(3_000, '.wh.'), ...names(60_000, 'a')], below({}))
-    expect(remove).toHaveLength(3_000)
-    expect(process.cpuUsage(before).user / 1e6).toBeLessThan(2)
+    const cpuTime = async (whiteouts: number): Promise<number> => {
+      const before = process.threadCpuUsage()
+      const { remove } = await planLayer([...names(whiteouts, '.wh.'), ...names(60_000, 'a')], below({}))
+      expect(remove).toHaveLength(whiteouts)
+      return process.threadCpuUsage(before).user
+    }
+    // A ratio does not depend on the speed of the CPU.
+    const baseline = await cpuTime(1)
+    expect(await cpuTime(3_000)).toBeLessThan(3 * baseline)
   })
 })
 

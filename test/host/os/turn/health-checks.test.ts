@@ -1,7 +1,8 @@
 import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, describe, expect, test, vi } from 'vitest'
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
+import { until } from '../../../../lab/machines/until.ts'
 import {
   type HealthChecks,
   type HealthChecksOptions,
@@ -57,8 +58,16 @@ describe('the checks of a machine’s own', () => {
 
   test('that hang are ended with all that they started', async () => {
     const mark = `31${process.pid}.5`
-    start([`echo waiting; sleep ${mark} & wait`], { timeoutMs: 200, pauseMs: 60_000 })
-    await tells(`echo waiting; sleep ${mark} & wait does not finish within 0.2 s: waiting`)
+    // Only the child has the mark in its command line, so the shell has printed its output when the mark appears.
+    const command = 'echo waiting; sleep $MARK & wait'
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    start([command], { timeoutMs: 200, pauseMs: 60_000, env: { MARK: mark } }).failure()
+    // Unlike vi.waitFor, `until` does not advance the fake clock.
+    await until('the child has started', () => runs(mark))
+    vi.advanceTimersByTime(200)
+    vi.useRealTimers()
+    await tells(`${command} does not finish within 0.2 s: waiting`)
     await eventually(async () => expect(await runs(mark)).toBe(false))
   })
 
