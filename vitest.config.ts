@@ -1,40 +1,31 @@
 /**
- * `npm test` is what a person waits for: some minutes on two cores, with the best tests of each part. The others are in
- * files named `*.slow.test.ts`, and `npm run test:all` has these too. There belongs what takes long and repeats a claim
- * for more cases: every step of a power cut, every kind of router, the rarer problems of a whole cluster.
+ * The projects `unit` and `machine` hold three suites (docs/developing.md). MUSTER_SUITE selects `quick`, which is
+ * `npm test`, or `extended`. Without the variable both run, and so do the files named `*.slow.test.ts`.
  *
- * Both run two projects. `unit` runs anywhere. `machine` needs root: it makes network namespaces, mounts and real
- * datastores, and mostly waits for what happens there. Where machines cannot be made it is left out and said so; in CI
- * that is a failure. The other projects need root too, and run only if `--project` names them, as their npm scripts do.
+ * The other projects need root, and run only if `--project` names them, as their npm scripts do.
  */
 import { availableParallelism } from 'node:os'
 import { configDefaults, defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
-import { whyNoNamespaces } from './lab/demo/ground.ts'
+import { JsonReporter } from 'vitest/node'
 import { LongestFirst } from './test/longest-first.ts'
+import { IS_PRIVILEGED, REQUIREMENTS } from './test/requirements.ts'
+import { EXTENDED_UNIT, MACHINE, QUICK_MACHINE } from './test/suites.ts'
+import { SummaryReporter } from './test/summary-reporter.ts'
 
-const MACHINE = [
-  'test/lab/**/*.test.ts',
-  // Parts of the daemon on real interfaces, mounts, users and programs.
-  'test/host/api/{api,page/browser}.test.ts',
-  'test/host/state/{identity/identity,reset,store}.test.ts',
-  'test/host/distribution/{copy-aside,etcd/client,etcd/cluster-id,etcd/etcd.slow}.test.ts',
-  'test/host/net/mesh/{keys,mesh,mesh.slow,relayed.slow}.test.ts',
-  'test/host/net/p2p/{discovery/{mdns,mdns-reach.slow},patience.slow}.test.ts',
-  // How long an answer takes decides there.
-  'test/host/net/p2p/relay/nearest-relay.slow.test.ts',
-  // In a process of its own it has a file system of its own.
-  'test/host/state/store-crash.test.ts',
-]
+const { MUSTER_SUITE: suite = 'all', MUSTER_TEST_REPORT: reportFile } = process.env
+if (!['quick', 'extended', 'all'].includes(suite))
+  throw new Error(`MUSTER_SUITE must be quick, extended or all, not "${suite}"`)
 
-const isQuick = process.env.MUSTER_QUICK === '1'
-const LEFT_OUT = [...configDefaults.exclude, ...(isQuick ? ['**/*.slow.test.ts'] : [])]
+const EXCLUDED = [...configDefaults.exclude, ...(suite === 'all' ? [] : ['**/*.slow.test.ts'])]
+const isProjectNamed = process.argv.some((word) => word.startsWith('--project'))
 
-const reason = whyNoNamespaces()
-if (reason !== null) {
-  const message = `The tests that make machines were left out: ${reason}.`
-  if (process.env.CI !== undefined) throw new Error(message)
-  // Below the summary, where it is seen.
-  process.on('exit', () => process.stderr.write(`${message}\n`))
+const footer: string[] = []
+if (suite === 'quick') footer.push('This was the quick suite. `npm run test:extended` runs the longer tests.')
+else if (!IS_PRIVILEGED) {
+  const message =
+    'The longer tests of the project `machine` were not loaded: they need root and /dev/net/tun.'
+  if (reportFile !== undefined) throw new Error(message)
+  footer.push(message)
 }
 
 type Project = NonNullable<TestProjectInlineConfiguration['test']>
@@ -42,10 +33,15 @@ type Project = NonNullable<TestProjectInlineConfiguration['test']>
 const unit: Project = {
   name: 'unit',
   setupFiles: 'test/seeded.ts',
-  include: ['test/**/*.test.ts'],
-  exclude: [...LEFT_OUT, ...MACHINE, 'test/{k3s,k0s,boot,releases,manual,cloud}/**'],
-  // A good half of the time they wait for sockets, disks and programs.
-  maxWorkers: 2 * availableParallelism(),
+  include: suite === 'extended' ? [...EXTENDED_UNIT] : ['test/**/*.test.ts'],
+  exclude: [
+    ...EXCLUDED,
+    ...MACHINE,
+    ...(suite === 'quick' ? EXTENDED_UNIT : []),
+    'test/{k3s,k0s,boot,releases,manual,cloud}/**',
+  ],
+  // One worker per core, because tests with sockets run against the product's real deadlines.
+  maxWorkers: availableParallelism(),
   testTimeout: 300_000,
   // No time decides a test.
   expect: { poll: { timeout: 120_000 } },
@@ -56,11 +52,11 @@ const unit: Project = {
 const machine: Project = {
   name: 'machine',
   setupFiles: 'test/seeded.ts',
-  include: MACHINE,
-  exclude: LEFT_OUT,
-  globalSetup: 'test/lab/packages.ts',
+  include: [...(suite === 'quick' || !IS_PRIVILEGED ? QUICK_MACHINE : MACHINE)],
+  exclude: [...EXCLUDED, ...(suite === 'extended' ? QUICK_MACHINE : [])],
+  globalSetup: IS_PRIVILEGED ? 'test/lab/packages.ts' : [],
   // They mostly wait. But some of the slow ones take all of a core.
-  maxWorkers: isQuick ? 4 : 3,
+  maxWorkers: suite === 'quick' ? availableParallelism() : suite === 'extended' ? 4 : 3,
   testTimeout: 300_000,
   hookTimeout: 300_000,
 }
@@ -124,14 +120,17 @@ const boot: Project = {
   hookTimeout: 900_000,
 }
 
-const projects = [
-  unit,
-  ...(reason === null ? [machine] : []),
-  ...(process.argv.some((word) => word.startsWith('--project')) ? [k3s, releases, manual, cloud, boot] : []),
-]
+const projects = [unit, machine, ...(isProjectNamed ? [k3s, releases, manual, cloud, boot] : [])]
 
 export default defineConfig({
   test: {
+    tags: [...REQUIREMENTS],
+    reporters: [
+      // The other projects have a few long tests, so their progress is worth printing.
+      isProjectNamed ? 'verbose' : new SummaryReporter(footer),
+      // For .ci/tests.mjs.
+      ...(reportFile === undefined ? [] : [new JsonReporter({ outputFile: reportFile })]),
+    ],
     sequence: { sequencer: LongestFirst },
     projects: projects.map((project, groupOrder) => ({ test: { ...project, sequence: { groupOrder } } })),
   },

@@ -1,21 +1,19 @@
 // Runs a command that runs vitest, for .ci/run; counts its tests, and says at the end which failed and why.
 // Nothing runs twice: a test that passes only on a second try is a fault.
 //
-//   node .ci/tests.mjs COUNTS COMMAND… [-- FILTER…]
+//   node .ci/tests.mjs COUNTS COMMAND…
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { relative } from 'node:path'
 
-const [counts, ...given] = process.argv.slice(2)
-const end = given.includes('--') ? given.indexOf('--') : given.length
-const [command, ...words] = given.slice(0, end)
+const [counts, command, ...words] = process.argv.slice(2)
 
 /** Null where the run did not come to its report. */
-const run = (filters) => {
+const run = () => {
   const output = `${counts}.report`
-  const reporters = ['--reporter=default', '--reporter=json', `--outputFile.json=${output}`]
+  const env = { ...process.env, MUSTER_TEST_REPORT: output }
   rmSync(output, { force: true })
-  const { status } = spawnSync(command, [...words, '--', ...filters, ...reporters], { stdio: 'inherit' })
+  const { status } = spawnSync(command, words, { stdio: 'inherit', env })
   if (!existsSync(output)) return null
   return { isGreen: status === 0, files: JSON.parse(readFileSync(output, 'utf8')).testResults }
 }
@@ -33,7 +31,7 @@ const whyFailed = (file) => {
 const isFailed = (file) =>
   file.status === 'failed' || file.assertionResults.some((result) => result.status === 'failed')
 
-const report = run(given.slice(end + 1))
+const report = run()
 if (report === null) process.exit(1)
 const { isGreen, files } = report
 const notes = files
@@ -46,10 +44,12 @@ const passed = results.filter((result) => result.status === 'passed').length
 const failed = results.filter((result) => result.status === 'failed').length
 // A test that did not run counts as one that failed, unless it says what it needs (test/left-out.ts).
 const leftOut = results.filter((result) => result.status !== 'passed' && result.title.includes('[left out: needs '))
-const notApplicable = results.filter((result) => result.status === 'skipped' && result.meta.isNotApplicable)
-const lost = results.length - passed - failed - leftOut.length - notApplicable.length
+// Only the run as an ordinary user may skip a test for a tag of test/requirements.ts.
+const maySkip = ({ meta, tags }) => meta.isNotApplicable || (command === '.ci/as-user' && tags.length > 0)
+const skipped = results.filter((result) => result.status === 'skipped' && !leftOut.includes(result) && maySkip(result))
+const lost = results.length - passed - failed - leftOut.length - skipped.length
 notes.unshift(...leftOut.map((result) => result.fullName))
 writeFileSync(counts, JSON.stringify({ passed, failed: failed + lost, notes }))
-console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length} left out, ${lost} did not run`)
+console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length + skipped.length} skipped, ${lost} did not run`)
 // A run that left out all its tests has shown nothing.
 process.exit(isGreen && passed > 0 ? 0 : 1)

@@ -2,7 +2,6 @@
  * What the demo plays on: machines in namespaces, where we are root and there is TUN, else loopback
  * addresses.
  */
-import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { installK3s } from '../k3s/install.ts'
 import { WITHOUT_PARTS, withoutKubelet } from '../k3s/without-kubelet.ts'
@@ -41,17 +40,6 @@ export interface Ground {
   enter(host: LabHost): string
   keep(): void
   destroy(): Promise<void>
-}
-
-/** Null where namespaces are possible. */
-export function whyNoNamespaces(): string | null {
-  if (process.getuid?.() !== 0) return 'not root'
-  try {
-    closeSync(openSync('/dev/net/tun', 'r+'))
-    return null
-  } catch {
-    return 'no TUN device (/dev/net/tun)'
-  }
 }
 
 export async function namespaces(

@@ -246,7 +246,9 @@ describe('muster bundle make', () => {
     expect(stderr).toContain('cannot write beside')
   })
 
-  it('brings an operating system that is a container image, without a registry at the site', async () => {
+  it('brings an operating system that is a container image, without a registry at the site', {
+    tags: ['e2fsprogs'],
+  }, async () => {
     await using registry = await startRegistry(lab().directory, 'r.test')
     publish(registry, containerOf([tarOf(rootTree(join(lab().directory, 'root')))]), 'v1')
     const config = configure({ os: { registries: [{ host: registry.host, ca_file: registry.caFile }] } })

@@ -148,7 +148,7 @@ describe('muster doctor', () => {
   it('says that the daemon has not read what was written after its start', async () => {
     await lab().start()
     utimesSync(lab().socket, new Date(), new Date(Date.now() - 60_000))
-    const { code, stdout } = await doctor([])
+    const { code, stdout } = await doctor(['vpn: { mode: none }'])
     expect(code).toBe(0)
     expect(stdout).toMatch(/node\.yaml changed after the daemon started/)
     expect(stdout).toContain('systemctl restart muster')

@@ -145,7 +145,7 @@ describe('`image make` warns before it looks at the system', () => {
     return /^warning: .*nobody can get into.*/m.exec(stderr)?.[0]
   }
 
-  it('unless an operator or an account can get in', async () => {
+  it('unless an operator or an account can get in', { tags: ['root'] }, async () => {
     const operators = `  operators: [${makeOperatorKey(join(directory, 'me.pem')).operator}]\n`
     expect(await warning('')).toContain('muster operator new')
     expect(await warning(operators)).toContain('add `remote: {}`')

@@ -71,14 +71,16 @@ it.each([
   expect(ran.stderr).toMatch(hint)
 })
 
-it('takes a token for one machine where that is meant, and then wants the system', async () => {
+it('takes a token for one machine where that is meant, and then wants the system', {
+  tags: ['root'],
+}, async () => {
   const ran = await run(['image', 'make', join(directory, 'os.tar'), usual(1), '--one-machine'])
   expect(ran.code).toBe(1)
   expect(ran.stderr).toContain(`${directory}/os.tar does not exist`)
   expect(ran.stderr).toContain('docker://REGISTRY/NAME:TAG')
 })
 
-it('wants no files here that the system has', async () => {
+it('wants no files here that the system has', { tags: ['root'] }, async () => {
   const registry =
     '{host: registry.example.org, username: shop, password_file: /etc/os/password, ca_file: /etc/os/ca.pem}'
   const text = `#cloud-config\nmuster: {token: ${tokenFor(3)}, os: {registries: [${registry}]}}\n`
@@ -95,7 +97,7 @@ it('leaves a file alone that is there', async () => {
   expect(ran.stderr).toMatch(/disk\.img already exists\n.*--output/)
 })
 
-it('names a folder that is not there', async () => {
+it('names a folder that is not there', { tags: ['root'] }, async () => {
   const output = join(directory, 'nowhere/disk.img')
   const ran = await run(['image', 'make', directory, usual(), '--output', output])
   expect(ran.code).toBe(1)
@@ -109,16 +111,20 @@ it.each(['4', '4 apples', '-1GB', ''])('--slot %j is no size', async (slot) => {
   expect(ran.stderr).toMatch(/is not a size\n.*such as 4GB/)
 })
 
-it.each(['stick', 'serve'])('%s takes no other file for the disk of machines', async (verb) => {
-  const other = join(directory, 'other.img')
-  writeFileSync(other, 'something')
-  const rest = verb === 'stick' ? [join(directory, 'stick.img')] : ['--interface', 'lo']
-  const ran = await run(['image', verb, other, ...rest])
-  expect(ran.code).toBe(1)
-  expect(ran.stderr).toMatch(
-    verb === 'stick' ? /is not a disk image for machines\n.*muster image make/ : /lo has no IPv4/,
-  )
-})
+it.each(['stick', 'serve'])(
+  '%s takes no other file for the disk of machines',
+  { tags: ['root'] },
+  async (verb) => {
+    const other = join(directory, 'other.img')
+    writeFileSync(other, 'something')
+    const rest = verb === 'stick' ? [join(directory, 'stick.img')] : ['--interface', 'lo']
+    const ran = await run(['image', verb, other, ...rest])
+    expect(ran.code).toBe(1)
+    expect(ran.stderr).toMatch(
+      verb === 'stick' ? /is not a disk image for machines\n.*muster image make/ : /lo has no IPv4/,
+    )
+  },
+)
 
 it('says of a disk image that is not there just that', async () => {
   const ran = await run(['image', 'stick', join(directory, 'nowhere.img'), join(directory, 'stick.img')])

@@ -1,3 +1,4 @@
+// @module-tag root
 import { execFileSync } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
 import {

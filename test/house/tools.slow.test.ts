@@ -114,7 +114,7 @@ describe('npm run check', () => {
 
   it('runs these tools, and these tests', () => {
     const stages = packageJson.scripts.check.split(' && ')
-    const tests = 'exec env MUSTER_QUICK=1 vitest run test/house'
+    const tests = 'exec env vitest run test/house/tree test/house/planted'
     expect(stages).toEqual(expect.arrayContaining([TYPES, CORE, LINT, UNUSED, tests]))
   })
 

@@ -1,3 +1,4 @@
+// @module-tag root
 import { describe, expect, it } from 'vitest'
 import { commonLeader, leaderHost } from '../../lab/machines/view.ts'
 import { expectServes, genesisOf, PATIENCE_MS, untilReady, untilView } from './cluster.ts'

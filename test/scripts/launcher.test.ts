@@ -1,3 +1,5 @@
+// @module-tag root
+// @module-tag busybox-static
 /** On musl: npm's Node is there, and does not run. */
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'

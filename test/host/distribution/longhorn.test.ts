@@ -89,7 +89,9 @@ it('a shutdown waits for a volume whose pod has ended, unless its machine is awa
   ).toBe(0)
 })
 
-it('replicas become synchronous, old and new ones, once they are on a file system that can do it', async () => {
+it('replicas become synchronous, old and new ones, once they are on a file system that can do it', {
+  tags: ['root'],
+}, async () => {
   const scratch = mkdtempSync('/var/tmp/muster-longhorn-')
   const replicas = join(scratch, 'replicas')
   const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: scratch })).stdout

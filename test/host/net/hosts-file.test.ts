@@ -128,7 +128,7 @@ describe('the file', () => {
       'is a mount of its own in a read-only directory',
       'mount --bind -o ro "$1" "$1" && mount --bind "$2" "$1/hosts"',
     ],
-  ])('that %s is written in its place', async (_, mounts) => {
+  ])('that %s is written in its place', { tags: ['root'] }, async (_, mounts) => {
     const other = `${directory}.other`
     onTestFinished(() => rmSync(other))
     writeFileSync(path, '')

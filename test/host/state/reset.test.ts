@@ -69,7 +69,7 @@ describe('a reset', () => {
     expect(await resetDirectory(directory)).toEqual({ aside: null, moved: [] })
   })
 
-  it('that cannot move a datastore says so, and can be repeated', async () => {
+  it('that cannot move a datastore says so, and can be repeated', { tags: ['root'] }, async () => {
     await used()
     const data = join(directory, 'etcd')
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', data])

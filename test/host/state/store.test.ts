@@ -241,7 +241,9 @@ describe('a disk that refuses', () => {
     cleanups.push(() => execFileSync('umount', ['-l', directory]))
   }
 
-  it('because it is full: the old value stays, and the next save after room was made works', async () => {
+  it('because it is full: the old value stays, and the next save after room was made works', {
+    tags: ['root'],
+  }, async () => {
     mountTmpfs('mode=700')
     const store = await open()
     await store.save({ n: 1, blob: new Uint8Array(30_000) })
@@ -257,7 +259,7 @@ describe('a disk that refuses', () => {
     expect((await open()).load()).toMatchObject({ value: { n: 3 } })
   })
 
-  it('because it is read-only: nothing starts, and nothing is lost', async () => {
+  it('because it is read-only: nothing starts, and nothing is lost', { tags: ['root'] }, async () => {
     mountTmpfs('mode=700')
     const store = await open()
     await store.save({ n: 1 })
@@ -275,7 +277,7 @@ describe('a disk that refuses', () => {
     expect((await failure(open())).code).toBe('MUSTER_E_STATE_IO')
   })
 
-  it('because it belongs to somebody else', async () => {
+  it('because it belongs to somebody else', { tags: ['root'] }, async () => {
     await rm(directory, { recursive: true, force: true })
     mkdirSync(directory, { recursive: true })
     for (const path of [root, join(root, 'var'), join(root, 'var', 'lib'), directory]) chmodSync(path, 0o755)

@@ -1,3 +1,5 @@
+// @module-tag busybox-static
+// @module-tag e2fsprogs
 /** The installer's own shell functions, on disks that are files. */
 import { execFileSync } from 'node:child_process'
 import {

@@ -46,13 +46,17 @@ beforeEach(() => {
 afterEach(() => rmSync(root, { recursive: true }))
 
 describe('the unit for systemd', () => {
-  it.each(['server', 'agent'] as const)('of a %s is one by systemd’s own word', async (role) => {
-    const path = join(root, role === 'server' ? 'k3s.service' : 'k3s-agent.service')
-    writeFileSync(path, systemdUnit({ ...place, role }))
-    // It exits with 0 despite unknown keys, so its output counts.
-    const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])
-    expect(stderr.split('\n').filter((line) => line.includes('k3s'))).toEqual([])
-  })
+  it.each(['server', 'agent'] as const)(
+    'of a %s is one by systemd’s own word',
+    { tags: ['systemd'] },
+    async (role) => {
+      const path = join(root, role === 'server' ? 'k3s.service' : 'k3s-agent.service')
+      writeFileSync(path, systemdUnit({ ...place, role }))
+      // It exits with 0 despite unknown keys, so its output counts.
+      const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])
+      expect(stderr.split('\n').filter((line) => line.includes('k3s'))).toEqual([])
+    },
+  )
 
   it('waits for muster’s word, reads what is said once from /run, and says no cluster-init', () => {
     const unit = systemdUnit(place)
@@ -63,7 +67,9 @@ describe('the unit for systemd', () => {
     expect(unit + openrcScript(place)).not.toContain('cluster-init')
   })
 
-  it('keeps its command beside a drop-in that has another, as Kairos’ provider leaves one', async () => {
+  it('keeps its command beside a drop-in that has another, as Kairos’ provider leaves one', {
+    tags: ['systemd'],
+  }, async () => {
     const units = join(root, 'etc/systemd/system')
     mkdirSync(join(units, 'k3s.service.d'), { recursive: true })
     writeFileSync(join(units, 'k3s.service'), systemdUnit(place))
@@ -85,7 +91,7 @@ describe('the unit for systemd', () => {
     expect(started('/usr/local/bin/k3s')).toBe('/usr/local/bin/k3s')
   })
 
-  it('with a mistake in it is found so', async () => {
+  it('with a mistake in it is found so', { tags: ['systemd'] }, async () => {
     const path = join(root, 'k3s.service')
     writeFileSync(path, systemdUnit(place).replace('KillMode=process', 'KillMood=process'))
     const { stderr } = await run('systemd-analyze', ['verify', '--man=no', path])

@@ -56,7 +56,9 @@ async function takenUdpPort(): Promise<number> {
 }
 
 describe('before there is a cluster, a machine says', () => {
-  it('that it has no WireGuard, if this kernel has none and wireguard-go is missing', async ({ skip }) => {
+  it('that it has no WireGuard, if this kernel has none and wireguard-go is missing', {
+    tags: ['iproute2'],
+  }, async ({ skip }) => {
     const add = ['--map-root-user', '--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
     const tried = await execa('unshare', add, { reject: false })
     skip(tried.failed && !tried.stderr.includes('Unknown device type'), 'no namespaces here')

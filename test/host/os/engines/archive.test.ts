@@ -33,7 +33,7 @@ it.each<[string, () => Double, string]>([
   }
 })
 
-it('it is unpacked for nobody else to read, as long as the tool needs it', async () => {
+it('it is unpacked for nobody else to read, as long as the tool needs it', { tags: ['root'] }, async () => {
   const directory = mkdtempSync(join(tmpdir(), 'muster-archive-'))
   try {
     const archive = join(directory, 'os.tar')

@@ -1,3 +1,4 @@
+// @module-tag e2fsprogs
 /** With a real origin, real content, real checks, and Kairos slots in files. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, rmSync } from 'node:fs'

@@ -1,3 +1,4 @@
+// @module-tag e2fsprogs
 /** With Kairos slots in files. */
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'

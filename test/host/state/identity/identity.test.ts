@@ -59,7 +59,7 @@ describe('an identity', () => {
     expect(privateKeyFromProtobuf(identity.privateKeyProtobuf.reveal()).type).toBe('Ed25519')
   })
 
-  it('has the WireGuard public key that wg computes', async () => {
+  it('has the WireGuard public key that wg computes', { tags: ['wireguard-tools'] }, async () => {
     const { wireguard } = await loadOrCreateIdentity(store)
     const input = Buffer.from(wireguard.privateKey.reveal()).toString('base64')
     const said = execFileSync('wg', ['pubkey'], { input, encoding: 'utf8' }).trim()

@@ -1,3 +1,4 @@
+// @module-tag e2fsprogs
 import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'

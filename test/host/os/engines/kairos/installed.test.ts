@@ -86,7 +86,9 @@ describe('an installed machine', () => {
     expect((await installedSlots(root)).layout.grubenv).toBe(join(root, path))
   })
 
-  it('takes no image whose kernel its GRUB would start without a command line', async () => {
+  it('takes no image whose kernel its GRUB would start without a command line', {
+    tags: ['e2fsprogs'],
+  }, async () => {
     const root = machine()
     const { path } = await imageOf('v2')
     const state = join(root, 'run/initramfs/cos-state')

@@ -1,0 +1,35 @@
+/**
+ * What a test can require beyond Node, git and the base system. Each requirement is a Vitest tag. A test whose
+ * requirement is not met is skipped, and the summary counts it.
+ */
+import { existsSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import type { TestTagDefinition } from 'vitest/config'
+import { whyNoNamespaces } from '../lab/machines/privileges.ts'
+
+/** Debian packages, each with a program that shows whether the package is installed. */
+const PROGRAMS: Readonly<Record<string, string>> = {
+  'busybox-static': 'busybox',
+  e2fsprogs: 'mke2fs',
+  iproute2: 'ip',
+  systemd: 'systemd-analyze',
+  'wireguard-tools': 'wg',
+}
+
+/** Root in a container without a TUN device does not count, because it cannot create the lab's machines. */
+export const IS_PRIVILEGED: boolean = whyNoNamespaces() === null
+
+const isOnPath = (program: string): boolean =>
+  (process.env.PATH ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)))
+
+/** `skip: false` would override another tag of the same test, so a requirement that is met sets no option. */
+const tag = (name: string, description: string, isMet: boolean): TestTagDefinition =>
+  isMet ? { name, description } : { name, description, skip: true }
+
+/** A privileged run skips nothing, because it installs the missing packages first (test/lab/packages.ts). */
+export const REQUIREMENTS: readonly TestTagDefinition[] = [
+  tag('root', 'root and /dev/net/tun', IS_PRIVILEGED),
+  ...Object.entries(PROGRAMS).map(([name, program]) =>
+    tag(name, `${program} on the PATH (package ${name})`, IS_PRIVILEGED || isOnPath(program)),
+  ),
+]
