@@ -54,7 +54,7 @@ muster:
   # `reader:12D3KooW…` may only look. Up to 16 together.
   operators: []
 
-  # Maximum number of nodes, up to 4096. The mesh is meant for up to a hundred, because each node has all others as peers.
+  # Maximum number of nodes, up to 4096. Each node has all others as mesh peers; the largest measured mesh had ten.
   # With a small vpn.cidr the default is the number of its addresses.
   max_nodes: 1000
 
