@@ -34,6 +34,7 @@ const PAGES = [
   'README.md',
   'LICENSE',
   'docs/*.md',
+  'docs/images/*',
   'config/{,examples/,kubernetes/,prometheus/}*.{yaml,cfg,json}',
   'config/kairos/*',
   'config/debian/{Dockerfile,packages/firmware.txt}',

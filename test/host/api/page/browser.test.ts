@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, describe, expect, it } from 'vitest'
+import { CHROMIUM_FLAGS } from '../../../../lab/machines/chromium.ts'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { startPageServer } from '../../../../src/host/api/page/page-server.ts'
 import { FakeDaemon, readyStatus } from '../fixtures.ts'
-import { CHROMIUM_FLAGS } from './browser.ts'
 import { busyStatus } from './busy.ts'
 
 const closing: (() => unknown)[] = []

@@ -6,20 +6,8 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { execa } from 'execa'
 import { expect } from 'vitest'
+import { CHROMIUM_FLAGS } from '../../../../lab/machines/chromium.ts'
 import { eventually } from '../../../eventually.ts'
-
-/** Without access to the internet. */
-export const CHROMIUM_FLAGS = [
-  '--headless',
-  '--disable-gpu',
-  '--disable-quic',
-  '--no-first-run',
-  '--disable-background-networking',
-  '--disable-component-update',
-  '--disable-sync',
-  // Required as root. The pages are the tests' own.
-  ...(process.getuid?.() === 0 ? ['--no-sandbox'] : []),
-]
 
 export interface Browser {
   open(url: string): Promise<void>
