@@ -111,7 +111,7 @@ export function debianPackage(
   // xz takes a minute for Node. gzip's usual level takes twice as long as this one, and saves a megabyte.
   const options = ['--root-owner-group', '-Zgzip', '-z3', '--build']
   replaceFile(made, (file) => execaSync('dpkg-deb', [...options, directory, file]))
-  // The README installs `./dist/muster_*.deb`.
+  // The tutorial installs `./dist/muster_*.deb`.
   for (const other of globSync(join(ROOT, `dist/muster_*_${architecture}.deb`)))
     if (other !== made) rmSync(other)
   return made

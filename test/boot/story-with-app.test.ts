@@ -1,5 +1,5 @@
 /**
- * The README's way from a blank machine to an app, with the real k3s and its own add-ons in the image, and through a power cut.
+ * The tutorial's way from a blank machine to an app, with the real k3s and its own add-ons in the image, and through a power cut.
  * The machine stands on a switch with a DHCP server and no way out. Its clock is slowed, so k3s keeps its own timeouts.
  */
 import { constants, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'

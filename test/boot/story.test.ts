@@ -1,5 +1,5 @@
 /**
- * The README's way from a PC as it is sold to next month's upgrade, typed by a person who is not root. The PC has Secure Boot
+ * The tutorial's way from a PC as it is sold to next month's upgrade, typed by a person who is not root. The PC has Secure Boot
  * on and Windows on its NVMe disk. It stands on a switch with a DHCP server and no way out, and gets a static address.
  *
  * To take less than an hour without KVM there is one machine, no Kubernetes, and the kernel for virtual machines.

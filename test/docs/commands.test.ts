@@ -80,7 +80,7 @@ describe('reading a page', () => {
 
   it('fails where a command or a placeholder is gone, or a beginning fits several', () => {
     expect(() => command('README.md', 'muster gone')).toThrow('README.md has 0 commands that begin with')
-    expect(() => command('README.md', 'muster node')).toThrow('and a test wants one')
+    expect(() => command('docs/getting-started.md', 'muster node')).toThrow('and a test wants one')
     expect(() => filled('muster logs MACHINE', { NODE: 'rack-1' })).toThrow('there is no NODE in')
   })
 })

@@ -98,6 +98,6 @@ export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
     'kubectl -n kube-system delete daemonset',
   ],
   'the story types the same verb from docs/remote.md': ['muster context add shop-12 192.0.2.87'],
-  'the story sets the address by the README’s line': ['muster config set address 192.168.'],
+  'the story sets the address by the tutorial’s line': ['muster config set address 192.168.'],
   'cron would run it on Sunday; the story types the same verb': ['0 3 * * 0'],
 }

@@ -4,7 +4,7 @@
  */
 import { block, command, type DocCommand, shownFile } from '../../lab/manual/pages.ts'
 
-const README = 'README.md'
+const TUTORIAL = 'docs/getting-started.md'
 const APPS = 'docs/apps.md'
 const BACKUPS = 'docs/backups.md'
 const INSTALLING = 'docs/installing.md'
@@ -17,15 +17,15 @@ const UPGRADES = 'docs/upgrades.md'
 const WATCHING = 'docs/watching.md'
 
 export const FILES = {
-  tokenOnly: shownFile(README, 'token:'),
+  tokenOnly: shownFile(TUTORIAL, 'token:'),
   backupFolder: shownFile(BACKUPS, 'folder:'),
   remote: shownFile(REMOTE, 'remote:'),
 }
 
 export const BLOCKS = {
-  onLaptop: block(README, 'npm run build &&'),
-  install: block(README, 'sudo apt install ./muster_'),
-  getKubeconfig: block(README, 'sudo muster status --wait'),
+  onLaptop: block(TUTORIAL, 'npm run build &&'),
+  install: block(TUTORIAL, 'sudo apt install ./muster_'),
+  getKubeconfig: block(TUTORIAL, 'sudo muster status --wait'),
   backUpAndRestore: block(BACKUPS, 'muster snapshot save'),
   allowKey: block(REMOTE, 'sudo muster operator add'),
   runRendezvous: block(NETWORK, 'systemctl enable --now muster-rendezvous'),
@@ -34,26 +34,26 @@ export const BLOCKS = {
 }
 
 export const COMMANDS = {
-  status: command(README, 'muster status'),
-  help: command(README, 'muster help VERB'),
-  listNodes: command(README, 'muster node list'),
-  setAddress: command(README, 'sudo muster config set address'),
-  applyApp: command(README, 'sudo muster app apply'),
+  status: command(TUTORIAL, 'muster status'),
+  help: command(TUTORIAL, 'muster help COMMAND'),
+  listNodes: command(TUTORIAL, 'muster node list'),
+  setAddress: command(TUTORIAL, 'sudo muster config set address'),
+  applyApp: command(TUTORIAL, 'sudo muster app apply'),
   updateApp: command(APPS, 'muster app apply shop.yaml'),
   listApps: command(APPS, 'muster app list'),
   removeApp: command(APPS, 'muster app remove shop'),
-  askApp: command(README, 'curl http://'),
-  pin: command(README, 'muster token pin'),
-  set: command(README, 'muster config set KEY'),
+  askApp: command(TUTORIAL, 'curl http://'),
+  pin: command(TUTORIAL, 'muster token pin'),
+  set: command(TUTORIAL, 'muster config set KEY'),
   setFailover: command('docs/failover.md', 'muster config set failover_after'),
   addArgument: command(KUBERNETES, 'sudo muster config add'),
   watchRollout: command(UPGRADES, 'muster rollout status --watch'),
-  rollBack: command(README, 'muster rollout rollback'),
-  upgrade: command(README, 'muster k3s upgrade'),
-  pause: command(README, 'muster rollout pause'),
-  showRollout: command(README, 'muster rollout status'),
+  rollBack: command(TUTORIAL, 'muster rollout rollback'),
+  upgrade: command(TUTORIAL, 'muster k3s upgrade'),
+  pause: command(TUTORIAL, 'muster rollout pause'),
+  showRollout: command(TUTORIAL, 'muster rollout status'),
   resume: command(UPGRADES, 'muster rollout resume'),
-  reboot: command(README, 'muster act run --drain -- reboot'),
+  reboot: command(TUTORIAL, 'muster act run --drain -- reboot'),
   updatePackages: command(UPGRADES, 'muster act run --all --drain --timeout'),
   restartMuster: command(BACKUPS, 'systemctl restart muster'),
   waitForRestore: command(BACKUPS, 'muster status --wait ready'),
@@ -71,8 +71,8 @@ export const COMMANDS = {
   approve: command(RECOVERY, 'muster node approve NAME --server'),
   startMuster: command(BACKUPS, 'systemctl start muster'),
   replace: command(RECOVERY, 'muster node replace OLD NEW'),
-  promote: command(README, 'muster node promote'),
-  demote: command(README, 'muster node demote'),
+  promote: command(TUTORIAL, 'muster node promote'),
+  demote: command(TUTORIAL, 'muster node demote'),
 }
 
 export const PLAYED: readonly DocCommand[] = [...Object.values(BLOCKS).flat(), ...Object.values(COMMANDS)]

@@ -1,5 +1,5 @@
 /**
- * A person follows the manual from the README's first command on. The commands come from the Markdown
+ * A person follows the manual from the tutorial's first command on. The commands come from the Markdown
  * (script.ts), and each step builds on those before it.
  */
 import { constants, globSync, readFileSync } from 'node:fs'
@@ -203,7 +203,7 @@ it('builds the package, and makes a token on the laptop', async () => {
   await shop.type(laptop, first, { fill: { [first.text]: rest.join(' && ') } })
   token = tokenIn(await typeAll(laptop, others))
   expect((await laptop.run(['systemctl', 'is-active', 'muster'])).stdout).toBe('inactive')
-  expect(await shop.type(laptop, COMMANDS.help, { fill: { VERB: 'status' } })).toContain(
+  expect(await shop.type(laptop, COMMANDS.help, { fill: { COMMAND: 'status' } })).toContain(
     'Usage: muster status',
   )
 })
