@@ -3,6 +3,7 @@
  * requirement is not met is skipped, and the summary counts it.
  */
 import { existsSync } from 'node:fs'
+import { networkInterfaces } from 'node:os'
 import { delimiter, join } from 'node:path'
 import type { TestTagDefinition } from 'vitest/config'
 import { whyNoNamespaces } from '../lab/machines/privileges.ts'
@@ -10,6 +11,7 @@ import { whyNoNamespaces } from '../lab/machines/privileges.ts'
 /** Debian packages, each with a program that shows whether the package is installed. */
 const PROGRAMS: Readonly<Record<string, string>> = {
   'busybox-static': 'busybox',
+  dpkg: 'dpkg',
   e2fsprogs: 'mke2fs',
   iproute2: 'ip',
   systemd: 'systemd-analyze',
@@ -19,6 +21,10 @@ const PROGRAMS: Readonly<Record<string, string>> = {
 /** Root in a container without a TUN device does not count, because it cannot create the lab's machines. */
 export const IS_PRIVILEGED: boolean = whyNoNamespaces() === null
 
+const hasNetwork = Object.values(networkInterfaces())
+  .flat()
+  .some((info) => info?.family === 'IPv4' && !info.internal)
+
 const isOnPath = (program: string): boolean =>
   (process.env.PATH ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)))
 
@@ -26,9 +32,10 @@ const isOnPath = (program: string): boolean =>
 const tag = (name: string, description: string, isMet: boolean): TestTagDefinition =>
   isMet ? { name, description } : { name, description, skip: true }
 
-/** A privileged run skips nothing, because it installs the missing packages first (test/lab/packages.ts). */
+/** A privileged run skips no test for a missing program, because it installs the missing packages first (test/lab/packages.ts). */
 export const REQUIREMENTS: readonly TestTagDefinition[] = [
   tag('root', 'root and /dev/net/tun', IS_PRIVILEGED),
+  tag('network', 'a network interface with an IPv4 address', hasNetwork),
   ...Object.entries(PROGRAMS).map(([name, program]) =>
     tag(name, `${program} on the PATH (package ${name})`, IS_PRIVILEGED || isOnPath(program)),
   ),

@@ -22,7 +22,9 @@ function repository() {
   return { root, git, edit, commit }
 }
 
-it('Debian packages of later commits sort higher, also within one second and across time zones', () => {
+it('Debian packages of later commits sort higher, also within one second and across time zones', {
+  tags: ['dpkg'],
+}, () => {
   const { commit } = repository()
   const dates = ['2026-12-26T09:00:00+09:00', '2026-12-26T09:00:00+09:00', '2026-12-26T01:00:00Z']
   const versions = ['0.1.0', '0.2.0', ...dates.map(commit), '0.2.1']

@@ -60,7 +60,9 @@ const ownRange = (): string =>
     .flat()
     .find((info) => info?.family === 'IPv4' && !info.internal)?.cidr ?? ''
 
-it('a machine whose late network overlaps the pods takes no part in the founding, and says why', async () => {
+it('a machine whose late network overlaps the pods takes no part in the founding, and says why', {
+  tags: ['network'],
+}, async () => {
   const { preflight, told, holds, getNetwork } = lateMachine(ownRange())
   getNetwork()
   preflight.connected(PEER, [])
@@ -79,7 +81,9 @@ it('one whose late network is fine founds once that was looked at', async () => 
   await eventually(() => expect(holds()).toBe(false))
 })
 
-it('a member that gets a network with the mesh’s own addresses says so, and not only after a reboot', async () => {
+it('a member that gets a network with the mesh’s own addresses says so, and not only after a reboot', {
+  tags: ['network', 'iproute2'],
+}, async () => {
   const { preflight, told, getNetwork } = lateMachine('198.18.0.0/24', ownRange())
   expect(preflight.problems()).toEqual([])
   getNetwork()

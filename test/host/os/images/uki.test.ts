@@ -55,13 +55,15 @@ function imageOf(files: readonly string[]): string {
   return programWith({ '.linux': Buffer.from('a kernel'), '.initrd': zstdCompressSync(archive) })
 }
 
-it('has the names of its root, wherever they stand', async () => {
+it('has the names of its root, wherever they stand', { tags: ['busybox-static'] }, async () => {
   const path = imageOf(['etc/os-release', 'usr/bin/muster', 'usr/bin/sh', 'usr/lib/x'])
   expect([...(await namesInUki(path, ['usr/bin/muster', 'usr/bin/k3s']))]).toEqual(['usr/bin/muster'])
   expect([...(await namesInUki(path, ['usr/bin/sh']))]).toEqual(['usr/bin/sh'])
 })
 
-it('is refused without muster, where this machine has it in the same place', async () => {
+it('is refused without muster, where this machine has it in the same place', {
+  tags: ['busybox-static'],
+}, async () => {
   const look = async (path: string, here: readonly string[]): Promise<string | undefined> => {
     const shell = {
       ...systemShell({ env: process.env, notes: directory }),
