@@ -28,7 +28,9 @@ describe('a configuration without faults', () => {
 
 describe('compose.yaml', () => {
   const text = readFileSync(join(DIRECTORY, '../../compose.yaml'), 'utf8')
-  const services: Record<string, { deploy?: { replicas: number }; ports?: string[] }> = parse(text, { merge: true }).services
+  const services: Record<string, { deploy?: { replicas: number }; ports?: string[] }> = parse(text, {
+    merge: true,
+  }).services
 
   it('has five machines that differ in nothing but name and volume', () => {
     const machines = Object.entries(services)
