@@ -70,7 +70,7 @@ export function createOracles(
   const os = createOsOracle(violate, world, copies, liars, turns, quorums)
   const returns = createRestoreOracle(violate)
   const levels = createLevelOracle(violate, world)
-  const initialLevel = createInitialLevelOracle(world)
+  const initialLevel = createInitialLevelOracle(world, copies, liars)
   const all: readonly Oracle[] = [
     levels,
     initialLevel,

@@ -6,6 +6,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import { LEVEL, levelOf } from '../../src/core/base/levels.ts'
 import { PRESENT } from '../releases.ts'
 import type { World } from '../world.ts'
+import type { Copies } from './copies.ts'
 import type { Oracle } from './watch.ts'
 
 export interface InitialLevelOracle extends Oracle {
@@ -13,7 +14,11 @@ export interface InitialLevelOracle extends Oracle {
   missing(): string | null
 }
 
-export function createInitialLevelOracle(world: () => World): InitialLevelOracle {
+export function createInitialLevelOracle(
+  world: () => World,
+  copies: Copies,
+  liars: ReadonlySet<NodeId>,
+): InitialLevelOracle {
   /** The records that each machine held when it wrote its state during bootstrap. */
   const seenBy = new Map<NodeId, Set<NodeId>>()
   let isDecided = false
@@ -23,8 +28,8 @@ export function createInitialLevelOracle(world: () => World): InitialLevelOracle
   return {
     persisted: (id, { founding, genesis, certified }, before) => {
       if (isDecided || (founding.term === 0 && genesis === null)) return
-      const { machines, oracles, counters } = world()
-      isDecided = oracles.liars.size > 0 || machines.some(({ core }) => core !== PRESENT)
+      const { machines, counters } = world()
+      isDecided = liars.size > 0 || machines.some(({ core }) => core !== PRESENT)
       if (isDecided) return
       const first = certified?.plan.history[0]
       if (first === undefined) {
@@ -34,7 +39,7 @@ export function createInitialLevelOracle(world: () => World): InitialLevelOracle
         return
       }
       isDecided = true
-      if (first.cause !== 'lead' || first.node === null || oracles.copies.has(first.node)) return
+      if (first.cause !== 'lead' || first.node === null || copies.has(first.node)) return
       const seen = seenBy.get(first.node)
       if (genesis?.genesis.members.every((member) => seen?.has(member.id)))
         expectedEra = certified?.plan.era ?? null
