@@ -1,4 +1,5 @@
 import type { Millis, NodeId } from '../base/ids.ts'
+import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { ELECTING_MS, LEADERLESS_MS } from '../base/timing.ts'
@@ -12,7 +13,6 @@ import { type Act, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
 import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
-import { olderMusterHint } from '../status/older-muster-hint.ts'
 import { awaitedName, isDistributed } from './distribution.ts'
 
 /** @param quorumlessMs how long {@link missingForQuorum} has named somebody */

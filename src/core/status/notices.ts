@@ -3,8 +3,8 @@
  * drop duplicates; a minute in it may be one off.
  */
 import * as z from 'zod'
+import { olderMusterHint } from '../base/older-muster-hint.ts'
 import { majorityOf } from '../plan/quorum.ts'
-import { olderMusterHint } from './older-muster-hint.ts'
 import {
   type HistoryEntry,
   rolloutKind,

@@ -1,4 +1,4 @@
-import { FIRST_LEVEL, type Levelled, levelOf } from '../base/levels.ts'
+import { FIRST_LEVEL, type Levelled, levelOf } from './levels.ts'
 
 /**
  * The last sentence of each hint about unreachable machines. A release that is too old for the cluster exits when it
