@@ -289,11 +289,18 @@ describe('is gone once its hint was followed:', () => {
     rmSync(machine.root, { recursive: true })
   })
 
-  it.each(Object.entries(PLAYS))('%s', async (row, play) => {
-    const { look, follow } = await play(machine)
-    const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
-    expect(problem?.hint, 'it does not appear').toBeTruthy()
-    await follow(problem?.hint ?? '')
-    expect(await look()).toEqual([])
-  })
+  /** These hints name a program that a minimal system lacks. */
+  const tags: Record<string, string[]> = {
+    'datastore.foreign-data': ['systemd'],
+    'listen.port-taken': ['iproute2'],
+  }
+
+  for (const [row, play] of Object.entries(PLAYS))
+    it(row, { tags: tags[row] ?? [] }, async () => {
+      const { look, follow } = await play(machine)
+      const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
+      expect(problem?.hint, 'it does not appear').toBeTruthy()
+      await follow(problem?.hint ?? '')
+      expect(await look()).toEqual([])
+    })
 })

@@ -11,13 +11,13 @@ import { fetchImage } from '../../../../src/host/os/sources/fetch-image.ts'
 import { delayMissingImage } from '../../../../src/host/os/sources/missing-image.ts'
 import { eventually } from '../../../eventually.ts'
 import { type ContentNode, makeNodes, type Nodes, sha256, type TestOrigin } from '../../downloads/nodes.ts'
-import { imageOf, KairosTestMachine } from '../engines/kairos/machines.ts'
+import { imageBuilder, KairosTestMachine } from '../engines/kairos/machines.ts'
 import { bootableTree } from '../images/containers.ts'
 import { newSigner } from '../images/signer.ts'
 import { EASY } from '../two-slots.ts'
 
 const SIGNER = newSigner()
-const installed = await imageOf('v1')
+const buildImage = imageBuilder()
 
 let nodes: Nodes
 let node: ContentNode
@@ -41,6 +41,7 @@ beforeAll(async () => {
   }
   good = make('good')
   withoutKernel = make('without-kernel', (root) => rmSync(join(root, 'boot/vmlinuz-6.1')))
+  const installed = await buildImage('v1')
   machine = await KairosTestMachine.installed('muster', installed, installed)
 })
 afterAll(async () => {

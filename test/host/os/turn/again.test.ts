@@ -1,14 +1,20 @@
 // @module-tag e2fsprogs
 /** With Kairos slots in files. */
 import { writeFileSync } from 'node:fs'
-import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import type { OsFacts, OsOrder } from '../../../../src/core/plan/os.ts'
 import { SlotController } from '../../../../src/host/os/slot-controller.ts'
-import { imageOf, KairosTestMachine } from '../engines/kairos/machines.ts'
+import type { PreparedImage } from '../../../../src/host/os/slot-engine.ts'
+import { imageBuilder, KairosTestMachine } from '../engines/kairos/machines.ts'
 import { EASY } from '../two-slots.ts'
 
-const v1 = await imageOf('v1')
-const v2 = await imageOf('v2')
+const buildImage = imageBuilder()
+let v1: PreparedImage
+let v2: PreparedImage
+beforeAll(async () => {
+  v1 = await buildImage('v1')
+  v2 = await buildImage('v2')
+})
 
 /** Even with little CPU time. */
 const until = (said: () => void): Promise<void> => vi.waitFor(said, { timeout: 120_000 })

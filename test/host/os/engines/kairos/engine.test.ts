@@ -1,16 +1,24 @@
 // @module-tag e2fsprogs
 import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
-import { type Grub, imageOf, KairosTestMachine } from './machines.ts'
+import { type Grub, imageBuilder, KairosTestMachine } from './machines.ts'
 import { cutInEveryStep, upgrade } from './upgrades.ts'
 
-const factory = await imageOf('factory')
-const v1 = await imageOf('v1')
-const v2 = await imageOf('v2')
-const panics = await imageOf('v2-panics', 'panics')
-const unreadable = await imageOf('v2-unreadable', 'unreadable')
+const buildImage = imageBuilder()
+let factory: PreparedImage
+let v1: PreparedImage
+let v2: PreparedImage
+let panics: PreparedImage
+let unreadable: PreparedImage
+beforeAll(async () => {
+  factory = await buildImage('factory')
+  v1 = await buildImage('v1')
+  v2 = await buildImage('v2')
+  panics = await buildImage('v2-panics', 'panics')
+  unreadable = await buildImage('v2-unreadable', 'unreadable')
+})
 
 const machines: KairosTestMachine[] = []
 afterEach(async () => {

@@ -264,9 +264,21 @@ async function labelled(path: string, label: string): Promise<Buffer> {
 }
 
 /** Its root says what it is, and how it behaves. Deleted after the file's tests. */
-export async function imageOf(name: string, behaviour: Behaviour = 'healthy'): Promise<PreparedImage> {
-  const directory = await mkdtemp(join(SCRATCH, 'muster-image-'))
-  afterAll(() => rm(directory, { recursive: true, force: true }))
+export const imageOf = (name: string, behaviour?: Behaviour): Promise<PreparedImage> =>
+  imageBuilder()(name, behaviour)
+
+/** Returns an `imageOf` that works in `beforeAll`, so that a skipped file does not need mke2fs. */
+export function imageBuilder(): (name: string, behaviour?: Behaviour) => Promise<PreparedImage> {
+  const directories: string[] = []
+  afterAll(() => Promise.all(directories.map((path) => rm(path, { recursive: true, force: true }))))
+  return async (name, behaviour = 'healthy') => {
+    const directory = await mkdtemp(join(SCRATCH, 'muster-image-'))
+    directories.push(directory)
+    return writeImage(directory, name, behaviour)
+  }
+}
+
+async function writeImage(directory: string, name: string, behaviour: Behaviour): Promise<PreparedImage> {
   const root = join(directory, 'root')
   mkdirSync(root)
   writeFileSync(join(root, 'version'), `${name} ${behaviour}\n`)
