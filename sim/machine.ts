@@ -163,6 +163,7 @@ export function createMachine(
       shutdown: shutdown.start(),
       ephemeral: null,
       damaged: null,
+      hasServingChecks: world.hasServingChecks,
       entropy: randomBytes(random, 32),
       wallMs: 1_700_000_000_000 + world.now + plan.wallOffsetMs + wallJumpMs,
       durable: disk.durable,
@@ -337,6 +338,9 @@ export function createMachine(
       case 'ask-apps':
         // There are no pods here. The answer takes no time, as it waits for nothing.
         world.at(world.now, () => handle({ kind: 'apps', at: effect.at, short: [] }))
+        return
+      case 'serving':
+        os?.orderServing(effect.order)
         return
       case 'os':
         os?.order(effect.order)

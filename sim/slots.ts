@@ -6,9 +6,11 @@
  * checks, and `missing` can be had from nowhere. Five cut their machine off: `alone` both ways, `deaf` hears
  * nobody, `mute` is heard by nobody, `router` cuts off the whole site (all agents, and some servers that are
  * no majority), and `shut` spares the mesh.
+ * `podless` looks healthy, but fails the serving checks.
  */
 import type { OsFacts, OsOrder, OsRollout } from '../src/core/plan/os.ts'
 import { majorityOf } from '../src/core/plan/quorum.ts'
+import type { ServingOrder } from '../src/core/serving/state.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'
 import type { World } from './world.ts'
@@ -18,6 +20,7 @@ export interface OsPart {
   stopped(power: boolean): void
   wiped(): void
   order(order: OsOrder): void
+  orderServing(order: ServingOrder | null): void
   readonly booted: string
   readonly kept: ReadonlySet<string>
   readonly isOnTrial: boolean
@@ -32,6 +35,7 @@ export interface OsPart {
 
 const LOOK_MS = 500
 const STAGE_MS = [500, 2_000, 10_000] as const
+const CHECK_MS = [500, 3_000, 15_000] as const
 const DRAIN_MS = [200, 3_000] as const
 /** Where a rollout keeps to hours: often they end meanwhile. */
 const SLOW_DRAIN_MS = [3_000, 30_000] as const
@@ -43,7 +47,7 @@ const NIGHT_MS = 60_000
 const FIRST_IMAGE = 'good-0'
 
 export const CUTTING = ['alone', 'deaf', 'mute', 'router', 'shut'] as const
-const BAD = ['panics', 'sick', 'missing', ...CUTTING] as const
+const BAD = ['panics', 'sick', 'missing', 'podless', ...CUTTING] as const
 
 const isOf = (digest: string, kind: (typeof BAD)[number]): boolean => digest.startsWith(kind)
 
@@ -78,6 +82,9 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let heal: (() => void) | null = null
   let awakeMs = 0
   let lateMs = 0
+  let serving: ServingOrder | null = null
+  /** The change whose baseline is on the disk. */
+  let baseline: string | null = null
   const dusk = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)
   const kept = new Set<string>([FIRST_IMAGE])
   const isFirstNamed = randomFrom(world.seed, 'first image').perMille(500)
@@ -254,6 +261,8 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         if (trial() !== step.attempt) break
         disk = { ...disk, armed: null, good: booted, former: disk.good, fallback: null }
         kept.add(booted)
+        if (isOf(booted, 'podless') && machine.disk.durable?.certified?.plan.os != null)
+          oracles.violate(17, `${machine.name} keeps ${booted}, on which no pod starts`)
         counters.add('systems confirmed')
         world.trace?.machine(machine, `keeps ${booted}`)
         break
@@ -294,6 +303,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         heal = null
       }
       order = null
+      serving = null
       doing = null
     },
     wiped: () => {
@@ -305,6 +315,23 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       order = given
       look()
       lookAgain()
+    },
+    orderServing: (given) => {
+      serving = given
+      if (given === null) return
+      world.at(world.now + random.pick(CHECK_MS), () => {
+        if (serving !== given || machine.state === null) return
+        if (given.phase === 'before') {
+          baseline = given.change
+          machine.handle({ kind: 'serving.baseline', change: baseline })
+          return
+        }
+        // Like the real host, this one finds no failure without a baseline.
+        const fails = trial() !== null && isOf(booted, 'podless') && baseline === given.change
+        if (fails) counters.add('failed serving checks')
+        const result = { failure: fails ? 'no pod starts' : null, isOverdue: false, skipped: null }
+        machine.handle({ kind: 'serving.result', order: given, result })
+      })
     },
     get booted() {
       return booted
@@ -320,7 +347,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       return disk.armed === null && disk.fallback === null ? (disk.again?.attempt ?? null) : null
     },
     get isSick() {
-      return isOf(booted, 'sick')
+      return isOf(booted, 'sick') || isOf(booted, 'podless')
     },
     get isCutOff() {
       return heal !== null

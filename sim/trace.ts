@@ -123,6 +123,11 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'preflight':
     case 'adopt':
       return null
+    case 'serving.baseline':
+    case 'serving.entry-point':
+      return null
+    case 'serving.result':
+      return `serving checks: ${event.result.failure ?? 'passed'}`
     default:
       return event satisfies never
   }
@@ -146,6 +151,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return `gives up ${effect.order.lost.map(({ name }) => name).join(', ') || 'nobody'}`
     case 'probe':
     case 'ask-apps':
+    case 'serving':
     case 'manifests':
     case 'address':
       return null

@@ -27,6 +27,7 @@ export interface World {
   readonly now: number
   readonly encoded: boolean
   readonly hasSlots: boolean
+  readonly hasServingChecks: boolean
   readonly hasErrands: boolean
   /** Network and disks are always fast. */
   readonly swift: boolean
@@ -144,6 +145,9 @@ export async function runSchedule(
     },
     encoded: schedule.encoded,
     hasSlots: schedule.hasSlots === true,
+    hasServingChecks: schedule.faults.some(
+      (fault) => fault.kind === 'upgrade' && fault.image.startsWith('podless'),
+    ),
     hasErrands: schedule.hasErrands === true,
     swift:
       schedule.network.ordered &&

@@ -21,10 +21,21 @@ const filesIn = (directory: string, extension: string): string[] =>
 export class Containerd {
   readonly #agent: string
   readonly #syncs: boolean
+  /** Why no sandbox can be created, or null. */
+  readonly sandboxError: string | null
 
-  constructor(dataDirectory: string) {
+  /** @param sandboxImage Without it the fake writes no config.toml, and muster skips its serving checks. */
+  constructor(dataDirectory: string, sandboxImage: string | null = null) {
     this.#agent = join(dataDirectory, 'agent')
     const dropIns = filesIn(join(this.#agent, 'etc/containerd/config-v3.toml.d'), '.toml')
+    const isBroken = dropIns.some((path) => readFileSync(path, 'utf8').includes('BinaryName = "/bin/false"'))
+    this.sandboxError = isBroken
+      ? 'OCI runtime create failed: /bin/false did not terminate successfully'
+      : null
+    if (sandboxImage !== null) {
+      mkdirSync(join(this.#agent, 'etc/containerd'), { recursive: true })
+      writeFileSync(join(this.#agent, 'etc/containerd/config.toml'), `sandbox = "${sandboxImage}"\n`)
+    }
     this.#syncs = dropIns.some((path) =>
       /diff-service["']\]\s+sync_fs = true/.test(readFileSync(path, 'utf8')),
     )

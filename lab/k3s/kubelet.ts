@@ -30,7 +30,7 @@ export class K3sKubelet {
   constructor(settings: K3sNodeSettings, supervisor: SupervisorAccess) {
     this.#settings = settings
     this.#supervisor = supervisor
-    this.#containerd = new Containerd(settings.dataDirectory)
+    this.#containerd = new Containerd(settings.dataDirectory, settings.pauseImage)
   }
 
   /** Waits until the server accepts the node, even with the wrong password for its name. */
@@ -84,6 +84,7 @@ export class K3sKubelet {
         annotations,
         isInCloud: true,
         run: (image) => this.#containerd.run(image),
+        sandboxError: this.#containerd.sandboxError,
         version: baked.version,
         images: join(dataDirectory, 'agent/images'),
         manifests: join(dataDirectory, 'agent/pod-manifests'),

@@ -16,6 +16,7 @@ export interface K3sNodeSettings {
   readonly labels: readonly string[]
   readonly taints: readonly string[]
   readonly flannelInterface: string
+  readonly pauseImage: string | null
   readonly loadBalancerPort: number
   readonly token: string
   readonly server: string
@@ -62,6 +63,7 @@ export function nodeSettings(flags: K3sFlags): K3sNodeSettings {
     labels: flags.list('node-label'),
     taints: flags.list('node-taint'),
     flannelInterface,
+    pauseImage: flags.text('pause-image') || null,
     loadBalancerPort: Number(flags.text('lb-server-port') || '6444'),
     token: secret(flags, 'token'),
     server: flags.text('server'),

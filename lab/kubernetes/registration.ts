@@ -23,6 +23,10 @@ export interface NodeIdentity {
   /** Directories of image archives and static pods. */
   readonly images: string
   readonly manifests: string
+  /** A pod of this image keeps running. */
+  readonly pauseImage?: string | null
+  /** Why no pod can start. */
+  readonly sandboxError?: string | null
   /** The phase in which a pod of this image ends; null without the image. */
   run?(image: string): string | null
 }
@@ -50,6 +54,7 @@ const Pods = z.object({
       metadata: z.object({
         name: z.string(),
         namespace: z.string(),
+        uid: z.string(),
         deletionTimestamp: z.string().optional(),
       }),
       spec: z.object({
@@ -136,6 +141,18 @@ export class Registration {
         const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`
         if (metadata.deletionTimestamp !== undefined) {
           this.#expect(await this.#api('DELETE', `${path}?gracePeriodSeconds=0`))
+        } else if (this.#node.sandboxError) {
+          await this.#api('POST', `/api/v1/namespaces/${metadata.namespace}/events`, {
+            metadata: { name: metadata.uid },
+            involvedObject: metadata,
+            type: 'Warning',
+            message: `Failed to create pod sandbox: ${this.#node.sandboxError}`,
+          })
+        } else if (spec.containers.some(({ image }) => image === this.#node.pauseImage)) {
+          const containerStatuses = [{ containerID: `containerd://${metadata.uid}`, state: { running: {} } }]
+          this.#expect(
+            await this.#api('PATCH', `${path}/status`, { status: { phase: 'Running', containerStatuses } }),
+          )
         } else if (spec.restartPolicy !== 'Always' && status?.phase === undefined) {
           const phase = this.#node.run?.(spec.containers[0]?.image ?? '')
           if (phase) this.#expect(await this.#api('PATCH', `${path}/status`, { status: { phase } }))

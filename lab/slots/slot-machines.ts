@@ -26,7 +26,7 @@ export interface SlotMachinesOptions {
   readonly lab: Lab
   readonly system: SystemImage
   /** Files of this system on the machine's disk, before the daemon starts. */
-  bring?(disk: string, version: string): Promise<unknown>
+  bring?(disk: string, version: string, host: LabHost): Promise<unknown>
   /** At every boot but the first. */
   onBoot?(host: LabHost, boot: SlotBoot): void
   /** By the machine's own order. */
@@ -58,7 +58,7 @@ export function slotMachines({ lab, system, bring, onBoot, onReboot }: SlotMachi
     rmSync(join(diskOf(host), 'reboot'), { force: true })
     const boot = bootSlots(join(diskOf(host), 'slots'), host.name)
     running.set(host, boot.version)
-    await bring?.(diskOf(host), boot.version)
+    await bring?.(diskOf(host), boot.version, host)
     await host.startDaemon({ env: { PATH: `${BIN_PATH}:${process.env.PATH ?? ''}` } })
     return boot
   }

@@ -4,6 +4,13 @@ import type { Mutant } from './mutant.ts'
 export const osMutants: readonly Mutant[] = [
   {
     plays: 'slots',
+    name: 'os: an image is kept although its serving checks fail',
+    file: 'os/os-phase.ts',
+    from: ' && hasServed(state)',
+    to: '',
+  },
+  {
+    plays: 'slots',
     name: 'os: who has not gone back works on a datastore that has',
     file: 'plan/rollback-restore.ts',
     from: 'isServer(plan, id) && !plan.os.moved.includes(id)',

@@ -32,7 +32,10 @@ export function drawMixed(seed: number): Schedule {
   const lateAt = raiseAt + 20_000
   const calmAt = Math.max(schedule.calmAt, lateAt + LAST_RAISE_MS)
   const share = random.pick(offMs > 0 ? [0, 400] : [1_000, 1_000, 400])
-  const faults: Fault[] = [...schedule.faults]
+  // Earlier releases have no serving checks.
+  const faults: Fault[] = schedule.faults.map((fault) =>
+    fault.kind === 'upgrade' ? { ...fault, image: fault.image.replace('podless', 'sick') } : fault,
+  )
   if (offMs > 0) faults.push({ kind: 'bootstrap-power-cut', at: 0, machine: random.below(length), offMs })
   for (const at of [random.below(raiseAt), raiseAt, lateAt])
     faults.push({ kind: 'raise', at, machine: random.below(length) })

@@ -2,7 +2,7 @@
 import type { RolloutPolicy } from '../../src/core/plan/os.ts'
 import type { Fault } from '../faults/list.ts'
 import { type Random, randomFrom } from '../random.ts'
-import type { Subject } from '../schedule.ts'
+import type { Schedule, Subject } from '../schedule.ts'
 import { CUTTING } from '../slots.ts'
 import { huntBeside, huntFrom, huntOnTrial } from './hunts.ts'
 
@@ -28,7 +28,12 @@ export const withNewImages: Subject = (schedule, random) => {
     hasSlots: true,
     calmAt: Math.max(calmAt, ...ends),
     boundMs: BOUND_MS,
-    faults: [...schedule.faults, ...upgrades.map(cuttingOff(schedule.seed)), ...wayBack, ...hunts],
+    faults: [
+      ...schedule.faults,
+      ...upgrades.map(withoutPods(schedule)).map(cuttingOff(schedule.seed)),
+      ...wayBack,
+      ...hunts,
+    ],
   }
 }
 
@@ -37,6 +42,15 @@ function drawHuntsOnTrial(seed: number, upgrades: readonly Fault[]): Fault[] {
   const last = upgrades.findLast(({ kind }) => kind === 'upgrade')
   if (last === undefined || !random.perMille(300)) return []
   return [huntOnTrial(random, last.at, last.at + ON_TRIAL_MS)]
+}
+
+/** With Kubernetes, some images fail only the serving checks. */
+function withoutPods({ seed, cluster }: Schedule): (fault: Fault) => Fault {
+  const random = randomFrom(seed, 'images without pods')
+  return (fault) =>
+    fault.kind === 'upgrade' && cluster.k3s !== null && random.perMille(600)
+      ? { ...fault, image: fault.image.replace(/^(sick|panics|missing)/, 'podless') }
+      : fault
 }
 
 /** Its own random numbers leave the rest of the seed unchanged. */

@@ -25,6 +25,7 @@ import type {
 import type { OsFacts, OsOrder } from './plan/os.ts'
 import type { Message } from './protocol.ts'
 import type { Lacking } from './rollouts/apps-wait.ts'
+import type { ServingEvent, ServingOrder } from './serving/state.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
 import type { Durable, StandIn } from './state.ts'
 
@@ -56,10 +57,13 @@ export interface NodeStart {
   readonly distribution: DistributionFacts
   /** From a check before the start, so that a founding may begin at once. */
   readonly preflight?: readonly string[]
+  /** The host runs the serving checks that the effect `serving` orders. */
+  readonly hasServingChecks?: boolean
 }
 
 export type Event =
   | { readonly kind: 'timer' }
+  | ServingEvent
   | { readonly kind: 'message'; readonly from: NodeId; readonly message: Message }
   /** The peer holds the token, and has proven its ID. */
   | { readonly kind: 'connected'; readonly peer: NodeId }
@@ -167,6 +171,7 @@ export type Effect =
     }
   | { readonly kind: 'ask-apps'; readonly at: Millis }
   | { readonly kind: 'os'; readonly order: OsOrder }
+  | { readonly kind: 'serving'; readonly order: ServingOrder | null }
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Kept beside the state; a failed write does no harm. */
   | { readonly kind: 'silence'; readonly silence: KeptSilence }

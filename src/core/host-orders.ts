@@ -11,6 +11,7 @@ import { tellNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
 import { meshOrder, meshOrderText } from './mesh-order.ts'
 import { osOrder } from './os/os-turn.ts'
+import { awaitsBaseline } from './serving/state.ts'
 
 export function giveHostOrders(step: Step): void {
   orderMeshAndDistribution(step)
@@ -42,7 +43,15 @@ function orderMeshAndDistribution(step: Step): void {
   const { dataEpoch, revision, voter } = distribution
   const generation = state.durable.agentSecret?.generation ?? null
   const owned = [isLeader(state), permitted, removalUnderWay(state), dataEpoch, revision, voter, generation]
-  const distributionBasis = [era, term, index, isOldCopy(state), isRecalling(state), ...owned]
+  const distributionBasis = [
+    era,
+    term,
+    index,
+    isOldCopy(state),
+    isRecalling(state),
+    awaitsBaseline(state),
+    ...owned,
+  ]
   if (!sameItems(lastOrders.distributionBasis, distributionBasis)) {
     lastOrders.distributionBasis = distributionBasis
     const order = distributionOrder(step)

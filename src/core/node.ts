@@ -99,7 +99,9 @@ import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
 import { heldActDeadlines, tickHeldAct } from './rollouts/held-act.ts'
 import { stageOf } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
+import { tickServingOrder } from './rollouts/serving-order.ts'
 import { startTurnTimes } from './rollouts/turns.ts'
+import { servingReport, startServing, takeServingEvent } from './serving/state.ts'
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'
 import { problemDeadlines, tickProblems } from './status/problems.ts'
@@ -155,6 +157,7 @@ export function start(
     rollouts: { settings: startTurnTimes(), image: startTurnTimes(), command: startTurnTimes() },
     heartbeatChange: null,
     os: startOs(),
+    serving: startServing(given.hasServingChecks === true),
     address: startAddress(now),
     manifests: startManifests(now),
     failover: startFailover(),
@@ -273,6 +276,11 @@ function handleEvent(step: Step, event: Event): void {
     case 'os':
       takeOsFacts(step, event.facts)
       return
+    case 'serving.baseline':
+    case 'serving.result':
+    case 'serving.entry-point':
+      takeServingEvent(state, event)
+      return
     case 'preflight':
       state.founding.problems = event.codes.filter(blocksFounding)
       return
@@ -346,6 +354,8 @@ function finish(step: Step): Effect[] {
   if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
   proposeChanges(step)
   askForMissing(step)
+  // A single voter may just have certified its own rollout step.
+  tickServingOrder(step)
   giveHostOrders(step)
   tickManifests(step)
   tickAddress(step)
@@ -375,6 +385,7 @@ function takePart(step: Step): void {
 }
 
 function keepAct(step: Step): void {
+  tickServingOrder(step)
   // The machine's health decides which permits it asks for, and whether it may decline.
   tickOsTurn(step)
   tickHeldAct(step)
@@ -457,6 +468,7 @@ function factsNow(step: Step): NodeFacts {
   const { outcome, decline, landing, ran } = actResultTold(state)
   const far = farServers(state)
   const system = osReport(state, now)
+  const serving = servingReport(state)
   return {
     stage: stageOf(state, now),
     mesh: state.mesh.up,
@@ -469,6 +481,7 @@ function factsNow(step: Step): NodeFacts {
     ran,
     unguarded: state.durable.boot?.unguarded ?? null,
     ...(far.length === 0 ? {} : { far }),
+    ...(serving && { serving }),
   }
 }
 

@@ -27,6 +27,7 @@ import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/
 import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { certifiedPlanSchema, ownActKindSchema, planSignatureSchema, stageSchema } from './plan/plan.ts'
+import { servingReportSchema } from './serving/state.ts'
 
 export const promiseSchema = z.strictObject({
   node: nodeIdSchema,
@@ -90,6 +91,7 @@ const aliveSchema = z.object({
   alive: z.boolean(),
   stage: stageSchema,
   os: osSeenSchema.nullable(),
+  serving: servingReportSchema.optional(),
   slotless: z.boolean(),
 })
 export type NodeView = z.infer<typeof aliveSchema>
@@ -122,6 +124,7 @@ const factsSchema = z.object({
   /** No A/B slots: no image's rollout waits for this node. */
   slotless: z.boolean(),
   ran: ranSchema.nullable(),
+  serving: servingReportSchema.optional(),
   /** Plan index when the node went down without an act, until the history has it. */
   unguarded: countSchema.nullable(),
   /** Round trips to servers that are not near. */
@@ -141,6 +144,8 @@ const viewSchema = z.object({
   datastore: datastoreViewSchema.nullable(),
   /** What a rollout of an image waits for. */
   ahead: z.string().max(160).optional(),
+  /** The apps that a rollout waits for between two machines. */
+  apps: z.string().max(400).optional(),
   /** Of the shared address. */
   holder: nodeIdSchema.optional(),
 })

@@ -43,6 +43,7 @@ import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
 import type { AppsWait } from './rollouts/apps-wait.ts'
 import type { TurnTimes } from './rollouts/turns.ts'
+import type { ServingState } from './serving/state.ts'
 import type { AddressState } from './shared-address/lease.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
 import type { SharedProblemsState } from './status/shared-problems.ts'
@@ -235,6 +236,7 @@ export interface NodeState extends StateOfEra {
   /** A leader's. */
   heartbeatChange: { readonly heartbeatMs: number; readonly since: Millis } | null
   readonly os: OsState
+  readonly serving: ServingState
   readonly address: AddressState
   readonly manifests: ManifestState
   readonly failover: FailoverState

@@ -15,6 +15,7 @@ import {
   startFailoverPart,
   startFileParts,
   startMeshParts,
+  startServingPart,
   startSystemParts,
 } from './daemon/parts.ts'
 import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
@@ -46,7 +47,8 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const mesh = startMeshParts(base)
     const files = await startFileParts(base)
     const distribution = startDatastore(base, files)
-    const system = startSystemParts(base, files, distribution)
+    const serving = startServingPart(base, distribution)
+    const system = startSystemParts(base, files, distribution, serving)
     const backups = startBackupPart(base, distribution, files.content)
     const failover = startFailoverPart(base, distribution)
     const ordered = { ...mesh, ...files, ...system, distribution, backups, failover }

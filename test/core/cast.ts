@@ -45,6 +45,7 @@ export interface Actor {
 export interface Casting {
   readonly count: number
   readonly expect?: number
+  readonly hasServingChecks?: boolean
   readonly cluster?: Partial<ClusterSettings>
   readonly settings?: (index: number) => Partial<Settings>
   readonly claim?: (index: number) => Partial<Claim>
@@ -102,6 +103,7 @@ export async function cast(casting: Casting): Promise<Cast> {
       ephemeral: ephemeral(index),
       standIn: casting.standIn?.(index) ?? null,
       damaged: null,
+      hasServingChecks: casting.hasServingChecks === true,
       boot: casting.boot?.(index, boots.get(actor) ?? 0) ?? null,
       silence: actor.silence,
       founderLevels: actor.founderLevels,

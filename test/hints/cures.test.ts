@@ -81,6 +81,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'firewall.udp-here',
   ],
   'test/core/rollouts/apps-wait.test.ts': ['rollout.apps'],
+  'test/k3s/bad-images.test.ts': ['ingress.unreachable'],
   'test/lab/offline.slow.test.ts': ['datastore.not-fetched'],
   'test/lab/rollout.slow.test.ts': ['os.fell-back', 'os.halted'],
   'test/releases/first.test.ts': ['release.too-old'],

@@ -1,5 +1,8 @@
 /** The text of `muster rollout status`. Sanitize the document first. */
+
+import { joinNames } from '../../core/base/join-names.ts'
 import { actWord } from '../../core/plan/plan.ts'
+import { CHECKS, failurePrefix, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import { countDone, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
 import { table } from '../terminal/table.ts'
@@ -27,7 +30,36 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   const hints = problems
     .filter(({ code }) => HELD_UP.has(code))
     .flatMap(({ hint }) => wrapped('hint: ', hint, terminal.width))
-  return [head, ...why, terminal.faint(header), ...lines, ...underWay, ...hints].join('\n')
+  return [
+    head,
+    ...why,
+    terminal.faint(header),
+    ...lines,
+    ...underWay,
+    ...checkNotes(status, terminal),
+    ...hints,
+  ].join('\n')
+}
+
+/** Lists the skipped serving checks, and explains how to accept a change that fails one. */
+function checkNotes({ nodes, rollout }: StatusDocument, { width }: Terminal): string[] {
+  const groups = Map.groupBy(nodes, ({ serving }) => serving?.skipped)
+  const notes = [...groups].flatMap(([skipped, machines]) =>
+    skipped === undefined
+      ? []
+      : wrapped(
+          'note: ',
+          `checks skipped on ${joinNames(machines.map(({ name }) => name))}: ${skipped}`,
+          width,
+        ),
+  )
+  const check = CHECKS.find((each) => rollout?.reason?.includes(failurePrefix(each)))
+  if (check === undefined) return notes
+  const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${check}`
+  return [
+    ...notes,
+    ...wrapped('hint: ', `to accept the change anyway, run \`${command}\`, then resume`, width),
+  ]
 }
 
 const HELD_UP: ReadonlySet<string> = new Set([

@@ -37,6 +37,12 @@ export const SINCE = {
   'message.beat.facts.os.levels': 16,
   'message.beat.answer.view.nodes.os.levels': 16,
   'message.lead.view.nodes.os.levels': 16,
+  // 0.3.0 does not know these keys, and drops them.
+  'message.beat.facts.serving': 16,
+  'message.beat.answer.view.nodes.serving': 16,
+  'message.lead.view.nodes.serving': 16,
+  'message.beat.answer.view.apps': 16,
+  'message.lead.view.apps': 16,
 
   'state.hardware': 16,
   'backup.settings': 16,

@@ -186,6 +186,8 @@ export const PROBLEMS = {
   'genesis.not-given': 'A cluster with this token was reported, but does not let this machine in.',
   'genesis.pinned-missing': 'The cluster to which the token is pinned has not been found.',
 
+  'ingress.unreachable': 'The Ingress controller is ready, but does not answer through this server.',
+
   'k0s.no-balancer': 'This ARMv7 machine gets no load balancer that it can run, so it depends on one server.',
   'k0s.old-network': 'k0s still runs with the network settings of an older muster.',
 

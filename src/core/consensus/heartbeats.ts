@@ -37,6 +37,8 @@ export interface HeartbeatState {
     datastoreVersion: number
     /** What the rollout waits for, as text after 'waits for'. */
     ahead: string | null
+    /** The apps that a rollout waits for, in the same form. */
+    apps?: string | undefined
     /** Of the shared address. */
     holder: NodeId | null
   }
@@ -209,8 +211,10 @@ function refreshView(step: Step, own: NodeFacts): void {
     const slotless = told?.slotless ?? false
     const known = view.nodes.get(id)
     const isSame = known?.alive === alive && known.stage === stage && known.slotless === slotless
-    if (isSame && isSameOs(known.os, os)) continue
-    view.nodes.set(id, { id, alive, stage, os, slotless, version })
+    const serving = told?.serving
+    if (isSame && isSameOs(known.os, os) && JSON.stringify(known.serving) === JSON.stringify(serving))
+      continue
+    view.nodes.set(id, { id, alive, stage, os, slotless, version, ...(serving && { serving }) })
     changed = true
   }
   const datastore = datastoreOf(state, now)
@@ -303,13 +307,14 @@ function viewSince(state: NodeState, seen: number): LeaderView | null {
   if (!whole && seen === view.version) return null
   const changed = [...view.nodes.values()].filter((node) => whole || node.version > seen)
   const nodes = sortedBy(changed, (node) => node.id).map(({ version: _, ...node }) => node)
-  const { version, datastore, ahead, holder } = view
+  const { version, datastore, ahead, apps, holder } = view
   return {
     version,
     whole,
     nodes,
     datastore,
     ...(ahead === null ? {} : { ahead }),
+    ...(apps === undefined ? {} : { apps }),
     ...(holder === null ? {} : { holder }),
   }
 }
@@ -317,6 +322,12 @@ function viewSince(state: NodeState, seen: number): LeaderView | null {
 export function tellAhead({ heartbeats: { view } }: NodeState, ahead: string | null): void {
   if (view.ahead === ahead) return
   view.ahead = ahead
+  view.version += 1
+}
+
+export function tellAwaitedApps({ heartbeats: { view } }: NodeState, apps: string | undefined): void {
+  if (view.apps === apps) return
+  view.apps = apps
   view.version += 1
 }
 
@@ -475,6 +486,7 @@ function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): vo
     datastore: told.datastore,
     datastoreVersion: 0,
     ahead: told.ahead ?? null,
+    apps: told.apps,
     holder: told.holder ?? null,
   }
 }

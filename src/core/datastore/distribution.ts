@@ -35,6 +35,7 @@ import type { Revision } from '../plan/settings-rollout.ts'
 import { type JoinSettings, joinSettingsOf } from '../plan/settings-to-join.ts'
 import { isSpaceAlarm } from '../plan/space-alarm.ts'
 import type { NodeFacts } from '../protocol.ts'
+import { awaitsBaseline, overdueServingFailure, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 /** Null while the node does not know what it has signed. Check `mayGiveHostOrders` first. */
@@ -135,7 +136,7 @@ function inOrder(
 
 /** The newest in its own turn; until then those on its disk, whatever else the plan says. */
 function ownRevision(state: NodeState, plan: Plan): Revision | null {
-  if (hasMoved(plan, state.id)) return newestSettings(plan)
+  if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
   if (ownAct(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)
   const { revision: onDisk } = state.distribution
   return revisionsInUse(plan).find(({ revision }) => revision === onDisk) ?? revisionFor(plan, state.id)
@@ -220,7 +221,8 @@ export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
   const { version, revision, prepared, ready, problems } = state.distribution
   // The alarm says nothing about new settings, and must not halt the rollout that raises the quota.
   const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
-  return { version, revision, prepared, ready, problem: error?.message.slice(0, 400) ?? null }
+  const problem = error?.message.slice(0, 400) ?? overdueServingFailure(state)
+  return { version, revision, prepared, ready: ready && servingFailure(state) === null, problem }
 }
 
 export const ownRole = (state: NodeState): Member['role'] | null => {

@@ -18,6 +18,7 @@ import { isRebootTold } from '../plan/changes/errand.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { ERRAND_FAULT_MAX, type ErrandOrder } from '../plan/errand-rollout.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { type ErrandDecision, type ErrandState, errandDecision, errandTurn, isOver } from './errand-phase.ts'
 
@@ -108,9 +109,13 @@ export function tickErrand(step: Step): void {
     errand.wellSince = null
   else {
     errand.wellSince ??= now
-    if (now - errand.wellSince >= OS_STEADY_MS) signResult(step, plan, begun)
+    if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)
   }
 }
+
+/** Checks that keep failing release the disruption lock, because the repair may need it. */
+const awaitsChecks = (state: NodeState): boolean =>
+  servingFailure(state) !== null && overdueServingFailure(state) === null
 
 /** Whether the command begins or the act is given back unused: whichever is on disk first (rule 2). */
 function decide(step: Step, { era }: Plan, attempt: number): ErrandDecision | null {
@@ -141,6 +146,7 @@ function decide(step: Step, { era }: Plan, attempt: number): ErrandDecision | nu
 
 function unpermitted(state: NodeState): string {
   const plan = planOf(state)
+  if (awaitsBaseline(state)) return TAKING_BASELINE
   if (state.os.facts?.armed != null) return 'this machine first has to disarm an image that would boot next'
   const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
@@ -158,7 +164,7 @@ function dismiss(step: Step, said: CommandAnswer): void {
 function signResult(step: Step, plan: Plan, { attempt, began }: ErrandDecision): void {
   const { state, crypto } = step
   if (state.acts.result !== null) return
-  const fault = errandTurn(plan) === null ? null : (verdictOn(state, attempt)?.fault ?? null)
+  const fault = errandTurn(plan) === null ? null : (verdictOn(state, attempt)?.fault ?? servingFailure(state))
   const ran = { node: state.id, attempt, began, ...(fault !== null && { fault }) }
   state.acts.result = { kind: 'ran', ran: signErrandResult(crypto, plan.era, ran) }
   log(step, 'info', 'errand.over', { attempt, began })
@@ -228,6 +234,7 @@ export function errandDeadlines(state: NodeState): Deadline[] {
   if (act?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
   if (state.acts.result !== null) return []
   if (asking !== null) return [{ at: asking.until, why: 'permits for a command' }]
+  if (awaitsChecks(state)) return []
   if (wellSince !== null) return [{ at: millis(wellSince + OS_STEADY_MS), why: 'healthy after a command' }]
   if (wanted === null || errandDecision(state, plan, act.attempt) !== null) return []
   return [{ at: millis(wanted.at + ERRAND_ABANDONED_MS), why: 'an act that nobody wants' }]

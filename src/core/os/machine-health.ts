@@ -1,6 +1,7 @@
 /** Images on trial, and commands under an act, have to prove the machine healthy. */
 import { isDistributed } from '../datastore/distribution.ts'
 import type { Plan } from '../plan/plan.ts'
+import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 export function isMachineHealthy(state: NodeState): boolean {
@@ -21,5 +22,5 @@ export function healthFault(state: NodeState, plan: Plan): string {
       ? 'it sees no leader'
       : 'it reaches no other machine'
   if (!isDistributed(state)) return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
-  return state.os.facts?.failedCheck ?? 'it was not healthy for long enough'
+  return state.os.facts?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'
 }

@@ -26,6 +26,7 @@ import { type ActStep, hasDeclined } from '../locks/permits.ts'
 import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osTurnOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
+import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { healthFault } from './machine-health.ts'
 
@@ -127,8 +128,12 @@ const isSaved = ({ distribution }: NodeState, { os }: Plan): boolean =>
 export const isStaged = (os: OsRollout, facts: OsFacts): boolean =>
   os.isBack ? facts.isReversible || facts.trial !== null : facts.staged === os.number
 
-export const isSteady = ({ os: { wellSince } }: NodeState, now: Millis): boolean =>
-  wellSince !== null && now - wellSince >= OS_STEADY_MS
+export const isSteady = (state: NodeState, now: Millis): boolean =>
+  state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
+
+/** Rule 17. */
+const hasServed = (state: NodeState): boolean =>
+  state.os.facts?.trial == null || servingFailure(state) === null
 
 /** A machine that was just told to reboot is going down already. */
 function isCalledOff(
@@ -174,7 +179,9 @@ export function trialFault(state: NodeState, plan: Plan, now: Millis): string | 
   const isUnwanted = isByPowerCut(facts, plan)
   const isOver = facts.isLeaving || isUnwanted
   if (isLeftover(os, turn.attempt, { ...facts.booted, trial: facts.trial }))
-    return isOver || wellSince === null ? 'its turn was ended, and another image is to run' : null
+    return isOver || wellSince === null || !hasServed(state)
+      ? 'its turn was ended, and another image is to run'
+      : null
   if (isUnwanted) return ROLLOUT_GIVEN_UP
   if (!isOver && !isOverdue(trialSince, os, now)) return null
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)

@@ -16,6 +16,7 @@ import {
   type RebootResult,
 } from '../plan/os.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
+import { awaitsBaseline } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { isMachineHealthy } from './machine-health.ts'
 import { osPhase, ROLLOUT_GIVEN_UP, stepToPermit, trialFault } from './os-phase.ts'
@@ -67,6 +68,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
     case 'staging':
       return { kind: 'stage' }
     case 'staged':
+      if (awaitsBaseline(state)) return { kind: 'wait' }
       return isGranted(state, 'drain') ? { kind: 'drain', attempt } : { kind: 'wait' }
     case 'drained':
       if (isOther(state, os, facts)) return { kind: 'refuse', attempt, reason: CHANGED }

@@ -9,6 +9,7 @@ import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import { after, type Deadline, NEVER, type Step } from '../base/step.ts'
 import { APPS_ANSWER_MS, APPS_LOOK_MS, APPS_PATIENCE_MS } from '../base/timing.ts'
+import { tellAwaitedApps } from '../consensus/heartbeats.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
@@ -52,6 +53,8 @@ export function tickAppsWait(step: Step): void {
     if (rollout === null || rollout.left.length === 0) state.appsWaits.delete(kind)
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
+  const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
+  tellAwaitedApps(state, awaited && appsAwaited(state, awaited)?.slice(0, 400))
 }
 
 function follow(step: Step, rollout: Rollout, isFree: boolean): void {
@@ -83,10 +86,12 @@ function follow(step: Step, rollout: Rollout, isFree: boolean): void {
 
 export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Event, { kind: 'apps' }>): void {
   const { state, now } = step
-  for (const wait of state.appsWaits.values()) {
+  for (const [kind, wait] of state.appsWaits) {
     const { gap } = wait
     if (gap?.askedAt !== at) continue
-    const isOverdue = wait.excused === null && now >= gap.since + APPS_PATIENCE_MS
+    // During a rollback, evicted pods may land on machines that still run the broken image.
+    const isRollback = kind === 'image' && planOf(state)?.os?.isBack === true
+    const isOverdue = (wait.excused === null || isRollback) && now >= gap.since + APPS_PATIENCE_MS
     const isResumed = wait.excused === 'next' && gap.moved > 0
     const lacking = short && [...short, ...rebuilding]
     const excused = isResumed ? lacking : wait.excused === 'next' || isOverdue ? short : wait.excused
@@ -100,8 +105,9 @@ export function takeApps(step: Step, { at, short, rebuilding = [] }: Extract<Eve
 }
 
 /** After "waits for"; null if the next turn may begin. */
-export function appsAwaited({ appsWaits }: NodeState, kind: RolloutKind): string | null {
-  const gap = appsWaits.get(kind)?.gap ?? null
+export function appsAwaited(state: NodeState, kind: RolloutKind): string | null {
+  if (!isLeader(state)) return state.heartbeats.view.apps ?? null
+  const gap = state.appsWaits.get(kind)?.gap ?? null
   if (gap === null || gap.short?.length === 0) return null
   if (gap.short === null) return 'Kubernetes to say how the apps are'
   return `all replicas of ${joinNames(gap.short)}`

@@ -12,6 +12,7 @@ import { type ActOutcome, beginsDatastore, outcomeStatement, signedResult } from
 import { osTurnOf } from '../plan/os.ts'
 import type { OwnAct, Plan } from '../plan/plan.ts'
 import { revisionOf, runsNewest } from '../plan/revisions.ts'
+import { awaitsBaseline, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 export function tickHeldAct(step: Step): void {
@@ -41,6 +42,7 @@ export function tickHeldAct(step: Step): void {
 function stepWanted(state: NodeState, plan: Plan, act: OwnAct, now: Millis): ActStep | null {
   // A machine that is to power off must not reboot instead.
   if (state.shutdown === 'going') return null
+  if (awaitsBaseline(state)) return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)
   if (act.kind === 'run') return wantsErrandPermit(state, act) ? 'begin' : null
   return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
@@ -65,6 +67,7 @@ function report(step: Step, plan: Plan, act: OwnAct, kind: ActOutcome['act']): v
   if (facts.dataEpoch !== plan.datastore.epoch || facts.dataGenesis !== state.genesisId) return
   if (!beginsDatastore(act) && facts.clusterId !== plan.datastore.clusterId) return
   if (kind === 'upgrade' && !facts.ready) return
+  if (kind === 'upgrade' && servingFailure(state) !== null) return
   const content = {
     act: kind,
     node: state.id,

@@ -32,6 +32,7 @@ import { isPermitted, ownAct } from '../locks/permits.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { AddressFacts, AddressOrder } from '../plan/orders.ts'
 import type { MessageOf } from '../protocol.ts'
+import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
 const isMajority = (state: NodeState, ids: ReadonlySet<NodeId>): boolean =>
@@ -153,6 +154,7 @@ function isGoingDown(state: NodeState): boolean {
 function fitnessOf(state: NodeState, now: Millis): Fitness {
   const { leaves, wellAt, heldUntil } = state.address
   if (leaves || isGoingDown(state)) return GOES_DOWN
+  if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return IS_UP
   // One late answer of the API server moves nothing.
   const patience = heldUntil === null ? 0 : ADDRESS_LEASE_MS
   return wellAt !== null && now <= wellAt + patience ? IS_WELL : IS_UP

@@ -35,6 +35,7 @@ import { osProblems } from '../os/os-problems.ts'
 import { foundingQuorum } from '../plan/genesis.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
+import { entryPointProblems } from '../serving/problems.ts'
 import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
@@ -72,6 +73,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   },
   reboot: ofMember(awaitedReboot),
   os: osProblems,
+  serving: entryPointProblems,
   host: ({ mesh, distribution }) => [...mesh.problems, ...distribution.problems],
   address: addressProblems,
 }

@@ -10,10 +10,13 @@ const A_COMMAND = 'a command'
 /** How host/os/errands/errand-runner.ts says that a command failed, and then the command's last output. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
+/** The cause of a failed serving check may name an app, or quote Kubernetes about it. */
+const CHECK_CAUSE = /(the (?:pod|workloads) check fails): .*/s
+
 export function publicStatus(status: StatusDocument): StatusDocument {
   const problems = status.problems.map(withoutManifest).map(withoutFiles)
   const shown = { ...status, problems, rollout: withoutWords(status.rollout) }
-  return mapTexts(shown, (text) => text.replace(OUTPUT, '$1'))
+  return mapTexts(shown, (text) => text.replace(OUTPUT, '$1').replace(CHECK_CAUSE, '$1'))
 }
 
 /** Kubernetes quotes the values that it refuses, and a manifest may hold Secrets. */

@@ -12,6 +12,7 @@ import { RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isSpaceAlarm } from '../plan/space-alarm.ts'
 import { stageOf } from '../rollouts/node-stage.ts'
+import { servingReportOf } from '../serving/state.ts'
 import { addressHolder } from '../shared-address/lease.ts'
 import type { NodeState } from '../state.ts'
 import { guarded, type OnBug, rethrow } from './guard.ts'
@@ -177,6 +178,7 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
           : (state.heartbeats.view.nodes.get(member.id)?.stage ?? null),
       alive: isAlive(state, member.id, now),
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
+      ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
       lastSeenMs: lastSeen(state, member.id, now),
       path: pathTo(state, plan, member.id, now),
       rttMs: rttTo(state.mesh, member.id) ?? undefined,

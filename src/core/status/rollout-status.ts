@@ -11,6 +11,7 @@ import type { RolloutKind } from '../plan/rollout.ts'
 import { isReady, type StateAt, stageText } from '../rollouts/node-reports.ts'
 import { strategyOf } from '../rollouts/strategies.ts'
 import { nextOf, type RolloutStrategy, waitsFor } from '../rollouts/turns.ts'
+import { servingReportOf } from '../serving/state.ts'
 import { imagePreparation, imageTurn } from './image-progress.ts'
 import { lastErrand } from './last-errand.ts'
 import type { StatusDocument, StatusRollout } from './status.ts'
@@ -69,6 +70,8 @@ function machineIn(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeI
 }
 
 function turnText(look: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {
+  const waiting = servingReportOf(look.state, id)?.waiting
+  if (waiting !== undefined && isReady(look, plan, id)) return waiting
   if (kind === 'image' && plan.os !== null) return imageTurn(look, plan, plan.os, id)
   if (!isAlive(look.state, id, look.now))
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is silent'

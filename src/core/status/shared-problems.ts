@@ -12,6 +12,7 @@ import { recordOf } from '../gossip/gossip.ts'
 import { isBelowLevel } from '../gossip/release-compatibility.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
+import { entryPointProblems } from '../serving/problems.ts'
 import type { NodeState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
 
@@ -44,7 +45,7 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
   const found =
     blocked ??
-    [...distribution.problems, ...mesh.problems].find(
+    [...distribution.problems, ...mesh.problems, ...entryPointProblems(state)].find(
       (one) => excusedByShutdown(state, one).severity === 'error',
     ) ??
     (plan === null ? undefined : awaitedReboot(state, plan, now)[0]) ??

@@ -3,6 +3,7 @@ import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { slotLevelsSchema } from '../plan/os.ts'
 import { stageSchema } from '../plan/plan.ts'
+import { servingReportSchema } from '../serving/state.ts'
 
 export type NodeStage = z.infer<typeof stageSchema>
 
@@ -42,6 +43,8 @@ const nodeSchema = z.object({
   alive: z.boolean(),
   /** Its recovery system reports in its place. Such a machine is not alive. */
   inRecovery: z.literal(true).optional(),
+  /** The state of its serving checks. Absent if there is nothing to report. */
+  serving: servingReportSchema.optional(),
   /** Null: none since this daemon started. */
   lastSeenMs: z.number().nullable(),
   path: z.enum(['direct', 'relayed', 'none', 'self']),

@@ -63,6 +63,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
     wallMs: Date.now(),
     durable,
     distribution: redactor.facts(parts.distribution.facts()),
+    hasServingChecks: true,
     preflight: first.problems.map(({ code }) => code),
   }
   const driver =
@@ -113,6 +114,7 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     isKubeletSilent,
     shortApps: () => shortApps(controlPlaneOf(base, distribution)),
     orderOs: (order) => void slots.then((part) => part.apply(order)),
+    orderServing: parts.serving.apply,
     orderErrand: errandOrders.apply,
     watchErrand: errands.watch,
     renewNetwork: (rotation) => {

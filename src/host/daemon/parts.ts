@@ -34,6 +34,7 @@ import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts
 import { systemShell } from '../os/shell.ts'
 import { startHealthChecks } from '../os/turn/health-checks.ts'
 import { rebootMachine } from '../os/turn/reboot.ts'
+import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import { bootId } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
@@ -208,7 +209,25 @@ export function startResetPart(base: DaemonContext, driver: CoreDriver): Factory
 
 const notesOf = ({ socketPath }: DaemonContext['config']): string => socketPath.replace(/\.sock$/, '.notes')
 
+export function startServingPart(base: DaemonContext, distribution: Distribution): Serving {
+  const { config, core, members, redactor } = base
+  const serving = startServing({
+    ...controlPlaneOf(base, distribution),
+    stateDirectory: config.stateDirectory,
+    dataDirectory: config.k3s.dataDirectory,
+    settings: () => core.settings(),
+    ask: (...question) => members.ask?.(...question) ?? Promise.reject(new Error('the daemon is starting')),
+    uncordon: () => distribution.drainer.uncordon(),
+    withoutSecrets: (text) => redactor.text(text),
+    report: core.report,
+    log: base.report.log,
+  })
+  base.opened.defer(serving.stop)
+  return serving
+}
+
 export interface SystemParts {
+  readonly serving: Serving
   /** Not awaited: detection runs one program after another. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
@@ -221,9 +240,14 @@ export function startSystemParts(
   { config, report, core, durable, damaged, redactor, opened, problems }: DaemonContext,
   { content, bundles }: FileParts,
   distribution: Distribution,
+  serving: Serving,
 ): SystemParts {
   const drainer: NodeDrainer = {
-    drain: (signal) => beforeReboot(signal).then(() => distribution.drainer.drain(signal)),
+    drain: async (signal) => {
+      await beforeReboot(signal)
+      await serving.untilBaseline(signal)
+      return await distribution.drainer.drain(signal)
+    },
     uncordon: () => distribution.drainer.uncordon(),
   }
   const env = config.origin.proxies.reveal()
@@ -250,6 +274,7 @@ export function startSystemParts(
     drainer,
     content,
     bundled: bundles.system,
+    isBroken: serving.wasBroken,
     isNew: durable === null && damaged === null,
     level: () => levelOf(core.driver.status().cluster),
     log: report.log,
@@ -288,5 +313,5 @@ export function startSystemParts(
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
   opened.defer(() => errandOrders.stop())
-  return { slots, rebooters, errands, errandDrain, errandOrders }
+  return { serving, slots, rebooters, errands, errandDrain, errandOrders }
 }

@@ -123,6 +123,7 @@ export function startServices(base: DaemonContext, parts: Served): Services {
 
   const inquiry: Inquiry = startInquiry({
     machineFile: () => machineOutline('/'),
+    answerServing: parts.serving.answer,
     answerPower: (question, from) => power.answerInquiry(question, from),
     config,
     version: base.version,

@@ -26,6 +26,9 @@ export class DrainError extends Error {
   }
 }
 
+/** The drain timed out. Other errors, such as a disk that would stay locked, forbid every reboot. */
+export class PodsRemainError extends DrainError {}
+
 /** etcd goes down with its machine: the plan has checked the quorum. */
 export function noDrainer(why: string, log: WriteLog): NodeDrainer {
   return {

@@ -51,6 +51,7 @@ export interface OsUpdaterOptions {
   /** In memory, so that a reboot clears its notes. */
   readonly notes: string
   readonly drainer: NodeDrainer
+  readonly isBroken?: () => boolean
   readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
   readonly bundled?: OfferOptions['bundled']
   /** Null if muster knows no slots here. */
@@ -201,6 +202,7 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
     engine,
     name: kind,
     carried: options.carried,
+    isBroken: options.isBroken,
     levelsOf: trackSlotLevels(directory, options.isNew === true),
     directory,
     drainer,

@@ -50,6 +50,7 @@ import { type EraRoot, isServer, memberOf, type Plan } from '../../core/plan/pla
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Lacking } from '../../core/rollouts/apps-wait.ts'
+import type { ServingOrder } from '../../core/serving/state.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
 import { guarded } from '../../core/status/guard.ts'
 import { historyOf, otherMembers, shownProblem, statusOf } from '../../core/status/report.ts'
@@ -79,6 +80,7 @@ export interface CoreHost {
   /** The apps that lack replicas; null if Kubernetes does not say. */
   shortApps(): Promise<Lacking>
   orderOs(order: OsOrder): void
+  orderServing(order: ServingOrder | null): void
   /** This machine's turn in `muster act run --all`; null when over. */
   orderErrand(order: ErrandOrder | null): void
   /** Reports when this process is gone. */
@@ -346,6 +348,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         return
       case 'ask-apps':
         void machine.shortApps().then((lacking) => handle({ kind: 'apps', at: effect.at, ...lacking }))
+        return
+      case 'serving':
+        machine.orderServing(effect.order)
         return
       case 'os':
         machine.orderOs(effect.order)

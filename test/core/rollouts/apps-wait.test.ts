@@ -32,9 +32,10 @@ describe('a rollout', () => {
     stage.shortApps = ['default/shop']
     workFor(stage, 60_000)
     expect(rolloutIn(stage)?.moved).toHaveLength(1)
-    expect(statusIn(stage, leaderOf(stage)).rollout?.nodes.map(({ detail }) => detail)).toContain(
-      'waits for all replicas of default/shop',
-    )
+    for (const actor of stage.actors)
+      expect(statusIn(stage, actor).rollout?.nodes.map(({ detail }) => detail)).toContain(
+        'waits for all replicas of default/shop',
+      )
     stage.shortApps = []
     workUntil(stage, isDone(stage))
   })

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { OsFacts, OsOrder, OsRelease } from '../../../src/core/plan/os.ts'
-import { DrainError } from '../../../src/host/distribution/node-drainer.ts'
+import { DrainError, PodsRemainError } from '../../../src/host/distribution/node-drainer.ts'
 import { SlotController, type SlotControllerOptions } from '../../../src/host/os/slot-controller.ts'
 import { NO_TRAITS, SlotError } from '../../../src/host/os/slot-engine.ts'
 import { eventually } from '../../eventually.ts'
@@ -229,6 +229,16 @@ describe('a way back to what ran before', () => {
     await eventually(() => expect(machine.calls).toContain('restore'))
     await told({ booted: { slot: 'active', digest: OLD, version: null }, drained: null, fallback: null })
     expect(machine.calls).toEqual(['empty', 'rollback 7', 'reboot', 'restore'])
+  })
+
+  test.each([
+    ['continues on a broken machine whose pods remain', true, PodsRemainError, { drained: 9 }],
+    ['stops on a working machine whose pods remain', false, PodsRemainError, { fallback: { attempt: 9, reason: 'did not go down: x' } }],
+    ['stops on a broken machine that must not reboot', true, DrainError, { fallback: { attempt: 9, reason: 'did not go down: x' } }],
+  ])('%s', async (_, isBroken, Failure, expected) => {
+    const drainer = { drain: () => Promise.reject(new Failure('x', 'y')), uncordon: async () => undefined }
+    start({ drainer, isBroken: () => isBroken }).apply(wayBack({ kind: 'drain', attempt: 9 }))
+    await told(expected)
   })
 
   test('goes down by its own hand where to set it reboots', async () => {

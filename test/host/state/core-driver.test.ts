@@ -108,6 +108,7 @@ class Notes implements CoreHost {
   orderOs: CoreHost['orderOs'] = () => undefined
   orderFailover = (): void => undefined
   isKubeletSilent = async () => false
+  orderServing = (): void => undefined
   shortApps = async () => ({ short: null })
   orderErrand = (): void => undefined
   watchErrand = (): void => undefined

@@ -21,11 +21,14 @@ interface Reason {
 export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
   const apps = new Map(index.read.workloads.map((workload) => [workload, byPods(workload, index, wallMs)]))
   const entrances = entrancesOf(index)
-  const isClosed = ({ controllers }: Entrance): boolean =>
+  const areDown = (controllers: Entrance['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
+  const isClosed = ({ controllers }: Entrance): boolean => index.hasNoEntryPoint || areDown(controllers)
   const reached = new Set(entrances.flatMap((entrance) => (isClosed(entrance) ? [] : [...entrance.apps])))
   for (const { controllers, apps: behind } of entrances.filter(isClosed)) {
-    const why = `its Ingress does not answer, because ${joinNames(controllers.map(fullName))} is down`
+    const why = areDown(controllers)
+      ? `its Ingress does not answer, because ${joinNames(controllers.map(fullName))} is down`
+      : 'its Ingress does not answer through any server'
     const isStarting = controllers.some((controller) => apps.get(controller)?.isStarting === true)
     for (const workload of behind) {
       const app = apps.get(workload)

@@ -150,6 +150,8 @@ export class WorkloadIndex {
   readonly working: readonly AppNode[]
   /** Two of them take apps. A witness does not count. */
   readonly hasSecondMachine: boolean
+  /** Every reachable server reports that the Ingress does not answer through it. */
+  readonly hasNoEntryPoint: boolean
   readonly #pods: ReadonlyMap<string, readonly AppPod[]>
   readonly #volumes: ReadonlyMap<string | null, Volume>
   readonly #labelled: ReadonlyMap<string, readonly Workload[]>
@@ -157,6 +159,8 @@ export class WorkloadIndex {
   constructor(read: Workloads, members: readonly StatusNode[], wallMs: number) {
     const { pods = [], nodes = [], volumes = [] } = read.placement ?? {}
     this.read = read
+    const servers = members.filter(({ role, alive }) => role === 'server' && alive)
+    this.hasNoEntryPoint = servers.length > 0 && servers.every(({ serving }) => serving?.isEntryPointDown)
     this.nodes = new Map(nodes.map((node) => [node.name, node]))
     // Where only muster is stopped, the kubelet goes on renewing its lease, and the pods run.
     const hasKubelet = ({ name, lastSeenMs }: StatusNode): boolean => {

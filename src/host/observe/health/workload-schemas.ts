@@ -83,7 +83,10 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
 const containerSchema = z.object({
   image: text,
   restartCount: count,
-  state: part({ waiting: z.object({ reason: text, message: text }).nullish() }),
+  state: part({
+    waiting: z.object({ reason: text, message: text }).nullish(),
+    terminated: z.object({ reason: text }).nullish(),
+  }),
   lastState: part({ terminated: z.object({ exitCode: z.number(), reason: text }).nullish() }),
 })
 const podStatusSchema = part({
@@ -163,6 +166,8 @@ function podFault(status: z.infer<typeof podStatusSchema>): string | null {
 const STARTING = ['ContainerCreating', 'PodInitializing']
 
 function containerFault({ image, state, lastState }: z.infer<typeof containerSchema>): string | null {
+  // The kubelet reports this after a boot, until it has created the pod's sandbox again.
+  if (state.terminated?.reason === 'Unknown') return 'it has not started since its machine booted'
   const { reason, message } = state.waiting ?? {}
   if (reason == null || STARTING.includes(reason)) return null
   if (/Image/.test(reason)) return `cannot get its image ${image ?? ''} (${reason})`

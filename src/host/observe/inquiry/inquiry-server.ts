@@ -39,6 +39,8 @@ const OF_MACHINES: readonly InquiryQuestion['about'][] = [
   'outages',
   'manifests',
   'holding',
+  'serving-survey',
+  'serving-probe',
   'shutdown',
 ]
 const COMPLAINTS_MS = 60_000

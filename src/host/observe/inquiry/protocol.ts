@@ -31,6 +31,19 @@ const powerQuestionSchema = z.discriminatedUnion('about', [
 ])
 export type PowerQuestion = z.infer<typeof powerQuestionSchema>
 
+/** The test pod that the asker wants on its Node, or null for none. */
+const testPodRequestSchema = z
+  .object({ id: z.string().regex(/^[0-9a-f]{12}$/), image: z.string().max(512) })
+  .nullable()
+export type TestPodRequest = z.infer<typeof testPodRequestSchema>
+
+/** The requests of the serving checks (host/serving). */
+const servingQuestionSchema = z.discriminatedUnion('about', [
+  z.object({ about: z.literal('serving-survey'), pod: testPodRequestSchema }),
+  z.object({ about: z.literal('serving-probe'), host: z.ipv4(), port: z.number().int().min(1).max(65_535) }),
+])
+export type ServingQuestion = z.infer<typeof servingQuestionSchema>
+
 export const questionSchema = z.discriminatedUnion('about', [
   z.object({
     about: z.literal('logs'),
@@ -88,6 +101,7 @@ export const questionSchema = z.discriminatedUnion('about', [
   /** The outline of this machine's cloud-config. Only servers may ask. */
   z.object({ about: z.literal('machine-file') }),
   ...powerQuestionSchema.options,
+  ...servingQuestionSchema.options,
   z.object({ about: z.literal('support') }),
 ])
 export type InquiryQuestion = z.infer<typeof questionSchema>

@@ -32,7 +32,7 @@ import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../preflight
 import { type CheckResult, checkEnvironment } from '../preflight/environment.ts'
 import { deliveredByOthers } from './delivered-events.ts'
 import { type InquiryRouter, startInquiryRouter } from './inquiry-router.ts'
-import { type AnswerInquiry, InquiryError, type PowerQuestion } from './protocol.ts'
+import { type AnswerInquiry, InquiryError, type PowerQuestion, type ServingQuestion } from './protocol.ts'
 import { supportFiles } from './support-files.ts'
 
 export interface InquiryOptions {
@@ -58,6 +58,7 @@ export interface InquiryOptions {
   readonly appImages: () => ImageReport
   /** @until 15 */
   answerPower(question: PowerQuestion, from: NodeId): Promise<unknown>
+  answerServing(question: ServingQuestion, from: NodeId): Promise<readonly unknown[]>
   readonly manifests: (withObjects: boolean, checked?: string) => AsyncIterable<unknown>
   readonly content: Pick<Content, 'adoptFromPeer' | 'isShared'>
   readonly give: (wish: ProgramRequest) => Promise<ProgramOffer | null>
@@ -183,6 +184,9 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'shutdown':
       case 'factory-reset':
         return yield await parts.answerPower(question, from ?? identity.id)
+      case 'serving-survey':
+      case 'serving-probe':
+        return yield* await parts.answerServing(question, from ?? identity.id)
       case 'support': {
         const censor = new Redactor(await secrets())
         const events = notices.recent()

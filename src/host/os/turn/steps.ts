@@ -4,7 +4,7 @@
  */
 import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts'
+import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import { RebootRequest } from './reboot.ts'
 import { RecoveryRenewal } from './recovery.ts'
@@ -23,6 +23,8 @@ export interface CarriedConfig {
 export interface TurnStepsOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
+  /** Whether pods cannot start or be reached on the running system. */
+  readonly isBroken?: (() => boolean) | undefined
   reboot(): Promise<void>
   /** Null if muster would judge the staged image, or nobody can tell. */
   stagedImageFault(): Promise<SlotError | null>
@@ -179,7 +181,8 @@ export class TurnSteps {
   async #prepareWayBack(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
     const { reversible } = status
     if (reversible === null) return await this.#refuse(attempt, 'has nothing to go back to')
-    if (!(await this.#empty(attempt, ordered))) return
+    // If the image broke the other machines too, no replacement pod gets ready, and disruption budgets block the drain.
+    if (!(await this.#empty(attempt, ordered, this.#options.isBroken?.()))) return
     if (!this.#options.engine.declares.rollbackReboots) {
       await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt: reversible })
       if (!(await this.#goBack(attempt, reversible))) return
@@ -205,7 +208,7 @@ export class TurnSteps {
   }
 
   /** @returns false if the workload cannot be drained */
-  async #empty(attempt: number, { signal }: StepContext): Promise<boolean> {
+  async #empty(attempt: number, { signal }: StepContext, mayLeavePods = false): Promise<boolean> {
     const { engine, drainer, log } = this.#options
     await this.#record.note({ isEmpty: true })
     try {
@@ -214,6 +217,7 @@ export class TurnSteps {
     } catch (error) {
       if (!(error instanceof DrainError)) throw error
       log('warn', 'slots.not-emptied', { attempt, message: error.message, hint: error.hint })
+      if (mayLeavePods && error instanceof PodsRemainError) return true
       const { trial } = await engine.status()
       if (trial?.attempt === attempt) await engine.rollback(attempt, error.message)
       await this.#refuse(attempt, `did not go down: ${error.message}`)

@@ -8,7 +8,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { WriteLog } from '../../../base/log/log.ts'
-import { DrainError, type NodeDrainer } from '../../node-drainer.ts'
+import { DrainError, type NodeDrainer, PodsRemainError } from '../../node-drainer.ts'
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode } from '../api.ts'
 import type { Distro } from '../distro.ts'
 import { mustLeave, type Pod } from './pods.ts'
@@ -155,7 +155,7 @@ function stays(left: readonly Pod[], refusals: ReadonlyMap<string, string>, time
   const names = left.slice(0, SHOWN).map(({ namespace, name }) => `${namespace}/${name}`)
   const more = left.length > SHOWN ? ` and ${left.length - SHOWN} more` : ''
   const why = left.flatMap(({ uid }) => refusals.get(uid) ?? [])[0] ?? 'they need more time to terminate'
-  return new DrainError(
+  return new PodsRemainError(
     `${names.join(', ')}${more} did not leave within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
     'run replicas on other machines, correct their PodDisruptionBudget, or give them more time with os.drain_timeout',
   )

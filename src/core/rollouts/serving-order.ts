@@ -1,0 +1,73 @@
+/** Decides when the host runs the serving checks (serving/state.ts). */
+import type { Step } from '../base/step.ts'
+import { planOf } from '../consensus/voters.ts'
+import { errandDecision, errandTurn, isOver } from '../errands/errand-phase.ts'
+import { ownAct } from '../locks/permits.ts'
+import { bootsWantedImage, osTurnOf } from '../plan/os.ts'
+import type { Plan } from '../plan/plan.ts'
+import { revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
+import { isSameOrder, type ServingOrder } from '../serving/state.ts'
+import type { NodeState } from '../state.ts'
+
+/** `baselineMs` is below DECLINE_MS, after which a command that is still waiting releases the disruption lock. */
+const DEFAULTS = { revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
+const IMAGE_BASELINE_MS = 120_000
+
+export function tickServingOrder({ state, effects }: Step): void {
+  const { serving } = state
+  const plan = planOf(state)
+  if (!serving.isEnabled || plan?.settings.k3s == null) return
+  const order = forImage(state, plan) ?? forCommand(state, plan) ?? forSettings(state, plan)
+  if (isSameOrder(order, serving.order)) return
+  serving.order = order
+  if (order !== null) serving.result = null
+  effects.push({ kind: 'serving', order })
+}
+
+/** A rollback has no trial, so it is never checked. Its baseline tells the drain whether the machine is broken. */
+function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
+  const { os } = plan
+  const attempt = facts?.trial ?? osTurnOf(plan, id)?.attempt
+  if (os === null || facts === null || attempt === undefined) return null
+  const hasEnded = facts.fallback?.attempt === attempt || bootsWantedImage(os, facts.booted)
+  if (facts.trial === null && hasEnded) return null
+  return {
+    ...DEFAULTS,
+    change: `${plan.era} image ${attempt}`,
+    phase: facts.trial === null ? 'before' : 'after',
+    deadlineMs: os.policy.healthDeadlineMs,
+    ...(!os.isBack && { baselineMs: IMAGE_BASELINE_MS }),
+  }
+}
+
+/** A resumed rollout keeps its baseline. Otherwise the damage of the first run would count as normal. */
+function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
+  const act = ownAct(state)
+  if (act?.kind !== 'run') return null
+  const decision = errandDecision(state, plan, act.attempt)
+  const rollout = errandTurn(plan) === null ? undefined : plan.errand
+  const { verdict } = state.errand
+  const hasFailed = verdict?.attempt === act.attempt && verdict.fault !== null
+  if (hasFailed || (decision !== null && !(decision.began && isOver(state, decision)))) return null
+  return {
+    ...DEFAULTS,
+    change: `${plan.era} ${rollout === undefined ? `lock ${act.attempt}` : `command ${rollout.number}`}`,
+    phase: decision === null ? 'before' : 'after',
+    ...(rollout && { deadlineMs: Math.min(DEFAULTS.deadlineMs, rollout.timeoutMs / 2) }),
+  }
+}
+
+function forSettings(state: NodeState, plan: Plan): ServingOrder | null {
+  const act = ownAct(state)
+  const hasLock = act?.kind === 'upgrade'
+  if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
+  // Pods cannot reach other machines until all machines use the same flannel backend.
+  if (new Set(revisionsInUse(plan).map(({ settings }) => settings.flannel)).size > 1) return null
+  const revision = revisionOf(plan)
+  return {
+    ...DEFAULTS,
+    change: `${plan.era} ${hasLock ? `lock ${act.attempt}` : `settings ${revision}`}`,
+    phase: runsNewest(plan, state.distribution) ? 'after' : 'before',
+    revision,
+  }
+}

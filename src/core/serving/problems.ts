@@ -1,0 +1,18 @@
+import type { HostProblem } from '../base/problem.ts'
+import type { NodeState } from '../state.ts'
+import { servingFailure } from './state.ts'
+import { SKIP_ANNOTATION } from './verdict.ts'
+
+/** While the serving checks of a rollout are pending, the rollout reports the failure instead. */
+export function entryPointProblems(state: NodeState): HostProblem[] {
+  const failure = state.serving.entryPointFailure
+  if (failure === null || servingFailure(state) !== null) return []
+  return [
+    {
+      code: 'ingress.unreachable',
+      severity: 'error',
+      message: `the Ingress does not answer through this server: ${failure}`,
+      hint: `check that containers start and that the firewall forwards packets (\`nft list ruleset\`, \`sysctl net.ipv4.ip_forward\`); if this server is not meant to serve, annotate its Node with ${SKIP_ANNOTATION}=ingress`,
+    },
+  ]
+}

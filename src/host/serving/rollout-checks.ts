@@ -1,0 +1,230 @@
+/** Runs the serving checks that the core orders, about once a second, and stores the baseline for the next boot. */
+import { randomBytes } from 'node:crypto'
+import { errorText } from '../../core/base/error-text.ts'
+import type { ServingEvent, ServingOrder } from '../../core/serving/state.ts'
+import {
+  awaitedPods,
+  type Baseline,
+  CHECKS,
+  type Check,
+  compare,
+  failed,
+  isWaived,
+  mapChecks,
+  NO_BASELINE,
+  type Outcome,
+  type Outcomes,
+  PASSED,
+  POD_CHECKS,
+  readyWorkloads,
+  SKIP_ANNOTATION,
+  skipped,
+  summarize,
+  type WorkloadPod,
+  withoutStaleStatus,
+} from '../../core/serving/verdict.ts'
+import type { WriteLog } from '../base/log/log.ts'
+import type { TestPodRequest } from '../observe/inquiry/protocol.ts'
+import { type PodNetwork, wholePodNetwork } from './probes.ts'
+import type { EntryPoint, Survey } from './survey.ts'
+
+export interface CheckedMachine {
+  /** Null if the machine does not run the containerd of k3s or k0s. */
+  sandboxImage(): string | null
+  /** Returns null if the machine has no Node. Throws if Kubernetes cannot be asked. */
+  survey(pod: TestPodRequest): Promise<Survey | null>
+  runningContainers(): Promise<ReadonlyMap<string, string>>
+  probeFromPod(pid: string, survey: Survey): Promise<PodNetwork>
+  probeEntryPoint(entryPoint: EntryPoint): Promise<Outcome>
+  probeFromLan(port: number): Promise<Outcome>
+  uncordon(): Promise<void>
+  saveBaseline(baseline: Baseline): Promise<void>
+  withoutSecrets(text: string): string
+  report(event: ServingEvent): void
+  readonly log: WriteLog
+}
+
+/** The progress of one order. */
+interface Run {
+  readonly order: ServingOrder
+  /** Each run has its own test pod, so a pod from before the change proves nothing. */
+  readonly podId: string
+  readonly startedAt: number
+  /** When the test pod first ran or failed. */
+  settledAt: number | null
+  /** A check that has passed stays passed, so checks that are unreliable need not all pass at once. */
+  readonly passed: Set<Check>
+  pods: readonly WorkloadPod[]
+  podFailure: string | null
+  isDone: boolean
+}
+
+const ROUND_MS = 1_000
+const SLOW_ROUND_MS = 10_000
+const IDLE_MS = 3_600_000
+/** A check that fails before the change is repeated for this long, because a new pod's network may lag. */
+const BASELINE_RETRY_MS = 15_000
+
+export class RolloutChecks {
+  readonly #machine: CheckedMachine
+  #baseline: Baseline | null
+  #run: Run | null = null
+  /** True after a restart too, because a fallback or a power cut leaves the test pod behind. */
+  #mayHavePod: boolean
+
+  constructor(machine: CheckedMachine, stored: Baseline | null) {
+    this.#machine = machine
+    this.#baseline = stored
+    this.#mayHavePod = stored?.image != null
+  }
+
+  apply(order: ServingOrder | null): void {
+    this.#run = order && {
+      order,
+      podId: randomBytes(6).toString('hex'),
+      startedAt: performance.now(),
+      settledAt: null,
+      passed: new Set(),
+      pods: [],
+      podFailure: null,
+      isDone: false,
+    }
+  }
+
+  get awaitsBaseline(): boolean {
+    return this.#run?.order.phase === 'before' && !this.#run.isDone
+  }
+
+  /** Whether pods could not start or be reached before the current change. */
+  get wasBroken(): boolean {
+    const baseline = this.#baseline
+    if (baseline === null || baseline.change !== this.#run?.order.change) return false
+    return ['pod', 'service', 'ingress'].some((check) => baseline.outcomes[check]?.state === 'failed')
+  }
+
+  /** @returns the time until the next round, in milliseconds */
+  async reconcile(): Promise<number> {
+    const run = this.#run
+    if (run?.isDone === false) {
+      await (run.order.phase === 'before' ? this.#recordBaseline(run) : this.#verify(run))
+      if (!run.isDone) return isOverdue(run) ? SLOW_ROUND_MS : ROUND_MS
+    }
+    if (this.#mayHavePod) await this.#machine.survey(null)
+    this.#mayHavePod = false
+    return IDLE_MS
+  }
+
+  async #recordBaseline(run: Run): Promise<void> {
+    const { sandboxImage, saveBaseline, report, log } = this.#machine
+    const { change, baselineMs, deadlineMs } = run.order
+    if (this.#baseline?.change !== change) {
+      const image = sandboxImage()
+      const outcomes =
+        image === null
+          ? mapChecks(() => skipped('no built-in containerd'))
+          : await this.#round(run, image, [])
+      const summary = summarize(outcomes)
+      const end = Math.min(run.startedAt + baselineMs, (run.settledAt ?? Infinity) + BASELINE_RETRY_MS)
+      if (summary.failure !== null && performance.now() < end) return
+      this.#baseline = { change, image, outcomes, workloads: readyWorkloads(run.pods, deadlineMs) }
+      // A full disk must not block the command that frees it.
+      await saveBaseline(this.#baseline).catch((error: unknown) =>
+        log('warn', 'serving.baseline-not-saved', { message: errorText(error) }),
+      )
+      log('info', 'serving.baseline', { ...summary, tookMs: elapsedMs(run) })
+    }
+    run.isDone = true
+    report({ kind: 'serving.baseline', change })
+  }
+
+  async #verify(run: Run): Promise<void> {
+    const { sandboxImage, uncordon, report, log } = this.#machine
+    const baseline = this.#baseline?.change === run.order.change ? this.#baseline : null
+    const current =
+      baseline?.image == null
+        ? mapChecks(() => NO_BASELINE)
+        : await this.#round(run, sandboxImage() ?? baseline.image, baseline.workloads)
+    const outcomes = compare(baseline?.outcomes ?? {}, current)
+    const summary = summarize(outcomes)
+    run.isDone = summary.failure === null
+    if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
+    report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
+    // An evicted pod with a local volume can only return to this machine, once everything else works.
+    const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
+    const isPodWaiting = awaitedPods(baseline?.workloads ?? [], run.pods).some((pod) => !pod.isScheduled)
+    if (onlyWorkloadsFail && isPodWaiting && run === this.#run) await uncordon()
+  }
+
+  async #round(run: Run, image: string, workloads: Baseline['workloads']): Promise<Outcomes> {
+    const outcomes = await this.#measure(run, image, workloads).catch((error: unknown) =>
+      mapChecks(() => failed(`Kubernetes does not answer: ${errorText(error)}`)),
+    )
+    for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
+    // Containers that were running before a restart of k3s may still stop.
+    if (run.order.phase === 'after') run.passed.delete('workloads')
+    return mapChecks((check) =>
+      run.passed.has(check)
+        ? PASSED
+        : { ...outcomes[check], reason: this.#machine.withoutSecrets(outcomes[check].reason) },
+    )
+  }
+
+  async #measure(run: Run, image: string, workloads: Baseline['workloads']): Promise<Outcomes> {
+    const machine = this.#machine
+    // The test pod is deleted early, because it may occupy the Node's last place.
+    const isRequired = (check: Check): boolean =>
+      run.order.phase === 'before' || this.#baseline?.outcomes[check]?.state === 'passed'
+    const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
+    this.#mayHavePod = true
+    const survey = await machine.survey(needsPod ? { id: run.podId, image } : null)
+    if (survey === null) return mapChecks(() => skipped('the machine has no Node'))
+    const running = await machine.runningContainers()
+    run.pods = survey.pods.map((pod) => withoutStaleStatus(pod, running))
+    const [awaited] = awaitedPods(workloads, run.pods)
+    const { entryPoint } = survey
+    const noIngress = skipped('no ready Ingress controller')
+    const [ofPod, ingress, lan] = await Promise.all([
+      this.#checkPod(run, survey, running),
+      entryPoint === null ? noIngress : machine.probeEntryPoint(entryPoint),
+      entryPoint === null || run.passed.has('lan') ? noIngress : machine.probeFromLan(entryPoint.port),
+    ])
+    const outcomes: Outcomes = {
+      ...ofPod,
+      ingress,
+      lan,
+      workloads:
+        awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
+    }
+    return mapChecks((check) =>
+      isWaived(survey.skipAnnotation, check) ? skipped(`the Node has ${SKIP_ANNOTATION}`) : outcomes[check],
+    )
+  }
+
+  async #checkPod(
+    run: Run,
+    survey: Survey,
+    running: ReadonlyMap<string, string>,
+  ): Promise<PodNetwork & { pod: Outcome }> {
+    const { state, container = '', reason } = survey.testPod
+    if (state !== 'starting') run.settledAt ??= performance.now()
+    // A pod that has ended is replaced, and its error says more than its successor's state.
+    if (state === 'failing') run.podFailure = reason
+    if (state !== 'running') {
+      const pod =
+        state === 'full'
+          ? skipped('the Node is full')
+          : failed(`a new pod does not start: ${run.podFailure ?? reason}`)
+      return { pod, ...wholePodNetwork(pod) }
+    }
+    const pid = running.get(container)
+    if (pid !== undefined) return { pod: PASSED, ...(await this.#machine.probeFromPod(pid, survey)) }
+    const hidden = 'the process of the test pod is not visible'
+    return {
+      pod: PASSED,
+      ...wholePodNetwork(run.order.phase === 'before' ? skipped(hidden) : failed(hidden)),
+    }
+  }
+}
+
+const elapsedMs = ({ startedAt }: Run): number => Math.round(performance.now() - startedAt)
+const isOverdue = (run: Run): boolean => elapsedMs(run) >= run.order.deadlineMs

@@ -1,0 +1,177 @@
+/** Connects the serving checks (core/serving) to this machine, to Kubernetes and to the other members. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import * as z from 'zod'
+import type { NodeId } from '../../core/base/ids.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { ServingOrder } from '../../core/serving/state.ts'
+import {
+  baselineSchema,
+  failed,
+  isWaived,
+  type Outcome,
+  PASSED,
+  SKIP_ANNOTATION,
+  skipped,
+  workloadPodSchema,
+} from '../../core/serving/verdict.ts'
+import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
+import { writeDurably } from '../base/files/durable-file.ts'
+import { jsonOrNull } from '../base/files/json.ts'
+import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
+import { itemsFrom, itemsFromAnyServer, liveServers, type Members } from '../observe/health/ask-servers.ts'
+import type { ServingQuestion, TestPodRequest } from '../observe/inquiry/protocol.ts'
+import { watchEntryPoint } from './entry-point-watch.ts'
+import { addressInSubnetOf, probeEntryPoint, probeFromPod, probeTcp, runningContainers } from './probes.ts'
+import { type CheckedMachine, RolloutChecks } from './rollout-checks.ts'
+import { type EntryPoint, findEntryPoint, type Survey, surveyNode, surveySchema } from './survey.ts'
+
+export interface ServingOptions
+  extends LocalControlPlane,
+    Members,
+    Pick<CheckedMachine, 'uncordon' | 'withoutSecrets' | 'report' | 'log'> {
+  readonly stateDirectory: string
+  readonly dataDirectory: string | null
+  settings(): ClusterSettings
+}
+
+export interface Serving {
+  apply(order: ServingOrder | null): void
+  /** A drain waits for this, because it evicts the pods that the baseline has to record. */
+  untilBaseline(signal: AbortSignal): Promise<void>
+  wasBroken(): boolean
+  answer(question: ServingQuestion, from: NodeId): Promise<readonly unknown[]>
+  stop(): void
+}
+
+const ANSWER_MS = 10_000
+const PODS_MAX = 2_000
+
+function readOrEmpty(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    return ''
+  }
+}
+
+export function startServing(options: ServingOptions): Serving {
+  const path = join(options.stateDirectory, 'serving-baseline.json')
+  const probe = (entryPoint: EntryPoint): Promise<Outcome> =>
+    probeEntryPoint(entryPoint, addressInSubnetOf(options.settings().address))
+  const checks = new RolloutChecks(
+    {
+      ...options,
+      sandboxImage: () => sandboxImage(options),
+      survey: (pod) => survey(options, pod),
+      runningContainers,
+      probeFromPod,
+      probeEntryPoint: probe,
+      probeFromLan: (port) => probeFromLan(options, port),
+      saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),
+    },
+    baselineSchema.safeParse(jsonOrNull(readOrEmpty(path))).data ?? null,
+  )
+  const onError = (_: unknown, failures: number): number => backOffMs(failures, 2_000, 15_000)
+  const checking = new ControllerLoop({ reconcile: () => checks.reconcile(), onError })
+  const watching = new ControllerLoop({
+    isCoalesced: true,
+    onError,
+    reconcile: watchEntryPoint({
+      find: () => watchedEntryPoint(options),
+      probe,
+      onChange: (failure) => options.report({ kind: 'serving.entry-point', failure }),
+    }),
+  })
+  return {
+    apply(order) {
+      checks.apply(order)
+      checking.wake()
+    },
+    async untilBaseline(signal) {
+      while (checks.awaitsBaseline) await sleep(100, null, { signal })
+    },
+    wasBroken: () => checks.wasBroken,
+    answer: (question, from) => answer(options, question, from),
+    // A round that is waiting for Kubernetes must not delay the daemon's exit.
+    stop: () => void Promise.all([checking.stop(), watching.stop()]),
+  }
+}
+
+/** Reads the configuration that k3s or k0s generates for its containerd. */
+function sandboxImage({ settings, dataDirectory }: ServingOptions): string | null {
+  const paths =
+    settings().distribution === 'k0s'
+      ? ['/run/k0s/containerd-cri.toml', '/etc/k0s/containerd.toml']
+      : [join(dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, 'agent/etc/containerd/config.toml')]
+  return /^\s*sandbox(?:_image)?\s*=\s*["']([^"']+)/m.exec(paths.map(readOrEmpty).join('\n'))?.[1] ?? null
+}
+
+/** Only k3s' load balancer is watched. A NodePort may be closed on purpose, and there is no baseline to tell. */
+async function watchedEntryPoint(options: ServingOptions): Promise<EntryPoint | null> {
+  if (options.distribution()?.kind !== 'k3s' || sandboxImage(options) === null) return null
+  const { role, name } = options.status().self
+  if (role !== 'server') return null
+  return await withOwnApi(options, async (api) => {
+    const node = await api.node(name)
+    if (node === null || isWaived(node.annotations[SKIP_ANNOTATION] ?? '', 'ingress')) return null
+    const found = await findEntryPoint(api, node)
+    return found?.balancer ? found : null
+  })
+}
+
+/** An agent's credentials cannot create pods, so it asks a server. */
+async function survey(options: ServingOptions, pod: TestPodRequest): Promise<Survey | null> {
+  const { role, name } = options.status().self
+  if (role === 'server') return await withOwnApi(options, (api) => surveyNode(api, name, pod))
+  const question = { about: 'serving-survey', pod } as const
+  const items = await itemsFromAnyServer(options, {
+    question,
+    item: z.unknown(),
+    itemsMax: PODS_MAX,
+    answerMs: ANSWER_MS,
+  })
+  if (items === null) throw new Error('no server has answered')
+  const [head, ...pods] = items
+  return head === undefined
+    ? null
+    : { ...surveySchema.parse(head), pods: z.array(workloadPodSchema).parse(pods) }
+}
+
+/** Another server connects the way a client does, which also tests firewall rules for the LAN interface. */
+async function probeFromLan(options: ServingOptions, port: number): Promise<Outcome> {
+  const status = options.status()
+  const host = addressInSubnetOf(options.settings().address)
+  if (host === null || status.self.role !== 'server') return skipped('cannot hold a shared address')
+  const asked = {
+    question: { about: 'serving-probe', host, port },
+    item: z.boolean(),
+    itemsMax: 1,
+    answerMs: ANSWER_MS,
+  } as const
+  const others = liveServers(status).filter((id) => id !== status.self.id)
+  const answers = (await Promise.all(others.map((id) => itemsFrom(options, id, asked)))).flat()
+  if (answers.includes(true)) return PASSED
+  return answers.includes(false)
+    ? failed(`other servers cannot connect to ${host} port ${port}`)
+    : skipped('no other server in the LAN can probe it')
+}
+
+async function answer(
+  options: ServingOptions,
+  question: ServingQuestion,
+  from: NodeId,
+): Promise<readonly unknown[]> {
+  const asker = options.status().nodes.find(({ id }) => id === from)
+  if (asker === undefined) return []
+  if (question.about === 'serving-probe') {
+    const own = addressInSubnetOf(options.settings().address)
+    const isNeighbour = asker.role === 'server' && own !== null && own === addressInSubnetOf(question.host)
+    return isNeighbour ? [(await probeTcp(question)).state === 'passed'] : []
+  }
+  // A member gets a test pod only on its own Node. Each pod is an item, because the size of an item is limited.
+  const found = await withOwnApi(options, (api) => surveyNode(api, asker.name, question.pod))
+  return found === null ? [] : [{ ...found, pods: [] }, ...found.pods]
+}

@@ -1,0 +1,116 @@
+/** Reads from Kubernetes what one machine's serving checks need. This runs on a server, also on behalf of agents. */
+import { isIP } from 'node:net'
+import * as z from 'zod'
+import { SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
+import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
+import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
+import { type Requests, readObject } from '../distribution/kubernetes/objects.ts'
+import { listAll } from '../observe/health/read-workloads.ts'
+import type { TestPodRequest } from '../observe/inquiry/protocol.ts'
+import { asWorkloadPod, hasEnded, isReady, labelsSchema, listPods, type Pod } from './pods.ts'
+import { reconcileTestPod, testPodSchema } from './test-pod.ts'
+
+const PEERS_MAX = 6
+const ipSchema = z.union([z.ipv4(), z.ipv6()])
+const targetSchema = z.object({ host: ipSchema, port: z.number().int().min(1).max(65_535) })
+export type Target = z.infer<typeof targetSchema>
+
+const entryPointSchema = targetSchema.extend({
+  /** The pod of k3s' load balancer on the machine, or null for a NodePort. `host` is null unless the pod is ready. */
+  balancer: z.object({ host: ipSchema.nullable() }).nullable(),
+})
+export type EntryPoint = z.infer<typeof entryPointSchema>
+
+export const surveySchema = z.object({
+  skipAnnotation: z.string().max(256),
+  testPod: testPodSchema,
+  /** The cluster IPs of the API and of DNS. */
+  service: ipSchema.nullable(),
+  dns: ipSchema.nullable(),
+  /** Pods of kube-system on other machines. */
+  peers: z.array(targetSchema).max(PEERS_MAX),
+  entryPoint: entryPointSchema.nullable(),
+  pods: z.array(workloadPodSchema),
+})
+export type Survey = z.infer<typeof surveySchema>
+
+const serviceSchema = z.object({
+  metadata: z.object({ name: z.string(), namespace: z.string() }),
+  spec: z.object({
+    clusterIP: ipSchema.nullable().catch(null),
+    selector: labelsSchema,
+    externalTrafficPolicy: z.string().optional(),
+    loadBalancerSourceRanges: z.array(z.string()).default([]),
+    ports: z.array(z.object({ port: z.number(), nodePort: z.number().optional() })).default([]),
+  }),
+})
+
+const isDns = ({ metadata }: Pod): boolean => metadata.labels['k8s-app'] === 'kube-dns'
+
+/** Returns null if the machine has no Node. */
+export async function surveyNode(
+  api: Pick<KubernetesApi, 'request' | 'node'>,
+  name: string,
+  wanted: TestPodRequest,
+): Promise<Survey | null> {
+  const node = await api.node(name)
+  if (node === null) return null
+  // Read in this order, a pod that is scheduled meanwhile is in at least one list. None returns to the owner's cordon.
+  const staysCordoned = node.isCordoned && !(CORDONED in node.annotations)
+  const unscheduled = staysCordoned ? [] : await listPods(api, null, { fieldSelector: 'spec.nodeName=' })
+  const local = await listPods(api, null, { fieldSelector: `spec.nodeName=${name}` })
+  const [testPod, system, service, dns, entryPoint] = await Promise.all([
+    reconcileTestPod(api, name, local, wanted),
+    listPods(api, 'kube-system', {}).then((pods) => pods.filter(isReady)),
+    readObject(api, '/api/v1/namespaces/default/services/kubernetes', serviceSchema),
+    readObject(api, '/api/v1/namespaces/kube-system/services/kube-dns', serviceSchema),
+    findEntryPoint(api, node),
+  ])
+  const peers = system
+    .filter(({ spec, status }) => spec.nodeName !== name && !spec.hostNetwork && isIP(status.podIP))
+    // Network policies usually let every pod reach DNS.
+    .sort((a, b) => Number(isDns(b)) - Number(isDns(a)))
+    .flatMap(({ spec, status }) => {
+      const port = spec.containers.flatMap(({ ports }) => ports).find(({ protocol }) => protocol === 'TCP')
+      return port === undefined ? [] : [{ host: status.podIP, port: port.containerPort }]
+    })
+  return {
+    skipAnnotation: (node.annotations[SKIP_ANNOTATION] ?? '').slice(0, 256),
+    testPod,
+    service: service?.spec.clusterIP ?? null,
+    dns: system.some(isDns) ? (dns?.spec.clusterIP ?? null) : null,
+    peers: peers.slice(0, PEERS_MAX),
+    entryPoint,
+    pods: [...local, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
+      .filter((pod) => pod.spec.restartPolicy === 'Always' && !hasEnded(pod))
+      .map(asWorkloadPod),
+  }
+}
+
+const CONTROLLERS =
+  'app.kubernetes.io/name in (traefik,ingress-nginx,nginx-ingress,haproxy-ingress,kubernetes-ingress)'
+const BALANCER = 'svccontroller.k3s.cattle.io/svc'
+
+/** Where an Ingress controller should answer on this Node. Null if none is ready, which is not the Node's failure. */
+export async function findEntryPoint(api: Requests, node: KubernetesNode): Promise<EntryPoint | null> {
+  const host = node.addresses.find(({ type }) => type === 'InternalIP')?.address
+  const services = await listAll(api, '/api/v1/services', serviceSchema, { labelSelector: CONTROLLERS })
+  for (const { metadata, spec } of services) {
+    const web = spec.ports.find(({ port }) => port === 80 || port === 443)
+    if (host === undefined || web?.nodePort === undefined || spec.loadBalancerSourceRanges.length > 0)
+      continue
+    const labelSelector = Object.entries(spec.selector)
+      .map(([key, value]) => `${key}=${value}`)
+      .join()
+    const controllers = (await listPods(api, metadata.namespace, { labelSelector })).filter(isReady)
+    if (!controllers.some((pod) => spec.externalTrafficPolicy !== 'Local' || pod.spec.nodeName === node.name))
+      continue
+    const [pod] = await listPods(api, null, {
+      labelSelector: `${BALANCER}name=${metadata.name},${BALANCER}namespace=${metadata.namespace}`,
+      fieldSelector: `spec.nodeName=${node.name}`,
+    })
+    if (pod === undefined) return { host, port: web.nodePort, balancer: null }
+    return { host, port: web.port, balancer: { host: (isReady(pod) && pod.status.podIP) || null } }
+  }
+  return null
+}

@@ -1,0 +1,115 @@
+/** A k3s cluster that boots from slots, for tests that upgrade it to good and defective images. */
+import { join } from 'node:path'
+import { expect } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { OriginServer } from '../../lab/machines/origin.ts'
+import { until } from '../../lab/machines/until.ts'
+import { applyDefect } from '../../lab/slots/defects.ts'
+import { type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
+import { makeSystem } from '../../lab/slots/system-image.ts'
+import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
+import { type Cluster, viewOf } from '../lab/cluster.ts'
+
+const TIMEOUT_MS = 600_000
+
+export class UpgradeSite {
+  readonly hosts: LabHost[] = []
+  readonly machines: SlotMachines
+  /** The names of the machines that have rebooted since the last upgrade began. */
+  readonly rebooted = new Set<string>()
+  readonly cluster: Cluster
+  #origin: OriginServer | null = null
+
+  constructor(cluster: Cluster) {
+    this.cluster = cluster
+    this.machines = slotMachines({
+      lab: cluster.lab,
+      system: this.#makeImage('v1'),
+      bring: (_disk, version, host) => applyDefect(host, version),
+      onReboot: ({ name }) => this.rebooted.add(name),
+    })
+  }
+
+  async start(hosts: readonly LabHost[]): Promise<void> {
+    this.hosts.push(...hosts)
+    for (const host of hosts) await this.machines.start(host)
+    await this.until(
+      'all machines are ready',
+      ({ nodes }) => nodes.length === this.hosts.length && nodes.every(({ stage }) => stage === 'ready'),
+    )
+  }
+
+  async stop(): Promise<void> {
+    await this.machines.stop()
+    await this.cluster.lab.destroy()
+  }
+
+  versions(): (string | null)[] {
+    return this.hosts.map((host) => this.machines.running(host))
+  }
+
+  async muster(...words: string[]): Promise<string> {
+    const { exitCode, stdout, stderr } = await this.cluster.host(1).muster(words, { timeoutMs: TIMEOUT_MS })
+    expect(exitCode, stderr).toBe(0)
+    return stdout
+  }
+
+  /** Waits until the status of every machine meets the condition, and returns the result for the first. */
+  until<T>(what: string, condition: (status: StatusDocument) => T) {
+    const look = async () => {
+      const results = [...(await viewOf(this.hosts)).values()].map(condition)
+      return results.length === this.hosts.length && results.every(Boolean) && results[0]
+    }
+    return until(what, look, {
+      timeoutMs: TIMEOUT_MS,
+      everyMs: 1_000,
+      describe: () => this.muster('rollout', 'status'),
+    })
+  }
+
+  async upgrade(version: string, ...flags: string[]): Promise<void> {
+    this.#origin ??= await OriginServer.start(this.cluster.lab)
+    const image = this.#makeImage(version)
+    const { url } = await this.#origin.publish(image.path, `${version}.img`)
+    this.rebooted.clear()
+    await this.muster('upgrade', `${url}@sha256:${image.digest}`, '--named', version, '--yes', ...flags)
+  }
+
+  /** @param target a part of the rollout's target */
+  outcome(target: string): Promise<StatusRollout> {
+    return this.until(
+      `the rollout of ${target} ends`,
+      ({ rollout }) => rollout?.target?.includes(target) === true && rollout.state !== 'running' && rollout,
+    )
+  }
+
+  /** Waits until every machine has shown this failure for `lastingMs`. Fails if a machine keeps the image. */
+  async untilFailing(version: string, failure: RegExp, lastingMs: number): Promise<void> {
+    let since = performance.now()
+    const { nodes } = await this.until(`${version} fails with ${failure}`, ({ rollout }) => {
+      if (rollout?.target !== version) return null
+      if (rollout.nodes.some(({ state }) => state === 'done' || state === 'failed')) return rollout
+      const isFailing = rollout.nodes.some(({ detail }) => failure.test(detail ?? ''))
+      if (!isFailing) since = performance.now()
+      return isFailing && performance.now() - since >= lastingMs && rollout
+    })
+    expect(nodes.filter(({ state }) => state !== 'waiting')).toMatchObject([{ state: 'changing' }])
+  }
+
+  /** The deadline is shortened only once the failure shows, so a slow boot cannot cause the fallback. */
+  async expectFallback(version: string, failure: RegExp, lastingMs: number): Promise<void> {
+    await this.untilFailing(version, failure, lastingMs)
+    await this.muster('rollout', 'limit', '--health-deadline', '30s', '--yes')
+    expect(await this.outcome(version)).toMatchObject({
+      state: 'halted',
+      reason: expect.stringMatching(failure),
+    })
+    expect(this.versions()).not.toContain(version)
+    expect(this.rebooted.size).toBe(1)
+  }
+
+  #makeImage(version: string) {
+    const diesOn = version === 'no-boot' ? this.hosts.map(({ name }) => name) : []
+    return makeSystem(join(this.cluster.lab.directory, `${version}.img`), { version, diesOn })
+  }
+}
