@@ -49,7 +49,10 @@ export class UpgradeSite {
   }
 
   async muster(...words: string[]): Promise<string> {
-    const { exitCode, stdout, stderr } = await this.cluster.host(1).muster(words, { timeoutMs: TIMEOUT_MS })
+    const view = await viewOf(this.hosts)
+    const server =
+      this.hosts.find(({ index }) => view.get(index)?.self.role === 'server') ?? this.cluster.host(1)
+    const { exitCode, stdout, stderr } = await server.muster(words, { timeoutMs: TIMEOUT_MS })
     expect(exitCode, stderr).toBe(0)
     return stdout
   }

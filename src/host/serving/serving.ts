@@ -21,7 +21,7 @@ import { writeDurably } from '../base/files/durable-file.ts'
 import { jsonOrNull } from '../base/files/json.ts'
 import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
-import { itemsFrom, itemsFromAnyServer, liveServers, type Members } from '../observe/health/ask-servers.ts'
+import { itemsFrom, itemsFromAnyServer, type Members } from '../observe/health/ask-servers.ts'
 import type { ServingQuestion, TestPodRequest } from '../observe/inquiry/protocol.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { addressInSubnetOf, probeEntryPoint, probeFromPod, probeTcp, runningContainers } from './probes.ts'
@@ -151,9 +151,10 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
     itemsMax: 1,
     answerMs: ANSWER_MS,
   } as const
-  const others = liveServers(status).filter((id) => id !== status.self.id)
-  const answers = (await Promise.all(others.map((id) => itemsFrom(options, id, asked)))).flat()
+  const others = status.nodes.filter(({ id, role }) => role === 'server' && id !== status.self.id)
+  const answers = (await Promise.all(others.map(({ id }) => itemsFrom(options, id, asked)))).flat()
   if (answers.includes(true)) return PASSED
+  if (answers.length > 0 && !answers.includes(false)) return failed('no other server has answered')
   return answers.includes(false)
     ? failed(`other servers cannot connect to ${host} port ${port}`)
     : skipped('no other server in the LAN can probe it')

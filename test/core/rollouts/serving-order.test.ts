@@ -59,6 +59,7 @@ test.each([
         verb: 'config',
         settings: { k3s: rolloutIn(stage)?.before?.settings ?? null },
         acceptDowntime: false,
+        allowDowngrade: true,
       },
     })
     checkUntil(stage, 'done', broken)
