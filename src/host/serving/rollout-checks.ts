@@ -56,6 +56,7 @@ interface Run {
   readonly passed: Set<Check>
   pods: readonly WorkloadPod[]
   podFailure: string | null
+  isPodRefused: boolean
   isDone: boolean
 }
 
@@ -87,6 +88,7 @@ export class RolloutChecks {
       passed: new Set(),
       pods: [],
       podFailure: null,
+      isPodRefused: false,
       isDone: false,
     }
   }
@@ -152,7 +154,8 @@ export class RolloutChecks {
     // An evicted pod with a local volume can only return to this machine, once everything else works.
     const onlyWorkloadsFail = CHECKS.find((check) => outcomes[check].state === 'failed') === 'workloads'
     const isPodWaiting = awaitedPods(baseline?.workloads ?? [], run.pods).some((pod) => !pod.isScheduled)
-    if (onlyWorkloadsFail && isPodWaiting && run === this.#run) await uncordon()
+    // The evicted pod may also be the admission webhook without which the test pod is refused.
+    if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
   }
 
   async #round(run: Run, image: string, workloads: Baseline['workloads']): Promise<Outcomes> {
@@ -206,6 +209,7 @@ export class RolloutChecks {
     running: ReadonlyMap<string, string>,
   ): Promise<PodNetwork & { pod: Outcome }> {
     const { state, container = '', reason } = survey.testPod
+    run.isPodRefused = state === 'refused'
     if (state !== 'starting') run.settledAt ??= performance.now()
     // A pod that has ended is replaced, and its error says more than its successor's state.
     if (state === 'failing') run.podFailure = reason

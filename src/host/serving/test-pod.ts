@@ -12,8 +12,8 @@ const ACCOUNT = 'muster-check'
 const REASON_MAX = 260
 
 export const testPodSchema = z.object({
-  /** `full`: the Node has its maximum number of pods. */
-  state: z.enum(['starting', 'running', 'failing', 'full']),
+  /** `refused`: the API server did not admit it. `full`: the Node has its maximum number of pods. */
+  state: z.enum(['starting', 'running', 'failing', 'refused', 'full']),
   container: z.string().max(128).optional(),
   reason: z.string().max(300),
 })
@@ -38,7 +38,7 @@ export async function reconcileTestPod(
     return STARTING
   } catch (error) {
     if (!(error instanceof KubernetesApiError) || error.status === null) throw error
-    return { state: 'failing', reason: error.message }
+    return { state: 'refused', reason: error.message }
   }
 }
 
@@ -57,7 +57,7 @@ async function stateOf(api: Requests, pod: Pod): Promise<TestPod> {
   if (message === undefined) return STARTING
   return {
     state: 'failing',
-    reason: message.length > REASON_MAX ? `…${message.slice(-REASON_MAX)}` : message,
+    reason: message.length > REASON_MAX ? message.slice(-REASON_MAX).replace(/^.*?: /, '') : message,
   }
 }
 

@@ -233,8 +233,18 @@ describe('a way back to what ran before', () => {
 
   test.each([
     ['continues on a broken machine whose pods remain', true, PodsRemainError, { drained: 9 }],
-    ['stops on a working machine whose pods remain', false, PodsRemainError, { fallback: { attempt: 9, reason: 'did not go down: x' } }],
-    ['stops on a broken machine that must not reboot', true, DrainError, { fallback: { attempt: 9, reason: 'did not go down: x' } }],
+    [
+      'stops on a working machine whose pods remain',
+      false,
+      PodsRemainError,
+      { fallback: { attempt: 9, reason: 'did not go down: x' } },
+    ],
+    [
+      'stops on a broken machine that must not reboot',
+      true,
+      DrainError,
+      { fallback: { attempt: 9, reason: 'did not go down: x' } },
+    ],
   ])('%s', async (_, isBroken, Failure, expected) => {
     const drainer = { drain: () => Promise.reject(new Failure('x', 'y')), uncordon: async () => undefined }
     start({ drainer, isBroken: () => isBroken }).apply(wayBack({ kind: 'drain', attempt: 9 }))

@@ -102,6 +102,13 @@ describe('a change', () => {
     expect((await change(null, {})).failure).toBeNull()
   })
 
+  test('lets an evicted pod return if the test pod is refused, because it may be an admission webhook', async () => {
+    const testPod = { state: 'refused', reason: 'failed calling webhook' } as const
+    expect(await change({}, { ...till({ isScheduled: false, isReady: false }), testPod })).toMatchObject({
+      isUncordoned: true,
+    })
+  })
+
   test('lets an evicted pod return only once the other checks pass', async () => {
     const evicted = till({ isScheduled: false, isReady: false, container: null })
     expect(await change({}, { ...evicted, ...NO_PODS })).toMatchObject({ isUncordoned: false })
