@@ -4,7 +4,13 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type { Request } from '../../lab/bench/apps/client.ts'
-import { EXAMPLE_APP, supplyAddOns, TILL_APP, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
+import {
+  EXAMPLE_APP,
+  supplyAddOns,
+  TILL_APP,
+  WITH_ADD_ONS,
+  WITHOUT_METRICS,
+} from '../../lab/k3s/with-add-ons.ts'
 import { until } from '../../lab/machines/until.ts'
 import { applyDefect, DRIVER_PATH } from '../../lab/slots/defects.ts'
 import { SLOTS_SETTINGS } from '../../lab/slots/slot-machines.ts'
@@ -16,7 +22,7 @@ import { UpgradeSite } from './upgrade-site.ts'
 const ADDRESS = '10.77.0.100'
 const GOOD_UPGRADES = process.env.K3S_NIGHT === '1' ? [1, 2, 3, 4, 5] : [1]
 /** Checks also fail for some seconds after the boot of a good image. */
-const LASTING_MS = 20_000
+const LASTING_MS = 15_000
 const NO_CONTAINERS = /the pod check fails: .*\/bin\/false/
 
 const daemonSet = (name: string, path: string): string => `apiVersion: apps/v1
@@ -81,7 +87,11 @@ function useSite(servers: number, spare: number): void {
       distribution: 'k3s',
       ownDirectories: ['/etc', '/var/lib', '/var/log'],
       more: { address: ADDRESS, os: SLOTS_SETTINGS },
-      settings: { bin: testedK3s.binary, args: WITH_ADD_ONS },
+      settings: {
+        bin: testedK3s.binary,
+        args: WITH_ADD_ONS,
+        agent: { args: WITH_ADD_ONS.filter((arg) => arg !== WITHOUT_METRICS) },
+      },
     })
     site = new UpgradeSite(cluster)
     await supplyAddOns(cluster.lab, testedK3s.images ?? '')
@@ -124,25 +134,6 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     expect(failures()).toEqual([])
   })
 
-  it.each([
-    ['forward-drop', /the (service|cross-node) check fails/],
-    ['no-containers', NO_CONTAINERS],
-    ['no-vxlan', /the cross-node check fails/],
-    ['no-lan-forwarding', /the lan check fails/],
-    ['no-driver', /the workloads check fails: default\/driver/],
-  ])('fall back from %s at the first machine', async (version, failure) => {
-    await site.upgrade(version)
-    await site.expectFallback(version, failure, LASTING_MS)
-    expect(longestGapMs()).toBeLessThan(15_000)
-  })
-
-  it('fall back from an image that does not boot', async () => {
-    await site.upgrade('no-boot')
-    expect(await site.outcome('no-boot')).toMatchObject({ state: 'halted' })
-    expect(site.rebooted.size).toBe(1)
-    expect(longestGapMs()).toBeLessThan(15_000)
-  })
-
   it('move the shared address away from a server that stops forwarding, and report it until it is fixed', async () => {
     const name = await site.until('a server has the address', ({ cluster }) => cluster.address?.holder)
     const holder = site.hosts.find((host) => host.name === name) ?? expect.unreachable()
@@ -169,6 +160,25 @@ describeNeeds(['containerd', 'images'], 'three servers', () => {
     await site.muster('rollout', 'abort')
     await run(1, '10m')
     expect(await site.outcome('ip_forward=1')).toMatchObject({ state: 'done' })
+  })
+
+  it.each([
+    ['forward-drop', /the (service|cross-node) check fails/],
+    ['no-vxlan', /the cross-node check fails/],
+    ['no-lan-forwarding', /the lan check fails/],
+    ['no-driver', /the workloads check fails: default\/driver/],
+    ['no-containers', NO_CONTAINERS],
+  ])('fall back from %s at the first machine', async (version, failure) => {
+    await site.upgrade(version)
+    await site.expectFallback(version, failure, LASTING_MS)
+    expect(longestGapMs()).toBeLessThan(15_000)
+  })
+
+  it('fall back from an image that does not boot', async () => {
+    await site.upgrade('no-boot')
+    expect(await site.outcome('no-boot')).toMatchObject({ state: 'halted' })
+    expect(site.rebooted.size).toBe(1)
+    expect(longestGapMs()).toBeLessThan(15_000)
   })
 })
 
@@ -213,7 +223,11 @@ describeNeeds(['containerd', 'images'], 'a single server', () => {
       'distribution.args',
       '--kubelet-arg=max-pods=100',
     )
-    await site.muster('rollout', 'status', '--watch')
+    await eventually('the agent passes', async () => lastPasses()[1])
+    await site.until(
+      'the rollout ends',
+      ({ rollout }) => rollout?.kind !== 'distribution' || rollout.state === 'done',
+    )
     expect(lastPasses()[1]).toMatchObject({ skipped: expect.stringMatching(/^lan [^;]+$/) })
   })
 })
