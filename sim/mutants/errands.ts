@@ -16,7 +16,7 @@ export const errandMutants: readonly Mutant[] = [
     from: '  else if (\n    !isOver(state, begun) ||\n    !isMachineHealthy(state) ||\n    (isOrdered && verdictOn(state, attempt) === null)\n  )\n',
     to: '  else if (!isOver(state, begun))\n',
     also: {
-      from: '    if (now - errand.wellSince >= OS_STEADY_MS) signResult(step, plan, begun)\n',
+      from: '    if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)\n',
       to: '    signResult(step, plan, begun)\n',
     },
   },

@@ -348,7 +348,17 @@ test('the simulator and the lab use the same earlier releases', () => {
 test.each([
   // These two raise the level, so they are valid below it.
   ['oldest', ['cause.level', 'command.raise']],
-  ['previous', []],
+  // It drops unknown keys of unsigned messages, so these need no higher level.
+  [
+    'previous',
+    [
+      'message.beat.facts.serving',
+      'message.beat.answer.view.apps',
+      'message.beat.answer.view.nodes.serving',
+      'message.lead.view.apps',
+      'message.lead.view.nodes.serving',
+    ],
+  ],
 ] as const)(
   'the table names all that the %s release does not know, and nothing else',
   (release, unlisted) => {
