@@ -26,7 +26,7 @@ export const EXTENDED_UNIT: readonly string[] = [
   'test/config/{properties,saved}.test.ts',
   'test/core/{k3s-orders,level,os-halted,os-hours,protocol}.test.ts',
   'test/core/{consensus/heartbeat-timing,datastore/etcd-heartbeat,errands/errand}.test.ts',
-  'test/core/{locks/isolated,membership/silence,rollouts/{apps-wait,decline}}.test.ts',
+  'test/core/{locks/isolated,membership/silence,rollouts/{apps-wait,decline,serving-order}}.test.ts',
   'test/core/plan/{os,rollback-restore,settings-rollout}.test.ts',
   'test/host/api/rollout-resource/controller.test.ts',
   'test/host/distribution/{backups/{aws-lookups,backups,s3-destination},longhorn,manifests/keeper}.test.ts',
