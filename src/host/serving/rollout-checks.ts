@@ -97,6 +97,10 @@ export class RolloutChecks {
     return this.#run?.order.phase === 'before' && !this.#run.isDone
   }
 
+  get isVerifying(): boolean {
+    return this.#run?.order.phase === 'after' && !this.#run.isDone
+  }
+
   /** Whether pods could not start or be reached before the current change. */
   get wasBroken(): boolean {
     const baseline = this.#baseline

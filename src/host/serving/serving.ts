@@ -80,7 +80,8 @@ export function startServing(options: ServingOptions): Serving {
     isCoalesced: true,
     onError,
     reconcile: watchEntryPoint({
-      find: () => watchedEntryPoint(options),
+      // Failures during a trial boot would otherwise still be reported after the machine has passed.
+      find: async () => (checks.isVerifying ? null : await watchedEntryPoint(options)),
       probe,
       onChange: (failure) => options.report({ kind: 'serving.entry-point', failure }),
     }),
