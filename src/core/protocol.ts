@@ -27,6 +27,7 @@ import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/
 import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { certifiedPlanSchema, ownActKindSchema, planSignatureSchema, stageSchema } from './plan/plan.ts'
+import { excusedAppsSchema } from './rollouts/excused-apps.ts'
 import { servingReportSchema } from './serving/state.ts'
 
 export const promiseSchema = z.strictObject({
@@ -146,6 +147,8 @@ const viewSchema = z.object({
   ahead: z.string().max(160).optional(),
   /** The apps that a rollout waits for between two machines. */
   apps: z.string().max(400).optional(),
+  /** The next leader continues with these. */
+  excused: z.array(excusedAppsSchema).max(8).optional(),
   /** Of the shared address. */
   holder: nodeIdSchema.optional(),
 })

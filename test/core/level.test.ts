@@ -354,8 +354,10 @@ test.each([
     [
       'message.beat.facts.serving',
       'message.beat.answer.view.apps',
+      'message.beat.answer.view.excused',
       'message.beat.answer.view.nodes.serving',
       'message.lead.view.apps',
+      'message.lead.view.excused',
       'message.lead.view.nodes.serving',
     ],
   ],

@@ -43,6 +43,8 @@ export const SINCE = {
   'message.lead.view.nodes.serving': 16,
   'message.beat.answer.view.apps': 16,
   'message.lead.view.apps': 16,
+  'message.beat.answer.view.excused': 16,
+  'message.lead.view.excused': 16,
 
   'state.hardware': 16,
   'backup.settings': 16,

@@ -39,6 +39,7 @@ export interface HeartbeatState {
     ahead: string | null
     /** The apps that a rollout waits for, in the same form. */
     apps?: string | undefined
+    excused?: LeaderView['excused']
     /** Of the shared address. */
     holder: NodeId | null
   }
@@ -191,6 +192,7 @@ function refreshView(step: Step, own: NodeFacts): void {
       datastore: null,
       datastoreVersion: 0,
       ahead: null,
+      excused: heartbeats.view.excused,
       holder: null,
     }
     heartbeats.facts.clear()
@@ -307,7 +309,7 @@ function viewSince(state: NodeState, seen: number): LeaderView | null {
   if (!whole && seen === view.version) return null
   const changed = [...view.nodes.values()].filter((node) => whole || node.version > seen)
   const nodes = sortedBy(changed, (node) => node.id).map(({ version: _, ...node }) => node)
-  const { version, datastore, ahead, apps, holder } = view
+  const { version, datastore, ahead, apps, excused, holder } = view
   return {
     version,
     whole,
@@ -315,6 +317,7 @@ function viewSince(state: NodeState, seen: number): LeaderView | null {
     datastore,
     ...(ahead === null ? {} : { ahead }),
     ...(apps === undefined ? {} : { apps }),
+    ...(excused === undefined ? {} : { excused }),
     ...(holder === null ? {} : { holder }),
   }
 }
@@ -325,9 +328,14 @@ export function tellAhead({ heartbeats: { view } }: NodeState, ahead: string | n
   view.version += 1
 }
 
-export function tellAwaitedApps({ heartbeats: { view } }: NodeState, apps: string | undefined): void {
-  if (view.apps === apps) return
+export function tellAwaitedApps(
+  { heartbeats: { view } }: NodeState,
+  apps: string | undefined,
+  excused: LeaderView['excused'],
+): void {
+  if (view.apps === apps && JSON.stringify(view.excused) === JSON.stringify(excused)) return
   view.apps = apps
+  view.excused = excused
   view.version += 1
 }
 
@@ -487,6 +495,7 @@ function takeView(state: NodeState, fromTerm: Term, told: LeaderView | null): vo
     datastoreVersion: 0,
     ahead: told.ahead ?? null,
     apps: told.apps,
+    excused: told.excused,
     holder: told.holder ?? null,
   }
 }

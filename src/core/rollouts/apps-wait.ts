@@ -14,6 +14,7 @@ import { isLeader, planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
+import { excusedAppsSchema } from './excused-apps.ts'
 
 export interface Lacking {
   /** The apps and volumes that lack replicas. Null if Kubernetes does not say. */
@@ -25,7 +26,7 @@ export interface Lacking {
 /** A leader's, for one rollout. */
 export interface AppsWait {
   readonly number: number
-  /** `next`: those of the next answer. Null for a leader that came later, and cannot know. */
+  /** `next`: those of the next answer. Null for a new leader that has not received its predecessor's list. */
   excused: readonly string[] | 'next' | null
   /** From the end of one turn to the start of the next. */
   gap: {
@@ -54,7 +55,15 @@ export function tickAppsWait(step: Step): void {
     else follow(step, rollout, plan.act === null && rollout.under.length === 0)
   }
   const awaited = ROLLOUT_KINDS.find((kind) => state.appsWaits.get(kind)?.gap?.short?.length)
-  tellAwaitedApps(state, awaited && appsAwaited(state, awaited)?.slice(0, 400))
+  // A list that is unknown or too long is left out. The next leader then waits five minutes for those apps.
+  const excused = [...state.appsWaits].flatMap(
+    ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
+  )
+  tellAwaitedApps(
+    state,
+    awaited && appsAwaited(state, awaited)?.slice(0, 400),
+    excused.length > 0 ? excused : undefined,
+  )
 }
 
 function follow(step: Step, rollout: Rollout, isFree: boolean): void {
@@ -62,7 +71,11 @@ function follow(step: Step, rollout: Rollout, isFree: boolean): void {
   const { kind, number } = rollout
   const moved = rollout.moved.length
   const known = state.appsWaits.get(kind)
-  const wait: AppsWait = known?.number === number ? known : { number, excused: null, gap: null }
+  const inherited = state.heartbeats.view.excused?.find(
+    (told) => told.kind === kind && told.number === number,
+  )
+  const wait: AppsWait =
+    known?.number === number ? known : { number, excused: inherited?.apps ?? null, gap: null }
   state.appsWaits.set(kind, wait)
   if (rollout.state !== 'running' || (moved === 0 && isFree && wait.excused === null)) wait.excused = 'next'
   if (rollout.state !== 'running' || !isFree) {

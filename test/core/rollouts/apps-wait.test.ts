@@ -47,6 +47,25 @@ describe('a rollout', () => {
     expect(stage.now - begun).toBeLessThan(60_000)
   })
 
+  test('still tells an app that was broken before from one that broke later, after the leader changes', async () => {
+    const stage = await rolling(['default/broken'])
+    stage.shortApps = ['default/broken', 'default/shop']
+    workFor(stage, 30_000)
+    const former = leaderOf(stage)
+    stage.switchOff(former)
+    stage.pass(15_000)
+    stage.switchOn(former)
+    workFor(stage, 30_000)
+    expect(leaderOf(stage)).not.toBe(former)
+    expect(statusIn(stage, leaderOf(stage)).rollout?.nodes.map(({ detail }) => detail)).toContain(
+      'waits for all replicas of default/shop',
+    )
+    stage.shortApps = ['default/broken']
+    const repairedAt = stage.now
+    workUntil(stage, isDone(stage))
+    expect(stage.now - repairedAt).toBeLessThan(60_000)
+  })
+
   test('is a problem after five minutes of waiting, and goes on after a pause and a resume', async () => {
     const stage = await rolling()
     stage.shortApps = ['default/shop']
