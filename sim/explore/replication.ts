@@ -108,6 +108,8 @@ export function replicationModel({ name, bounds, cluster, disks, letters, wanted
     settle: (state) => {
       takeTimesOut(state)
       const { replication, durable } = state
+      // Only the first entry depends on the founders' levels.
+      if ((durable.certified?.index ?? 0) > 0) state.founderLevels = new Map()
       if (replication.role !== 'candidate') replication.votes.clear()
       const { leadership } = replication
       const led =

@@ -142,6 +142,8 @@ describe('an artefact', { timeout: 120_000 }, () => {
     await allConnected([owner, outsider, member])
     await member.content.ensure(artefact)
     expect(origin.sent).toBe(0)
+    // No member answers the outsider, so it needs the fallback to the origin.
+    vi.restoreAllMocks()
     await outsider.content.ensure(artefact)
     expect(fetched([member, outsider]).map(({ fromPeers }) => fromPeers)).toEqual([bytes.length, 0])
   })
