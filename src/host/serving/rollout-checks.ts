@@ -56,6 +56,7 @@ interface Run {
   readonly passed: Set<Check>
   pods: readonly WorkloadPod[]
   podFailure: string | null
+  lastMeasured: Outcomes | null
   isPodRefused: boolean
   isDone: boolean
 }
@@ -88,6 +89,7 @@ export class RolloutChecks {
       passed: new Set(),
       pods: [],
       podFailure: null,
+      lastMeasured: null,
       isPodRefused: false,
       isDone: false,
     }
@@ -163,9 +165,18 @@ export class RolloutChecks {
   }
 
   async #round(run: Run, image: string, workloads: Baseline['workloads']): Promise<Outcomes> {
-    const outcomes = await this.#measure(run, image, workloads).catch((error: unknown) =>
-      mapChecks(() => failed(`Kubernetes does not answer: ${errorText(error)}`)),
-    )
+    let outcomes: Outcomes
+    try {
+      outcomes = await this.#measure(run, image, workloads)
+      run.lastMeasured = outcomes
+    } catch (error) {
+      // One lost request at the deadline must not replace the cause with which the rollout halts.
+      outcomes = mapChecks((check) => {
+        const last = run.lastMeasured?.[check]
+        const known = last?.state === 'failed' ? `${last.reason}; now ` : ''
+        return failed(`${known}Kubernetes does not answer: ${errorText(error)}`)
+      })
+    }
     for (const check of CHECKS) if (outcomes[check].state === 'passed') run.passed.add(check)
     // Containers that were running before a restart of k3s may still stop.
     if (run.order.phase === 'after') run.passed.delete('workloads')

@@ -30,7 +30,11 @@ const till = (changes: Partial<WorkloadPod>): Partial<Survey> => ({ pods: [{ ...
 const NO_PODS = { testPod: { state: 'failing', reason: 'no runc' } } as const
 
 /** Runs both phases with a reboot in between. Null stands for a Kubernetes that does not answer. */
-async function change(before: Partial<Survey> | null, after: Partial<Survey> | null) {
+async function change(
+  before: Partial<Survey> | null,
+  after: Partial<Survey> | null,
+  losesLastRequest = false,
+) {
   let stored: Baseline | null = null
   const results: ServingResult[] = []
   const uncordon = vi.fn(async () => undefined)
@@ -58,11 +62,21 @@ async function change(before: Partial<Survey> | null, after: Partial<Survey> | n
     checks.apply({ change: 'a', phase, revision: 0, baselineMs: 45_000, deadlineMs: 600_000 })
     do vi.advanceTimersByTime(await checks.reconcile())
     while (checks.awaitsBaseline)
+    if (phase === 'after' && losesLastRequest) {
+      machine.survey = () => Promise.reject(new Error('timeout'))
+      await checks.reconcile()
+    }
   }
   return { ...results.at(-1), isUncordoned: uncordon.mock.calls.length > 0 }
 }
 
 describe('a change', () => {
+  test('keeps the cause of its failure when a later request to Kubernetes is lost', async () => {
+    expect((await change({}, NO_PODS, true)).failure).toBe(
+      'the pod check fails: a new pod does not start: no runc; now Kubernetes does not answer: timeout',
+    )
+  })
+
   test.each([
     ['no pod starts', NO_PODS, 'the pod check fails: a new pod does not start: no runc'],
     ['an app is not ready again', till({ isReady: false }), 'default/till is not ready again'],
