@@ -1,5 +1,100 @@
-/** 0.2.0 and this release in one cluster, at format level 15. */
-import { LEVEL_15_RELEASE } from '../../lab/machines/released.ts'
-import { testMixedCluster } from './mixed-scenarios.ts'
+/** 0.2.0 and this release in one cluster at format level 15, and the update of such a cluster. */
+import { readdirSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import type { LabHost } from '../../lab/machines/host.ts'
+import { bringRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
+import { createK3sCluster } from '../k3s/clusters.ts'
+import { genesisOf, logged, PATIENCE_MS, startAll, statusOf, theProgram, untilReady } from '../lab/cluster.ts'
+import { expectUnderstood, testMixedCluster, untilMotto, withShop } from './mixed-scenarios.ts'
 
 testMixedCluster(LEVEL_15_RELEASE, 15)
+
+async function typed(host: LabHost, ...words: string[]): Promise<string> {
+  const { exitCode, stdout, stderr } = await host.muster(words, { timeoutMs: PATIENCE_MS })
+  expect(exitCode, stderr).toBe(0)
+  return stdout
+}
+
+const untilTold = (host: LabHost, text: RegExp) =>
+  host.untilStatus(
+    `it tells ${text}`,
+    ({ problems }) => problems.some(({ message, hint }) => text.test(`${message}: ${hint}`)),
+    PATIENCE_MS,
+  )
+
+it('a 0.2.0 cluster is updated machine by machine and raised; then 0.2.0 harms nothing, as a member or a newcomer', {
+  timeout: 10 * PATIENCE_MS,
+}, async ({ onTestFinished }) => {
+  const made = await release(LEVEL_15_RELEASE)
+  onTestFinished(() => rmSync(made.directory, { recursive: true }))
+  const cluster = await createK3sCluster({
+    name: 'raised',
+    hosts: 3,
+    expect: 2,
+    settings: withShop('founded'),
+  })
+  onTestFinished(() => cluster.lab.destroy())
+  const hosts = cluster.lab.hosts.slice(0, 2)
+  const late = cluster.host(3)
+  const [before, current] = [bringRelease(cluster.lab, made), await theProgram()]
+  const update = async (host: LabHost): Promise<void> => {
+    await host.stop()
+    host.install(current)
+    await host.startDaemon()
+    await untilReady(hosts)
+  }
+  for (const host of [...hosts, late]) host.install(before)
+  await startAll(hosts)
+  const view = await untilReady(hosts)
+  const genesis = genesisOf(view)
+  const [server, agent] = ['server', 'agent'].map((role) =>
+    hosts.find(({ index }) => view.get(index)?.self.role === role),
+  )
+  if (server === undefined || agent === undefined) throw new Error('two machines are a server and an agent')
+  const reader = (await typed(server, 'operator', 'new', '/run/reader.pem')).trim()
+  await typed(server, 'operator', 'add', reader, '--read-only', '--yes')
+  const startsOfK3s = () => hosts.map((host) => logged(host, 'datastore.started').length)
+  const starts = startsOfK3s()
+  expect(starts).not.toContain(0)
+
+  await update(server)
+  await typed(server, 'config', 'set', 'failover_after', '45s', '--yes')
+  const settings = await typed(agent, 'config', 'print', '--plan')
+  expect(settings).toContain('failover_after: 45s')
+  expect(settings).toContain(`reader:${reader}`)
+  expect((await server.muster(['level', 'raise', '--yes'])).stderr).toContain(`${agent.name} is too old`)
+  await update(agent)
+  await expectUnderstood(hosts)
+  expect(await typed(server, 'level', 'status')).toContain('has format level 15')
+  expect(await typed(server, 'level', 'raise', '--yes')).toContain('has format level 16')
+  await agent.untilStatus('it is raised', (status) => status.cluster.level === 16, PATIENCE_MS)
+  expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
+
+  // The older command, as on a laptop, still reads and changes the settings.
+  for (const host of hosts) host.install(before)
+  expect(await typed(agent, 'config', 'print', '--plan')).toBe(settings)
+  await typed(server, 'config', 'set', 'failover_after', '50s', '--yes')
+  server.install(current)
+  expect(await typed(server, 'config', 'print', '--plan')).toBe(settings.replace('45s', '50s'))
+  expect(startsOfK3s()).toEqual(starts)
+
+  await agent.stop()
+  const { stateDirectory } = agent.place
+  const stored = () => [readdirSync(stateDirectory), readFileSync(join(stateDirectory, 'state'))]
+  const left = stored()
+  const fallen = await agent.up({ timeoutMs: PATIENCE_MS })
+  expect(fallen.exitCode).not.toBe(0)
+  expect(fallen.stderr).toContain('start the newer muster')
+  expect(stored()).toEqual(left)
+  await untilTold(server, /is silent.*too old for format level 16: boot its newer system/)
+  await update(agent)
+
+  await late.startDaemon()
+  await untilTold(server, /muster on node-3 is too old for this cluster’s format level 16/)
+  await untilTold(late, /the cluster has format level 16/)
+  expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
+  hosts.push(late)
+  await update(late)
+  await untilMotto(cluster, 'founded', server)
+})
