@@ -32,7 +32,7 @@ const PLACES: Readonly<Record<string, string>> = {
   'src/host/daemon.ts': DAEMON_BUNDLE,
   'src/tools/pxe/members.ts': DAEMON_BUNDLE,
   'src/cli/command.ts': COMMAND_BUNDLE,
-  'src/host/distribution/backups/s3-client.ts': S3_BUNDLE,
+  'src/features/backups/s3-client.ts': S3_BUNDLE,
 }
 
 const apart = (own: string): Plugin => ({

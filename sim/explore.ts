@@ -26,8 +26,8 @@
  */
 
 import { growingModel, leavingModel, planModel } from './explore/beginnings.ts'
+import { foundingModel } from './explore/bootstrap.ts'
 import { castOf, createCores } from './explore/cores.ts'
-import { foundingModel } from './explore/founding.ts'
 import type { Model, ModelBounds } from './explore/model.ts'
 import { rivalsModel } from './explore/rivals.ts'
 import { type SearchResult, type SearchStep, search } from './explore/search.ts'

@@ -5,7 +5,7 @@
 
 import { COMMAND_WAIT_MS, ERRAND_ASK_MS } from '../src/core/base/timing.ts'
 import type { Effect } from '../src/core/events.ts'
-import { createErrandRunnerPart, type ErrandRunnerPart } from './errand-runner.ts'
+import { createErrandRunnerPart, type ErrandRunnerPart } from './command-runner.ts'
 import type { Fault } from './faults/list.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'

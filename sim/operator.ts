@@ -6,8 +6,8 @@
 
 import { assertNever, type Digest, type NodeId } from '../src/core/base/ids.ts'
 import { COMMAND_WAIT_MS } from '../src/core/base/timing.ts'
-import { eraStatement } from '../src/core/eras/era.ts'
-import type { EraProposal, RecoverySurvey } from '../src/core/eras/survey.ts'
+import { eraStatement } from '../src/core/generations/generation.ts'
+import type { EraProposal, RecoverySurvey } from '../src/core/generations/survey.ts'
 import { type Command, commandStatement, type OrderedCommand } from '../src/core/plan/commands.ts'
 import type { Plan } from '../src/core/plan/plan.ts'
 import type { Keys } from './crypto.ts'

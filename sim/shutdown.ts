@@ -1,20 +1,10 @@
 /**
- * A machine's part in a shutdown: what src/host/shutdown does around src/core/shutdown, in virtual time. Calls are
+ * A machine's part in a shutdown: what src/features/shutdown does around src/features/shutdown/core, in virtual time. Calls are
  * slow or lost, and wait for a frozen receiver. Stopping the apps and making the backup may never end.
  */
 import type { NodeId } from '../src/core/base/ids.ts'
 import { isAlive } from '../src/core/consensus/heartbeats.ts'
 import { planOf } from '../src/core/consensus/voters.ts'
-import {
-  afterCall,
-  afterOrderFrom,
-  answerToCall,
-  CALL_ANSWER_MS,
-  type Callee,
-  mayOrder,
-  orderFor,
-  UNCALLED,
-} from '../src/core/shutdown/calls.ts'
 import {
   holdOf,
   recordAt,
@@ -24,15 +14,25 @@ import {
   takeOrder,
   type Uptime,
 } from '../src/core/shutdown/order.ts'
-import { areAllBack } from '../src/core/shutdown/return.ts'
+import type { NodeState } from '../src/core/state.ts'
+import {
+  afterCall,
+  afterOrderFrom,
+  answerToCall,
+  CALL_ANSWER_MS,
+  type Callee,
+  mayOrder,
+  orderFor,
+  UNCALLED,
+} from '../src/features/shutdown/core/calls.ts'
+import { areAllBack } from '../src/features/shutdown/core/return.ts'
 import {
   advance,
   isWorker,
   mayStopApps,
   type ShutdownReport,
   type ShutdownView,
-} from '../src/core/shutdown/stages.ts'
-import type { NodeState } from '../src/core/state.ts'
+} from '../src/features/shutdown/core/stages.ts'
 import type { Machine } from './machine.ts'
 import { type Random, randomFrom } from './random.ts'
 import type { World } from './world.ts'

@@ -1,7 +1,7 @@
 /** Prints a run as a play. */
 
-import type { RecoverySurvey } from '../src/core/eras/survey.ts'
 import type { Effect, Event } from '../src/core/events.ts'
+import type { RecoverySurvey } from '../src/core/generations/survey.ts'
 import type { Command } from '../src/core/plan/commands.ts'
 import type { Message } from '../src/core/protocol.ts'
 import type { Durable } from '../src/core/state.ts'

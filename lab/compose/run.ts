@@ -17,9 +17,9 @@ import { Project } from './containers.ts'
 import { type Engine, startEngine } from './engine.ts'
 import { type ComposeOptions, parseOptions, USAGE } from './options.ts'
 import { formsAndResumes, formsOfFive } from './scenarios.ts'
-import { playPage } from './story.ts'
 import { throughEtcd, throughK3s } from './through.ts'
 import { installTools } from './tools.ts'
+import { playPage } from './walkthrough.ts'
 import { doWithoutInternet, NODE_IN_IMAGE } from './without-internet.ts'
 
 const ROOT = join(import.meta.dirname, '../..')

@@ -3,9 +3,9 @@
  * cluster, and writes every key into some machine's file. They depend on the seed alone, never on an answer.
  */
 import { type Random, randomFrom } from '../../sim/random.ts'
+import { allVerbs, drawLine, type Manner, NOT_DRAWN, type Verb } from './commands.ts'
 import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
 import { MACHINES } from './samples.ts'
-import { allVerbs, drawLine, type Manner, NOT_DRAWN, type Verb } from './verbs.ts'
 
 export type Step =
   | { readonly kind: 'type'; readonly machine: number; readonly words: readonly string[] }

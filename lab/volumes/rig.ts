@@ -8,11 +8,11 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmdirSync, rmSync } f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import type { Method } from '../../src/core/volumes/policy.ts'
-import { Holder } from '../../src/host/volumes/holder/holder.ts'
-import { freezerRoot } from '../../src/host/volumes/holder/writers.ts'
-import { lend } from '../../src/host/volumes/keeper/lend.ts'
-import { directoryStore } from '../../src/host/volumes/keeper/stores.ts'
+import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
+import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
+import type { Method } from '../../src/features/volumes/core/policy.ts'
+import { Holder } from '../../src/features/volumes/machine/volume-machine.ts'
+import { freezerRoot } from '../../src/features/volumes/machine/writers.ts'
 import { until } from '../machines/until.ts'
 
 export const PACE = { signal: new AbortController().signal, isUrgent: true }

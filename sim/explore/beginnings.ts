@@ -2,8 +2,8 @@
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Keys } from '../crypto.ts'
+import { foundingModel } from './bootstrap.ts'
 import { createCores, recordIn, settingsOf, startCore } from './cores.ts'
-import { foundingModel } from './founding.ts'
 import type { Model, ModelBounds, SentMessage } from './model.ts'
 import { type Beginning, replicationModel } from './replication.ts'
 

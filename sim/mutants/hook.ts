@@ -1,5 +1,6 @@
 /** Changes the core while it is loaded, as MUSTER_MUTANT (a planted bug) or MUSTER_SLIP (a place) says. */
 import { registerHooks } from 'node:module'
+import { posix } from 'node:path'
 import { changed } from '../mutation-testing/site.ts'
 import { slipFrom } from '../mutation-testing/slip.ts'
 import { mutants } from './list.ts'
@@ -24,7 +25,7 @@ if (slip !== undefined) {
 registerHooks({
   load(url, context, nextLoad) {
     const loaded = nextLoad(url, context)
-    const here = edits.filter(({ file }) => url.endsWith(`/src/core/${file}`))
+    const here = edits.filter(({ file }) => url.endsWith(posix.join('/src/core', file)))
     if (here.length === 0) return loaded
     const { source } = loaded
     let text = typeof source === 'string' ? source : new TextDecoder().decode(source as Uint8Array)

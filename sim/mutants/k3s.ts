@@ -21,7 +21,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: the leader’s own server is not the last',
-    file: 'rollouts/turns.ts',
+    file: 'rollouts/rollout-steps.ts',
     from: "  return isLast ? 'is the leader, and goes last of the servers' : null\n",
     to: '  return isLast ? null : null\n',
     also: {
@@ -43,7 +43,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: a failure does not halt it',
-    file: 'rollouts/turns.ts',
+    file: 'rollouts/rollout-steps.ts',
     from: "    propose(step, { kind: 'halt', node, number, reason })\n",
     to: '',
   },
@@ -60,7 +60,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: an act ends without the new settings',
-    file: 'rollouts/held-act.ts',
+    file: 'rollouts/held-lock.ts',
     from: '  if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return\n',
     to: '  if (!facts.healthy || !facts.voter) return\n',
   },
@@ -72,7 +72,7 @@ export const k3sMutants: readonly Mutant[] = [
   },
   {
     name: 'rollout: no snapshot is waited for',
-    file: 'rollouts/held-act.ts',
+    file: 'rollouts/held-lock.ts',
     from: '  return wanted === null || wanted.taken || snapshot === wanted.name\n',
     to: '  return wanted === null || snapshot !== wanted.name || wanted.taken\n',
   },

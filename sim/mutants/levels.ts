@@ -5,7 +5,7 @@ export const levelMutants: readonly Mutant[] = [
   {
     plays: 'mixed',
     name: 'level: it rises while a member is older',
-    file: 'membership/level-faults.ts',
+    file: 'membership/level-checks.ts',
     from: 'if (older.length === 0) return null\n  return no(`muster on',
     to: 'if (older.length >= 0) return null\n  return no(`muster on',
   },
@@ -40,7 +40,7 @@ export const levelMutants: readonly Mutant[] = [
   {
     plays: 'mixed',
     name: 'level: a genesis has new fields',
-    file: 'founding/proposal.ts',
+    file: 'bootstrap/proposal.ts',
     from: 'settingsAt(FIRST_LEVEL, state.settings.cluster)',
     to: 'state.settings.cluster',
   },

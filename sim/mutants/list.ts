@@ -5,9 +5,9 @@
  */
 
 import { addressMutants } from './address.ts'
-import { eraMutants } from './eras.ts'
-import { errandMutants } from './errands.ts'
 import { failoverMutants } from './failover.ts'
+import { eraMutants } from './generations.ts'
+import { errandMutants } from './guarded-commands.ts'
 import { k3sMutants } from './k3s.ts'
 import { levelMutants } from './levels.ts'
 import { manifestMutants } from './manifests.ts'
@@ -21,13 +21,13 @@ export const mutants: readonly Mutant[] = [
   // --- founding
   {
     name: 'founding: a promise is not persisted',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: '  persist(step, { founding: { ...state.durable.founding, term: promised, candidate } })\n',
     to: '',
   },
   {
     name: 'founding: a second candidate is promised the same term',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: 'const repeated = message.term === founding.term && founding.candidate === from',
     to: 'const repeated = message.term === founding.term',
   },
@@ -45,67 +45,67 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'founding: a candidate ignores what was accepted',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: '  const highest = highestAccepted(promises)\n  const adopted',
     to: '  const highest = highestAccepted([])\n  const adopted',
   },
   {
     name: 'founding: acceptors check nothing',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: '        : proposalFault(step, proposal)\n    if (wrong',
     to: '        : null\n    if (wrong',
   },
   {
     name: 'founding: acceptors check nothing and candidates ignore what was accepted',
-    file: 'founding/proposal.ts',
+    file: 'bootstrap/proposal.ts',
     from: 'function highestAccepted(promises: Iterable<FoundingPromise>): { term: Term; genesis: Digest } | null {\n',
     to: 'function highestAccepted(promises: Iterable<FoundingPromise>): { term: Term; genesis: Digest } | null {\n  return null\n',
   },
   {
     name: 'founding: the lowest accepted genesis is adopted',
-    file: 'founding/proposal.ts',
+    file: 'bootstrap/proposal.ts',
     from: 'accepted.term > highest.term',
     to: 'accepted.term < highest.term',
   },
   {
     name: 'founding: a value is accepted after a higher promise',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: 'if (message.term < founding.term || promisedToAnother) {',
     to: 'if (promisedToAnother) {',
   },
   {
     name: 'founding: a candidate stands in its old term again',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: 'term(durable.founding.term + 1)',
     to: 'term(Math.max(1, durable.founding.term))',
   },
   {
     name: 'founding: a promise forgets what was accepted',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: '      accepted === null || last === undefined\n',
     to: '      true || accepted === null || last === undefined\n',
   },
   {
     name: 'founding: an acceptance is not persisted',
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     from: '  persist(step, { founding: { term: inTerm, candidate, accepted } })\n',
     to: '',
   },
   {
     name: 'founding: founds beside a genesis in sight',
-    file: 'founding/refusal.ts',
+    file: 'bootstrap/refusal.ts',
     from: 'if (!(isFormed || isOrphan) || !isFresh(state, known, now)) continue',
     to: 'continue',
   },
   {
     name: 'founding: a candidate is heard however often it stands',
-    file: 'founding/candidates.ts',
+    file: 'bootstrap/candidates.ts',
     from: '  if (last !== undefined && now < last.at + pauseMs) return false\n',
     to: '',
   },
   {
     name: 'founding: a promise signature is not checked',
-    file: 'founding/proposal.ts',
+    file: 'bootstrap/proposal.ts',
     from: '    step.crypto.verify(promise.node, promiseStatement(settings.networkId, promise), promise.signature)',
     to: '    true',
   },
@@ -277,7 +277,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'distribution: a dead holder keeps its act',
-    file: 'rollouts/act-deadline.ts',
+    file: 'rollouts/lock-deadline.ts',
     from: '  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return\n',
     to: '  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act) * 1e6) return\n',
   },
@@ -301,7 +301,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'acts: an outcome that nobody would sign is waited for',
-    file: 'locks/act-result.ts',
+    file: 'locks/lock-result.ts',
     from: '    .find((result) => isValidResult(crypto, plan, result))\n',
     to: '    .at(0)\n',
   },

@@ -19,7 +19,7 @@ export interface Mutant {
     | 'mixed'
     | 'manifests'
     | 'shutdowns'
-  /** Path in src/core. */
+  /** The path, relative to src/core. */
   readonly file: string
   /** Text that stands in exactly one place of the file. */
   readonly from: string

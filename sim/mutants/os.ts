@@ -26,7 +26,7 @@ export const osMutants: readonly Mutant[] = [
   {
     plays: 'slots',
     name: 'os: a server reboots without a permit',
-    file: 'os/os-turn.ts',
+    file: 'os/os-rollout-step.ts',
     from: '  return state.acts.permitted === act.attempt\n',
     to: '  return true\n',
   },
@@ -61,11 +61,11 @@ export const osMutants: readonly Mutant[] = [
   {
     plays: 'slots',
     name: 'os: an image stays armed when its turn is over',
-    file: 'os/os-turn.ts',
+    file: 'os/os-rollout-step.ts',
     from: "    return { kind: isWanted ? 'stage' : 'rest' }\n",
     to: "    return { kind: facts.armed !== null ? 'wait' : isWanted ? 'stage' : 'rest' }\n",
     also: {
-      file: 'os/os-turn.ts',
+      file: 'os/os-rollout-step.ts',
       from: "      return { kind: os.state === 'aborted' ? 'rest' : 'stage' }\n",
       to: "      return { kind: 'wait' }\n",
     },
@@ -132,7 +132,7 @@ export const osMutants: readonly Mutant[] = [
   {
     plays: 'slots',
     name: 'os: the act is taken away by time',
-    file: 'rollouts/turns.ts',
+    file: 'rollouts/rollout-steps.ts',
     from: '  if (now - began < patienceMs) return false\n',
     to: "  const number = state.durable.certified?.plan.os?.number\n  if (now - began >= 20_000 && number !== undefined) propose(step, { kind: 'os-moved', node: id, number })\n  if (now - began < patienceMs) return false\n",
     also: {
@@ -148,7 +148,7 @@ export const osMutants: readonly Mutant[] = [
     from: '    (landing.fault !== null || isImageOf(os.target, landing.digest) !== os.isBack) &&\n',
     to: '',
     also: {
-      file: 'os/os-turn.ts',
+      file: 'os/os-rollout-step.ts',
       from: "  const fault = phase === 'landed' ? null : (facts.fallback?.reason.slice(0, 400) ?? 'it fell back')\n",
       to: '  const fault = null\n',
     },
@@ -200,7 +200,7 @@ export const osMutants: readonly Mutant[] = [
     from: '  if (os.under.length >= atOnce) return null\n',
     to: '',
     also: {
-      file: 'rollouts/turns.ts',
+      file: 'rollouts/rollout-steps.ts',
       from: '  if (under.length < (areServers ? 1 : atOnce)) return null\n',
       to: '  if (under.length < (areServers ? 1 : atOnce + 9)) return null\n',
     },
@@ -215,7 +215,7 @@ export const osMutants: readonly Mutant[] = [
   {
     plays: 'slots',
     name: 'os: a trial is never confirmed',
-    file: 'os/os-turn.ts',
+    file: 'os/os-rollout-step.ts',
     from: "      return { kind: 'confirm', attempt }\n",
     to: "      return { kind: 'wait' }\n",
   },

@@ -5,7 +5,7 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     plays: 'shutdowns',
     name: 'shutdown: an agent may order it',
-    file: 'shutdown/calls.ts',
+    file: '../features/shutdown/core/calls.ts',
     from: 'plan !== null && isServer(plan, from)',
     to: 'plan !== null',
   },
@@ -33,7 +33,7 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     plays: 'shutdowns',
     name: 'shutdown: the end is passed on by the sender’s uptime',
-    file: 'shutdown/calls.ts',
+    file: '../features/shutdown/core/calls.ts',
     from: 'order.until + clock.aheadMs',
     to: 'order.until',
   },
@@ -47,14 +47,14 @@ export const shutdownMutants: readonly Mutant[] = [
   {
     plays: 'shutdowns',
     name: 'shutdown: a server does not wait for the members’ answers',
-    file: 'shutdown/stages.ts',
+    file: '../features/shutdown/core/stages.ts',
     from: "['on', 'going'].includes(stateOfPeer(peer))",
     to: 'false',
   },
   {
     plays: 'shutdowns',
     name: 'shutdown: the apps may take any time',
-    file: 'shutdown/stages.ts',
+    file: '../features/shutdown/core/stages.ts',
     from: "return leftMs <= 0 ? 'not all apps",
     to: "return false ? 'not all apps",
   },

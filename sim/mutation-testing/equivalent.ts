@@ -22,13 +22,13 @@ export const equivalents: readonly Equivalent[] = [
     why: 'nobody has a program or an image without a byte',
   },
   {
-    file: 'errands/errand-queue.ts',
+    file: 'guarded-commands/queue.ts',
     at: 'for (const [id, { at }] of errands) if (now - at >= ERRAND_FRESH_MS) errands.delete(id)',
     change: 'boundary: >= → >',
     why: 'a millisecond of four seconds',
   },
   {
-    file: 'founding/founding.ts',
+    file: 'bootstrap/bootstrap.ts',
     at: 'accepted === null || last === undefined',
     change: 'and, or: accepted === null || last === undefined → (accepted === null && last === undefined)',
     why: 'what was accepted has a last layer, always',

@@ -11,8 +11,8 @@ export const GROUPS: readonly ConditionGroup[] = [
   // Rule 13
   { files: ['src/core/datastore/manifest-lease.ts'], tests: ['test/core/datastore/manifest-lease.test.ts'] },
   {
-    files: ['src/host/distribution/manifests/keeper.ts'],
-    tests: ['test/host/distribution/manifests/keeper.test.ts'],
+    files: ['src/host/distribution/manifests/manifest-reconciler.ts'],
+    tests: ['test/host/distribution/manifests/manifest-reconciler.test.ts'],
     waitMs: 8_000,
   },
   // Rule 14
@@ -21,14 +21,17 @@ export const GROUPS: readonly ConditionGroup[] = [
     tests: ['test/core/failover/*.test.ts'],
   },
   {
-    files: ['src/host/distribution/failover/give-up.ts'],
+    files: ['src/host/distribution/failover/mark-failed.ts'],
     tests: ['test/host/distribution/failover.test.ts'],
     waitMs: 8_000,
   },
   // Rule 15
   {
-    files: ['order', 'calls', 'stages', 'return'].map((name) => `src/core/shutdown/${name}.ts`),
-    tests: ['test/core/shutdown/{order,calls,stages,return}.test.ts'],
+    files: [
+      'src/core/shutdown/order.ts',
+      ...['calls', 'stages', 'return'].map((name) => `src/features/shutdown/core/${name}.ts`),
+    ],
+    tests: ['test/core/shutdown/order.test.ts', 'test/features/shutdown/{calls,stages,return}.test.ts'],
   },
   // Recovery
   { files: ['src/core/in-recovery.ts'], tests: ['test/core/in-recovery.test.ts'] },
@@ -54,12 +57,12 @@ export const HARMLESS: Readonly<Record<string, Readonly<Record<string, string>>>
     'now < dueAt → false (2)': SPEED,
     'suspects.size === 0 → false': SPEED,
   },
-  'src/host/distribution/manifests/keeper.ts': {
+  'src/host/distribution/manifests/manifest-reconciler.ts': {
     'placed.size > 0 → true': SPEED,
     'order.until !== null → true': TYPES,
     'order === null → false (2)': TYPES,
   },
-  'src/host/distribution/failover/give-up.ts': {
+  'src/host/distribution/failover/mark-failed.ts': {
     'hostName === null → false': SPEED,
     'lease !== null → true': TYPES,
   },

@@ -3,7 +3,7 @@
  * wait for nothing that is there.
  */
 
-import { commandText } from '../../src/core/plan/errand-rollout.ts'
+import { commandText } from '../../src/core/plan/command-rollout.ts'
 import type { Member } from '../../src/core/plan/genesis.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { StatusDocument, StatusNode } from '../../src/core/status/status.ts'

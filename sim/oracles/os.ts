@@ -1,5 +1,5 @@
 /**
- * Rules 6 and 7 for rollouts of operating systems and for people's own commands. turns.ts has what holds for
+ * Rules 6 and 7 for rollouts of operating systems and for people's own commands. rollout-steps.ts has what holds for
  * every server that goes down.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
@@ -9,7 +9,7 @@ import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
 import type { Copies } from './copies.ts'
 import type { Quorums } from './quorums.ts'
-import { isOutOfRestored, LATELY_MS, type Turns } from './turns.ts'
+import { isOutOfRestored, LATELY_MS, type Turns } from './rollout-steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])

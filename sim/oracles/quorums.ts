@@ -5,7 +5,7 @@
 import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
 import type { PlanOracle } from './plans.ts'
-import { LATELY_MS } from './turns.ts'
+import { LATELY_MS } from './rollout-steps.ts'
 
 export interface Quorums {
   watch(): void

@@ -1,4 +1,4 @@
-/** Rules 6 and 9 of rollouts of k3s. turns.ts has what holds for every server that goes down. */
+/** Rules 6 and 9 of rollouts of k3s. rollout-steps.ts has what holds for every server that goes down. */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -8,7 +8,7 @@ import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
 import type { Copies } from './copies.ts'
 import type { PlanOracle } from './plans.ts'
-import type { Turns } from './turns.ts'
+import type { Turns } from './rollout-steps.ts'
 import type { ObservedOrder, Oracle, Violate } from './watch.ts'
 
 export function createRolloutOracle(

@@ -7,7 +7,7 @@ import { appliesCloudConfig, applyCloudConfig, applyNetwork } from '../config/ma
 import { readConfig } from '../config.ts'
 import type { Context } from './framework/context.ts'
 import { UsageError } from './framework/errors.ts'
-import { readLinks } from './network-cards.ts'
+import { readLinks } from './network-interfaces.ts'
 
 export function addCloudConfig(program: Command, context: Context): void {
   program

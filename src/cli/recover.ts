@@ -3,7 +3,7 @@
  * lost; after a yes a new era begins, or this server confirms another's.
  */
 import type { Command as Verb } from 'commander'
-import type { EraProposal, RecoverySurvey, SurveyNode } from '../core/eras/survey.ts'
+import type { EraProposal, RecoverySurvey, SurveyNode } from '../core/generations/survey.ts'
 import { diskLines } from './framework/affected-disks.ts'
 import { whoAmI } from './framework/cluster-command.ts'
 import {

@@ -7,6 +7,7 @@ import { DEFAULTS } from '../config/merging/schema.ts'
 import { ConfigError, readConfig } from '../config.ts'
 import { departureLines } from '../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../core/status/status.ts'
+import { offerMove } from '../features/volumes/cli/offer-move.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
@@ -31,7 +32,6 @@ import {
 import { UsageError, VerbError } from './framework/errors.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
-import { offerMove } from './volume/offer-move.ts'
 
 interface Options extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string

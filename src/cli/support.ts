@@ -9,7 +9,7 @@ import type { StatusNode } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../host/api/errors.ts'
 import { turnsFor } from '../host/base/turns.ts'
-import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/inquiry/offline-support.ts'
+import { offlineSupportFiles, type SupportFilePiece } from '../host/observe/support/offline-support.ts'
 import {
   type ConfigOption,
   type Context,

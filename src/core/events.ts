@@ -6,12 +6,12 @@ import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
 import type { FounderLevels } from './consensus/level.ts'
-import type { Era } from './eras/era.ts'
-import type { RecoverySurvey } from './eras/survey.ts'
+import type { Era } from './generations/generation.ts'
+import type { RecoverySurvey } from './generations/survey.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import type { KeptSilence } from './membership/silence.ts'
+import type { ErrandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
-import type { ErrandOrder } from './plan/errand-rollout.ts'
 import type {
   AddressFacts,
   AddressOrder,

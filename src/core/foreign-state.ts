@@ -9,8 +9,8 @@ import { beginReplication } from './consensus/election.ts'
 import { beginRecall, OLD_COPY } from './consensus/recall.ts'
 import { blockIfRemoved } from './consensus/removed.ts'
 import { isOldCopy } from './consensus/voters.ts'
-import { leavingBlock } from './eras/enter-era.ts'
 import type { NodeStart } from './events.ts'
+import { leavingBlock } from './generations/enter-generation.ts'
 import { cloneBlock, isCloneGone } from './gossip/clones.ts'
 import {
   type HardwareIds,

@@ -21,6 +21,10 @@ import { assertNever, type Millis, term } from './base/ids.ts'
 import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
 import { MESH_PATIENCE_MS } from './base/timing.ts'
+import { foundingDeadlines, startFounding, tickFounding } from './bootstrap/bootstrap.ts'
+import { startJoining } from './bootstrap/joining.ts'
+import { blocksFounding } from './bootstrap/refusal.ts'
+import { tickServerLatency } from './bootstrap/server-latency.ts'
 import { commandDeadlines, startCommands, takeCommand, tickCommands } from './command-routing.ts'
 import { handleLeaderRecords } from './consensus/dht.ts'
 import { beginReplication, leaderDisconnected } from './consensus/election.ts'
@@ -41,29 +45,20 @@ import { becomeLeaderless } from './consensus/roles.ts'
 import { certifiedOf, isMember, planOf } from './consensus/voters.ts'
 import { ownRole, rolloutFacts } from './datastore/distribution.ts'
 import { manifestDeadlines, startManifests, tickManifests } from './datastore/manifest-lease.ts'
-import { eraDeadlines, tickEras } from './eras/enter-era.ts'
-import { rootOnDisk } from './eras/eras.ts'
-import { startOfEra } from './eras/fresh-state.ts'
-import { recoverDeadlines, startRecover, takeRecover, takeSurvey, tickRecover } from './eras/recover.ts'
-import {
-  beginErrand,
-  cancelErrand,
-  errandDeadlines,
-  noteErrandExit,
-  noteErrandVerdict,
-  rememberBoot,
-  resumeErrand,
-  tickErrand,
-} from './errands/errand.ts'
-import { startErrand } from './errands/errand-phase.ts'
 import type { Effect, Event, NodeStart } from './events.ts'
 import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
 import { handleProbe, takeProbed } from './failover/witness.ts'
 import { adoptMachine, blockIfForeign, storeHardware, tickClone } from './foreign-state.ts'
-import { foundingDeadlines, startFounding, tickFounding } from './founding/founding.ts'
-import { startJoining } from './founding/joining.ts'
-import { blocksFounding } from './founding/refusal.ts'
-import { tickServerLatency } from './founding/server-latency.ts'
+import { eraDeadlines, tickEras } from './generations/enter-generation.ts'
+import { startOfEra } from './generations/fresh-state.ts'
+import { rootOnDisk } from './generations/generations.ts'
+import {
+  recoverDeadlines,
+  startRecover,
+  takeRecover,
+  takeSurvey,
+  tickRecover,
+} from './generations/recover.ts'
 import { cloneFound, startClones } from './gossip/clones.ts'
 import {
   announce,
@@ -75,9 +70,20 @@ import {
   tickGossip,
 } from './gossip/gossip.ts'
 import { isCompatibleMessage, levelOfPeer } from './gossip/release-compatibility.ts'
+import {
+  beginErrand,
+  cancelErrand,
+  errandDeadlines,
+  noteErrandExit,
+  noteErrandVerdict,
+  rememberBoot,
+  resumeErrand,
+  tickErrand,
+} from './guarded-commands/guarded-command.ts'
+import { startErrand } from './guarded-commands/phase.ts'
 import { giveHostOrders } from './host-orders.ts'
 import { isAboutRecovery, meetsRecovery, onlyReports } from './in-recovery.ts'
-import { actResultTold } from './locks/act-result.ts'
+import { actResultTold } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
 import { askToLeave, disconnectRevoked, mayHear, tellRemoved } from './membership/departure.ts'
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
@@ -87,7 +93,7 @@ import { startSilence } from './membership/silence.ts'
 import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
-import { osDeadlines, takeOsFacts, tickOsTurn } from './os/os-turn.ts'
+import { osDeadlines, takeOsFacts, tickOsTurn } from './os/os-rollout-step.ts'
 import { signedResult } from './plan/causes.ts'
 import { hasDamage } from './plan/damaged-data.ts'
 import { genesisIdOf } from './plan/genesis.ts'
@@ -96,11 +102,11 @@ import type { NodeFacts } from './protocol.ts'
 import { handleMessage, noteAlive } from './receive.ts'
 import { appsWaitDeadlines, takeApps, tickAppsWait } from './rollouts/apps-wait.ts'
 import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
-import { heldActDeadlines, tickHeldAct } from './rollouts/held-act.ts'
+import { heldActDeadlines, tickHeldAct } from './rollouts/held-lock.ts'
 import { stageOf } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
+import { startTurnTimes } from './rollouts/rollout-steps.ts'
 import { tickServingOrder } from './rollouts/serving-order.ts'
-import { startTurnTimes } from './rollouts/turns.ts'
 import { servingReport, startServing, takeServingEvent } from './serving/state.ts'
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
 import { freshDurable, type NodeState } from './state.ts'

@@ -20,7 +20,7 @@ import {
   termSchema,
 } from './base/record.ts'
 import { CAUSES_MAX, PROBED_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
-import { eraSchema } from './eras/era.ts'
+import { eraSchema } from './generations/generation.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { orderedCommandSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/genesis.ts'

@@ -1,6 +1,19 @@
 import { assertNever, type NodeId } from './base/ids.ts'
 import { type Step, send } from './base/step.ts'
 import { RECORDS_MAX } from './base/timing.ts'
+import {
+  handleAccepted,
+  handlePrepare,
+  handlePromise,
+  handlePropose,
+  handleRefused,
+} from './bootstrap/bootstrap.ts'
+import {
+  considerGenesis,
+  considerRecord,
+  handleGenesisPull,
+  handleGenesisShare,
+} from './bootstrap/joining.ts'
 import { handleCommand, handleCommandAnswer, handleLeave } from './command-routing.ts'
 import { handleTransfer, handleVote, handleVoteRequest } from './consensus/election.ts'
 import {
@@ -13,19 +26,11 @@ import { handleRecall, handleRecalled } from './consensus/recall.ts'
 import { handleAppend, handleAppended, handleCommit } from './consensus/replication.ts'
 import { checkTerm } from './consensus/terms.ts'
 import { certifiedOf, eraOf } from './consensus/voters.ts'
-import { handleEraShare } from './eras/enter-era.ts'
-import { handleEraPull, seeEra } from './eras/eras.ts'
-import { handleSurvey, handleSurveyWord } from './eras/recover.ts'
 import { handleProbeAnswer } from './failover/lost-machines.ts'
 import { handleProbe } from './failover/witness.ts'
-import {
-  handleAccepted,
-  handlePrepare,
-  handlePromise,
-  handlePropose,
-  handleRefused,
-} from './founding/founding.ts'
-import { considerGenesis, considerRecord, handleGenesisPull, handleGenesisShare } from './founding/joining.ts'
+import { handleEraShare } from './generations/enter-generation.ts'
+import { handleEraPull, seeEra } from './generations/generations.ts'
+import { handleSurvey, handleSurveyWord } from './generations/recover.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
 import { handlePermit, handlePermitAsk } from './locks/permits.ts'
 import { handleJoin, handleJoinAnswer } from './membership/admission.ts'

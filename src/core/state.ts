@@ -11,22 +11,22 @@ import {
   termSchema,
 } from './base/record.ts'
 import type { Settings } from './base/settings.ts'
+import type { FoundingState } from './bootstrap/bootstrap.ts'
+import type { JoiningState } from './bootstrap/joining.ts'
 import type { CommandState, Proposals } from './command-routing.ts'
 import type { HeartbeatState } from './consensus/heartbeats.ts'
 import type { RecallState } from './consensus/recall.ts'
 import type { ReplicationState } from './consensus/roles.ts'
 import type { ManifestState } from './datastore/manifest-lease.ts'
-import { ERAS_MAX, eraSchema } from './eras/era.ts'
-import type { ErasState } from './eras/eras.ts'
-import type { RecoverState } from './eras/recover.ts'
-import type { ErrandState } from './errands/errand-phase.ts'
-import type { ErrandQueue } from './errands/errand-queue.ts'
 import type { FailoverState } from './failover/lost-machines.ts'
 import type { Probing } from './failover/witness.ts'
-import type { FoundingState } from './founding/founding.ts'
-import type { JoiningState } from './founding/joining.ts'
+import { ERAS_MAX, eraSchema } from './generations/generation.ts'
+import type { ErasState } from './generations/generations.ts'
+import type { RecoverState } from './generations/recover.ts'
 import type { CloneState } from './gossip/clones.ts'
 import type { GossipState } from './gossip/gossip.ts'
+import type { ErrandState } from './guarded-commands/phase.ts'
+import type { ErrandQueue } from './guarded-commands/queue.ts'
 import type { ActState } from './locks/permits.ts'
 import type { AdmissionState } from './membership/admission.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
@@ -42,7 +42,7 @@ import { type CertifiedPlan, certifiedPlanSchema, type EraRoot, planSchema } fro
 import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
 import type { AppsWait } from './rollouts/apps-wait.ts'
-import type { TurnTimes } from './rollouts/turns.ts'
+import type { TurnTimes } from './rollouts/rollout-steps.ts'
 import type { ServingState } from './serving/state.ts'
 import type { AddressState } from './shared-address/lease.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
@@ -67,7 +67,7 @@ export const durableSchema = z.strictObject({
   genesis: certifiedGenesisSchema.nullable(),
   /** All after the first, in order, up to this node's own. */
   eras: z.array(eraSchema).max(ERAS_MAX),
-  /** Confirmed here, but not yet on all survivors. This node has left its own era (eras/enter-era.ts). */
+  /** Confirmed here, but not yet on all survivors. This node has left its own era (generations/enter-generation.ts). */
   consent: eraSchema.nullable(),
   /** An old copy of a disk: the node never votes again (recall.ts). */
   restored: z.boolean(),
@@ -166,7 +166,7 @@ export interface Blocked {
   readonly hint: string
 }
 
-/** A new era starts empty (eras/fresh-state.ts). */
+/** A new era starts empty (generations/fresh-state.ts). */
 export interface StateOfEra {
   /** Of the era that `durable.certified` belongs to; null before the genesis. */
   root: EraRoot | null

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { type Box, EncryptedSite } from '../../lab/boot/encrypted-site.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
-import { newRecoveryKey } from '../../src/host/disks/recovery-key.ts'
+import { newRecoveryKey } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { stepsOf } from './steps.ts'
 
 const SLOW_MS = 3_600_000

@@ -15,7 +15,7 @@ import { membersIn } from '../../lab/boot/rack.ts'
 import { addSerialShell, SerialShell } from '../../lab/boot/serial-shell.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/host/os/factory-reset/ways.ts'
+import { KAIROS_ORDER, KAIROS_ORDER_TEXT } from '../../src/features/factory-reset/methods.ts'
 import { leaveOut } from '../left-out.ts'
 
 const EXAMPLE = join(import.meta.dirname, '../../config/kairos.yaml')

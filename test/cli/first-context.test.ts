@@ -1,4 +1,4 @@
-/** Whom `image serve` trusts for the person who runs it. The real machines are in test/boot/story.test.ts. */
+/** Whom `image serve` trusts for the person who runs it. The real machines are in test/boot/end-to-end.test.ts. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

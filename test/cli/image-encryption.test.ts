@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { recoveryKeyFor } from '../../src/cli/image/recovery-key.ts'
 import type { Io } from '../../src/cli/terminal/io.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
-import { newRecoveryKey, recoveryPair } from '../../src/host/disks/recovery-key.ts'
+import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { type Files, makeFiles, TOKEN } from '../config/config-files.ts'
 import { run, Screen } from './run.ts'
 

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { Visitor } from 'oxc-parser'
 import { expect, it } from 'vitest'
 import { musterKeys } from '../../src/config/merging/schema.ts'
-import { readSources, type SourceFile } from '../house/source.ts'
+import { readSources, type SourceFile } from '../architecture/source.ts'
 import { run } from './run.ts'
 
 const ROOT = join(import.meta.dirname, '../..')

@@ -1,6 +1,6 @@
 import { stripVTControlCharacters } from 'node:util'
 import { describe, expect, it } from 'vitest'
-import type { Link } from '../../src/cli/network-cards.ts'
+import type { Link } from '../../src/cli/network-interfaces.ts'
 import { complaintIn, lastRunIn } from '../../src/cli/screen/screen.ts'
 import { type ScreenFacts, screenText } from '../../src/cli/screen/screen-text.ts'
 import type { StatusProblem } from '../../src/core/status/status.ts'

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest'
 import { scheduleOf } from '../../sim/scenario.ts'
 import { createTrace } from '../../sim/trace.ts'
 import { runSchedule } from '../../sim/world.ts'
-import { stories } from './stories.ts'
+import { stories } from './scenarios.ts'
 
 const directory = fileURLToPath(new URL('../transcripts/', import.meta.url))
 const isWriting = process.env.MUSTER_WRITE_TRANSCRIPTS === '1'

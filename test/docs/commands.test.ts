@@ -2,9 +2,9 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { allPages, command, commandsIn, type DocCommand, filled } from '../../lab/manual/pages.ts'
-import { STORY } from '../boot/story-script.ts'
+import { STORY } from '../boot/end-to-end-script.ts'
 import { PLAYED } from '../manual/script.ts'
-import { NOT_PLAYED } from './not-played.ts'
+import { NOT_PLAYED } from './not-run.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
@@ -33,13 +33,13 @@ describe('the commands in the code blocks and tables of the pages', () => {
     const missing = unplayed.filter((each) => !listed.some((beginning) => begins(each, beginning)))
     expect(
       missing.map(({ page, line, text }) => `${page}:${line}: ${text}`),
-      'add each to test/manual/script.ts and type it in story.test.ts, or add its beginning to test/docs/not-played.ts',
+      'add each to test/manual/script.ts and type it in walkthrough.test.ts, or add its beginning to test/docs/not-run.ts',
     ).toEqual([])
   })
 
   it('include all that are listed', () => {
     const stale = listed.filter((beginning) => !unplayed.some((each) => begins(each, beginning)))
-    expect(stale, 'these are played, or on no page: take them out of test/docs/not-played.ts').toEqual([])
+    expect(stale, 'these are played, or on no page: take them out of test/docs/not-run.ts').toEqual([])
   })
 
   it('are listed with tests that exist', () => {

@@ -6,7 +6,7 @@ const CURE = 'rewrite the page with `npx vitest run test/docs -u`'
 
 describe('the reference', () => {
   it('shows the verbs as their help does', async () => {
-    await expect(verbsPage(), CURE).toMatchFileSnapshot('../../docs/verbs.md')
+    await expect(verbsPage(), CURE).toMatchFileSnapshot('../../docs/commands.md')
   })
 
   it('shows the keys as reference.yaml explains them', async () => {

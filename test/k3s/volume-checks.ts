@@ -2,7 +2,7 @@
 import { expect } from 'vitest'
 import { askText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { type ListedVolume, listingSchema } from '../../src/core/volumes/listing.ts'
+import { type ListedVolume, listingSchema } from '../../src/features/volumes/core/listing.ts'
 import { PATIENCE_MS } from './machines.ts'
 
 export const SOON = { timeout: PATIENCE_MS, interval: 3_000 }

@@ -6,18 +6,18 @@ import { execa } from 'execa'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { until } from '../../lab/machines/until.ts'
-import type { Keeper } from '../../src/core/disks/keepers.ts'
-import { diskProblems } from '../../src/core/disks/lock-out.ts'
-import { Binder } from '../../src/host/disks/binder.ts'
-import { Luks } from '../../src/host/disks/luks.ts'
-import { checkDisk, openByKeepers, openByRecoveryKey } from '../../src/host/disks/opening.ts'
-import { type DiskPlaces, diskPlaces } from '../../src/host/disks/places.ts'
-import { newRecoveryKey, recoveryPair } from '../../src/host/disks/recovery-key.ts'
+import { Binder } from '../../src/features/disk-encryption/binder.ts'
+import { diskProblems } from '../../src/features/disk-encryption/core/lock-out.ts'
+import type { Keeper } from '../../src/features/disk-encryption/core/unlock-servers.ts'
+import { Luks } from '../../src/features/disk-encryption/luks.ts'
+import { checkDisk, openByKeepers, openByRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
+import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
+import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
 
 /** The power fails after so many changes of the header. */
 const power = vi.hoisted(() => ({ changes: Number.POSITIVE_INFINITY }))
-vi.mock(import('../../src/host/disks/tools.ts'), async (original) => {
+vi.mock(import('../../src/features/disk-encryption/tools.ts'), async (original) => {
   const real = await original()
   const runTool: typeof real.runTool = async (program, args, options) => {
     if (args.some((word) => /^(luksAddKey|luksKillSlot|token)$/.test(word))) power.changes -= 1

@@ -8,11 +8,11 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
-import { startPageServer } from '../../src/host/api/page/page-server.ts'
+import { startPageServer } from '../../src/features/dashboard/server.ts'
 import { createMetrics } from '../../src/host/observe/metrics/metrics.ts'
 import { eventually } from '../eventually.ts'
+import { busyStatus } from '../features/dashboard/busy.ts'
 import { FakeDaemon } from '../host/api/fixtures.ts'
-import { busyStatus } from '../host/api/page/busy.ts'
 
 const CONFIG = join(import.meta.dirname, '../../config/prometheus')
 

@@ -19,6 +19,7 @@ import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { until } from '../../lab/machines/until.ts'
 import { Secret } from '../../src/core/base/secret.ts'
+import { archiveContainer } from '../../src/features/bundles/build/container-archive.ts'
 import { withLayout } from '../../src/host/os/engines/oci-layout.ts'
 import { parseDocument } from '../../src/host/os/images/oci.ts'
 import { prepareImage } from '../../src/host/os/images/prepare-image.ts'
@@ -26,8 +27,7 @@ import { parseReference, type RegistrySettings } from '../../src/host/os/images/
 import { registryBlobs } from '../../src/host/os/images/registry/registry.ts'
 import { resolveContainer } from '../../src/host/os/images/registry/resolve.ts'
 import { systemShell } from '../../src/host/os/shell.ts'
-import { archiveContainer } from '../../src/tools/bundles/container-archive.ts'
-import { by } from '../host/os/engines/double.ts'
+import { by } from '../host/os/engines/fake.ts'
 import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/os/images/containers.ts'
 
 /** `sesame` in bcrypt, the only form that the registry takes. */

@@ -6,8 +6,8 @@ import { execa } from 'execa'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type LocalApiServer, startLocalApi } from '../../src/host/api/server.ts'
 import { eventually } from '../eventually.ts'
+import { busyStatus } from '../features/dashboard/busy.ts'
 import { FakeDaemon } from '../host/api/fixtures.ts'
-import { busyStatus } from '../host/api/page/busy.ts'
 
 const PROGRAM = join(import.meta.dirname, '../../src/main.ts')
 

@@ -6,10 +6,10 @@ import { execa } from 'execa'
 import { describe, expect, it } from 'vitest'
 import { createRig, PACE, type Rig, TERMS } from '../../lab/volumes/rig.ts'
 import { SQLITE_CHECK, sqliteOf, sqliteWriter } from '../../lab/volumes/sqlite.ts'
+import { lend } from '../../src/features/volumes/backup-server/rest-server.ts'
+import { freezerRoot, writersOf } from '../../src/features/volumes/machine/writers.ts'
+import { forgetAndPrune, listSnapshots } from '../../src/features/volumes/restic.ts'
 import { parseMountInfo } from '../../src/host/base/files/mounts.ts'
-import { freezerRoot, writersOf } from '../../src/host/volumes/holder/writers.ts'
-import { lend } from '../../src/host/volumes/keeper/lend.ts'
-import { forgetAndPrune, listSnapshots } from '../../src/host/volumes/restic.ts'
 
 const soon = { timeout: 120_000, interval: 100 }
 const started = (rig: Rig) => expect.poll(() => writersOf(rig.path, rig.cgroups), soon).toHaveLength(1)
@@ -114,7 +114,7 @@ it.each([...new Set([freezerRoot(), ...unified.map(({ point }) => point)])])(
       ['SIGSTOP', 5_000],
       ['SIGKILL', 600_000],
     ]) {
-      const script = `const { whilePaused } = await import('./src/host/volumes/holder/pause.ts'), fs = await import('node:fs')
+      const script = `const { whilePaused } = await import('./src/features/volumes/machine/pause.ts'), fs = await import('node:fs')
       await whilePaused(['${pod}'], ${limitMs}, '${rig.scratch}/note', async () => {
         fs.rmSync('${rig.path}/alive', { force: true }); fs.writeFileSync('${rig.path}/${signal}', ''); process.kill(process.pid, '${signal}') })`
       const muster = execa(process.execPath, ['--input-type=module', '-e', script], { reject: false })

@@ -1,8 +1,8 @@
 /** What the random operator draws. test/lab/random-operator.slow.test.ts types it at real daemons. */
 import { describe, expect, it } from 'vitest'
+import { allVerbs, NOT_DRAWN } from '../../lab/operator/commands.ts'
 import { clusterKeys, NOT_IN_FILES, rightValue } from '../../lab/operator/keys.ts'
 import { drawSteps, type Step, stepText } from '../../lab/operator/steps.ts'
-import { allVerbs, NOT_DRAWN } from '../../lab/operator/verbs.ts'
 import { randomFrom } from '../../sim/random.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 

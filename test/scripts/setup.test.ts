@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import packageJson from '../../package.json' with { type: 'json' }
-import { parseSource } from '../house/source.ts'
+import { parseSource } from '../architecture/source.ts'
 
 const SETUP = join(import.meta.dirname, '../../scripts/setup.mjs')
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { planModel } from '../../sim/explore/beginnings.ts'
+import { foundingModel } from '../../sim/explore/bootstrap.ts'
 import { castOf, createCores } from '../../sim/explore/cores.ts'
-import { foundingModel } from '../../sim/explore/founding.ts'
 import { copyOf, textOf } from '../../sim/explore/plain.ts'
 import { search } from '../../sim/explore/search.ts'
 

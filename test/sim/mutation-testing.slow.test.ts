@@ -5,7 +5,7 @@ import { allSites } from '../../sim/mutation-testing/sites.ts'
 describe('the judges', () => {
   const unsaid = allSites().find(
     ({ file, change }) =>
-      file === 'founding/founding.ts' &&
+      file === 'bootstrap/bootstrap.ts' &&
       change.startsWith('statement dropped: persist(step, { founding: { ...'),
   )
 

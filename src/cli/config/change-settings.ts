@@ -8,7 +8,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
-import { manifestWarnings } from '../app/manifest-warnings.ts'
+import { manifestWarnings } from '../../features/apps/cli/manifest-warnings.ts'
 import {
   type CommandOptions,
   confirmAndSend,

@@ -4,7 +4,7 @@ import type { Command as Verb } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
 import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { offerMove } from '../volume/offer-move.ts'
+import { offerMove } from '../../features/volumes/cli/offer-move.ts'
 import { diskLines } from './affected-disks.ts'
 import { nullIfUnanswered, refuseLastReplicas, remarkVolumes, volumeLines } from './affected-volumes.ts'
 import {

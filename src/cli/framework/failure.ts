@@ -4,7 +4,7 @@ import { HintedError } from '../../core/base/hinted-error.ts'
 import { TokenError } from '../../core/base/token.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { NetworkError } from '../../host/net/p2p/errors.ts'
-import { OnTrialError } from '../../host/os/turn/trial-errors.ts'
+import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
 import { EXIT, UsageError, VerbError } from './errors.ts'
 
 export interface Failure {

@@ -7,7 +7,7 @@ import { versionText } from '../version.ts'
 import { fromVerbOn } from './argv.ts'
 import { type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
-import { addHelp, misplacedOption, refuseUnknownVerbs } from './unknown-verbs.ts'
+import { addHelp, misplacedOption, refuseUnknownVerbs } from './unknown-commands.ts'
 
 const HELP = `
 Exit codes: 0 fine, 1 it failed, 2 wrong usage or configuration, 3 no daemon answers.

@@ -7,13 +7,13 @@ import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/imag
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import type { NodeConfig } from '../../config.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
-import { encryptionFiles } from '../../host/disks/places.ts'
+import { sizeText } from '../../features/backups/cli/backup-text.ts'
+import { encryptionFiles } from '../../host/os/encrypted-layout/paths.ts'
 import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
 import { PROCESSORS } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT, UsageError } from '../framework/errors.ts'
 import { giveTo, personOf } from '../sites/person.ts'
-import { sizeText } from '../snapshot/backup-text.ts'
 import { plain } from '../terminal/plain.ts'
 
 export interface DiskOptions extends JsonOption {

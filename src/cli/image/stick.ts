@@ -1,10 +1,10 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { shellWord } from '../../core/base/shell-quoted.ts'
+import { sizeText } from '../../features/backups/cli/backup-text.ts'
 import { makeStick } from '../../tools/pxe/stick.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
-import { sizeText } from '../snapshot/backup-text.ts'
 import { plain } from '../terminal/plain.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 

@@ -1,9 +1,9 @@
 import type { Command as Verb } from 'commander'
+import { addNodeReset } from '../../features/factory-reset/cli/node-reset.ts'
 import { addCommandVerb } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { addNodeList } from './list.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
-import { addNodeReset } from './reset.ts'
 
 export function addNode(program: Verb, context: Context): Verb {
   const node = program

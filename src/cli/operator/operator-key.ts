@@ -8,7 +8,7 @@ import { dirname } from 'node:path'
 import { bytesOf } from '../../core/base/codec.ts'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
-import { type Era, eraStatement } from '../../core/eras/era.ts'
+import { type Era, eraStatement } from '../../core/generations/generation.ts'
 import {
   type Command,
   commandSchema,

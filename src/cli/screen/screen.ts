@@ -11,7 +11,7 @@ import { jsonOrNull } from '../../host/base/files/json.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { type Context, type SocketOption, withSocket } from '../framework/context.ts'
 import { type Explanation, failureOf } from '../framework/failure.ts'
-import { readLinks } from '../network-cards.ts'
+import { readLinks } from '../network-interfaces.ts'
 import { type ScreenFacts, screenText } from './screen-text.ts'
 
 /** Somebody who plugs in a cable waits this long to see it. Each look asks the daemon, and starts `ip`. */

@@ -86,7 +86,7 @@ export function processIo(): Io {
         const { runDaemon } = await import('../../host/daemon.ts')
         return await runDaemon(inputs, version)
       } catch (error) {
-        const { afterFailedStart } = await import('../../host/os/turn/failed-start.ts')
+        const { afterFailedStart } = await import('../../host/os/rollout-step/failed-start.ts')
         const { stateDirectoryOf } = await import('../../config/local/host-settings.ts')
         throw await afterFailedStart(error, inputs.env, stateDirectoryOf(inputs))
       }

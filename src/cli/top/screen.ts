@@ -6,8 +6,8 @@ import {
   type StatusNode,
   type StatusRollout,
 } from '../../core/status/status.ts'
+import { sizeText } from '../../features/backups/cli/backup-text.ts'
 import { bySeverity, durationText, pathText, stageText } from '../../host/api/status-text.ts'
-import { sizeText } from '../snapshot/backup-text.ts'
 import {
   clusterWords,
   factLines,

@@ -1,11 +1,11 @@
 /** The keys under `muster.backups:`. The plan knows no schedule, so that releases can be mixed. */
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
-import type { BackupSchedule } from '../../core/backup-schedule.ts'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { possibleBuckets, regionIn } from '../../host/distribution/backups/s3-address.ts'
-import { keysRemark } from '../../host/distribution/backups/s3-keys.ts'
+import type { BackupSchedule } from '../../features/backups/core/schedule.ts'
+import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
+import { keysRemark } from '../../host/base/s3/s3-keys.ts'
 import type { ConfigFault } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
@@ -14,7 +14,7 @@ import { absolutePath, checked, duration, text, whole } from '../reading/values.
 export interface BackupConfig {
   /** Null: only people make backups. */
   readonly schedule: BackupSchedule | null
-  /** No `every`: the cluster's habit counts (host/distribution/backups/default-schedule.ts). */
+  /** No `every`: the cluster's habit counts (features/backups/default-schedule.ts). */
   readonly usesDefault: boolean
   readonly keep: number
   readonly folder: string | null

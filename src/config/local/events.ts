@@ -1,6 +1,6 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
-import { EVENT_FORMATS, type EventFormat } from '../../host/observe/notices/webhook-payload.ts'
+import { EVENT_FORMATS, type EventFormat } from '../../features/alerts/webhook-payload.ts'
 import type { ConfigFault } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'

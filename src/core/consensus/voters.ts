@@ -67,7 +67,7 @@ export function lastEntry(state: NodeState): { readonly term: Term; readonly ind
   return voting.accepted ?? certified ?? { term: term(0), index: -1 }
 }
 
-/** No server comes or goes any more until a person begins a new era (eras/recover.ts). All else works. */
+/** No server comes or goes any more until a person begins a new era (generations/recover.ts). All else works. */
 export const isChainFull = ({ chain }: CertifiedPlan): boolean => chain.length >= VOTER_CHANGES_MAX
 
 export function isEraFull(state: NodeState): boolean {

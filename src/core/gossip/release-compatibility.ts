@@ -22,7 +22,7 @@ const SHOW_A_CLUSTER: ReadonlySet<Message['kind']> = new Set([
   'survey',
 ])
 
-/** That of 0.2.0. When you raise it, test/house lists the code that can go. */
+/** That of 0.2.0. When you raise it, test/architecture lists the code that can go. */
 export const OLDEST = 15
 
 const isCompatible = (release: number): boolean => release >= OLDEST && release <= LEVEL + 1

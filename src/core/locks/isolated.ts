@@ -1,6 +1,6 @@
 /**
  * Is this server isolated, so that it counts for no quorum? An image on trial may be the cause. Then nobody
- * can permit the way back, and nobody needs this server: it rolls back without a permit (os-turn.ts).
+ * can permit the way back, and nobody needs this server: it rolls back without a permit (os-rollout-step.ts).
  *
  * Reachability does not decide this: a server that receives nothing may still be heard, and one that reaches
  * a single other may have the vote which that one needs. But only answers to a leader count for a quorum, so

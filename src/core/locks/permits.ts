@@ -36,7 +36,7 @@ export interface ActState {
   permittedFor: ActStep
   permittedAt: Millis
   askAt: Millis
-  /** Until the plan shows it (act-result.ts). */
+  /** Until the plan shows it (lock-result.ts). */
   result: ActResult | null
   /** Kept from going down since then: no permits, a halted rollout, or outside its hours. */
   waitsSince: Millis | null

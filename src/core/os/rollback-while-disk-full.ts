@@ -20,7 +20,7 @@ import { isDatastoreUnaffected, watchDatastoreLeader } from '../locks/isolated.t
 import type { OsOrder } from '../plan/os.ts'
 import { isServer } from '../plan/plan.ts'
 import { osPhase } from './os-phase.ts'
-import { takeOsFacts } from './os-turn.ts'
+import { takeOsFacts } from './os-rollout-step.ts'
 
 /**
  * @param since when the disk first refused a write

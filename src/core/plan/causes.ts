@@ -10,8 +10,8 @@ import {
   signatureSchema,
   signedRecordSchema,
 } from '../base/record.ts'
+import { ERRAND_FAULT_MAX } from './command-rollout.ts'
 import { orderedCommandSchema } from './commands.ts'
-import { ERRAND_FAULT_MAX } from './errand-rollout.ts'
 import { clusterSettingsSchema, sealedSecretSchema } from './genesis.ts'
 import { isImageOf, landingSchema, type RebootResult } from './os.ts'
 import { ownActKindSchema, type Plan } from './plan.ts'
@@ -117,9 +117,9 @@ const causeKinds = [
     number: countSchema,
     reason: z.string().min(1).max(400),
   }),
-  // changes/errand.ts
+  // changes/guarded-command.ts
   z.strictObject({ kind: z.literal('ran'), ran: ranSchema }),
-  // changes/errand-rollout.ts
+  // changes/command-rollout.ts
   z.strictObject({ kind: z.literal('errand'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('errand-halt'),

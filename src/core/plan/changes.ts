@@ -5,11 +5,11 @@ import { assertNever } from '../base/ids.ts'
 import { has, levelNeeded, levelOf } from '../base/levels.ts'
 import { type ActResult, type Cause, isValidResult } from './causes.ts'
 import { admit } from './changes/admission.ts'
+import { endErrand, turnErrand } from './changes/command-rollout.ts'
 import { applyCommand } from './changes/commands.ts'
 import { abortJoin, declineAct, endAct, initialise, join, rebuild, restore } from './changes/datastore.ts'
-import { noteUnguarded } from './changes/errand.ts'
-import { endErrand, turnErrand } from './changes/errand-rollout.ts'
 import { changeHeartbeat } from './changes/etcd-heartbeat.ts'
+import { noteUnguarded } from './changes/guarded-command.ts'
 import { beginAtLevel } from './changes/level.ts'
 import {
   endRemoval,

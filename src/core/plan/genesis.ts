@@ -45,7 +45,7 @@ export const clusterSettingsSchema = z.strictObject({
   address: z.union([z.ipv4(), z.ipv6()]).optional(),
   /** How long a machine may be silent until Kubernetes is told (failover/lost-machines.ts). 0 or absent: never. */
   failoverAfterMs: countSchema.optional(),
-  /** How often local volumes are backed up (volumes/jobs.ts). 0 or absent: never. */
+  /** How often local volumes are backed up (features/volumes/core/jobs.ts). 0 or absent: never. */
   volumeBackupsMs: countSchema.optional(),
   /** Of plain etcd, if its default is too short. The leader sets it (kubernetes/etcd-heartbeat.ts). */
   etcdHeartbeatMs: countSchema.optional(),

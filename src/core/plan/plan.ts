@@ -18,7 +18,7 @@ import {
 import type { ClusterSettings } from '../base/settings.ts'
 import { appArchivesSchema } from '../kubernetes/app-archives.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
-import { errandRolloutSchema } from './errand-rollout.ts'
+import { errandRolloutSchema } from './command-rollout.ts'
 import {
   clusterSettingsSchema,
   type Genesis,
@@ -60,7 +60,7 @@ const actSchema = z.discriminatedUnion('kind', [
     /** Unique in the era. */
     attempt: countSchema,
   }),
-  /** May take its node down (changes/errand.ts). */
+  /** May take its node down (changes/guarded-command.ts). */
   z.strictObject({
     kind: z.literal('run'),
     node: nodeIdSchema,
@@ -333,7 +333,7 @@ export function signersOf(
   return signers
 }
 
-/** Proven by the genesis, or by a person (era.ts). */
+/** Proven by the genesis, or by a person (generation.ts). */
 export interface EraRoot {
   readonly id: Digest
   readonly first: CertifiedPlan

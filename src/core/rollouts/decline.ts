@@ -43,7 +43,7 @@ export function tickDecline(step: Step): void {
     acts.waitsSince = null
     log(step, 'warn', 'act.declined', { act: act.kind, attempt })
   }
-  // An armed image is disarmed first (os-turn.ts): a power cut would boot it without an act.
+  // An armed image is disarmed first (os-rollout-step.ts): a power cut would boot it without an act.
   if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null)
     acts.result ??= {
       kind: 'declined',

@@ -1,7 +1,7 @@
 import type { Millis } from '../base/ids.ts'
+import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isMember, planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
-import { eligibleFounders } from '../founding/founding.ts'
 import { foundingQuorum } from '../plan/genesis.ts'
 import { isLeaving } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'

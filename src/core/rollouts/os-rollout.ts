@@ -18,7 +18,7 @@ import { actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
-import { haltForUnprepared, nextOf, type RolloutStrategy } from './turns.ts'
+import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 /** The leader's last priority: nothing waits for it. */
 export function nextImage(step: Step, plan: Plan): null {

@@ -1,7 +1,7 @@
 /** Decides when the host runs the serving checks (serving/state.ts). */
 import type { Step } from '../base/step.ts'
 import { planOf } from '../consensus/voters.ts'
-import { errandDecision, errandTurn, isOver } from '../errands/errand-phase.ts'
+import { errandDecision, errandTurn, isOver } from '../guarded-commands/phase.ts'
 import { ownAct } from '../locks/permits.ts'
 import { bootsWantedImage, osTurnOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'

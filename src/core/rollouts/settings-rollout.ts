@@ -16,7 +16,7 @@ import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { joinSettingsOf } from '../plan/settings-to-join.ts'
 import type { StateAt } from './node-reports.ts'
-import { halt, haltForUnprepared, lastingFault, nextOf, type RolloutStrategy } from './turns.ts'
+import { halt, haltForUnprepared, lastingFault, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 export function nextSettings(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'settings')

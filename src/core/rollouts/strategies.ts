@@ -1,11 +1,11 @@
 import type { Step } from '../base/step.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
-import { errandStrategy } from './errand-rollout.ts'
+import { errandStrategy } from './command-rollout.ts'
 import type { StateAt } from './node-reports.ts'
 import { imageStrategy } from './os-rollout.ts'
+import { forgetTurns, type RolloutStrategy, watchTurns } from './rollout-steps.ts'
 import { settingsStrategy } from './settings-rollout.ts'
-import { forgetTurns, type RolloutStrategy, watchTurns } from './turns.ts'
 
 const STRATEGIES: Readonly<
   Record<RolloutKind, (look: StateAt, plan: Plan, rollout: Rollout) => RolloutStrategy>

@@ -3,8 +3,8 @@ import { joinNames } from '../base/join-names.ts'
 import type { SignedRecord } from '../base/record.ts'
 import { changedManifests } from '../plan/backup.ts'
 import { isCounted } from '../plan/changes/membership.ts'
+import { shownCommand } from '../plan/command-rollout.ts'
 import type { Command } from '../plan/commands.ts'
-import { shownCommand } from '../plan/errand-rollout.ts'
 import { memberOf, nameOf, type Plan } from '../plan/plan.ts'
 
 const STEERED = {

@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { foundingValue, POD_RANGE } from '../kubernetes/founding-flags.ts'
+import { foundingValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
 import type { Plan } from '../plan/plan.ts'
 

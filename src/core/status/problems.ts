@@ -13,6 +13,8 @@ import {
   SILENT_MS,
   TIMER_SLACK_MS,
 } from '../base/timing.ts'
+import { eligibleFounders } from '../bootstrap/bootstrap.ts'
+import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -22,13 +24,11 @@ import {
   missingForQuorum,
   waitingForDistribution,
 } from '../datastore/distribution-problems.ts'
-import { eraProblems } from '../eras/era-problems.ts'
-import { awaitedReboot, awaitsReboot } from '../errands/awaited-reboot.ts'
-import { eligibleFounders } from '../founding/founding.ts'
-import { isDataSeen, isSeen, visibleGeneses } from '../founding/joining.ts'
+import { eraProblems } from '../generations/generation-problems.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { freshUnordered, recordOf } from '../gossip/gossip.ts'
 import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
+import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'

@@ -7,7 +7,7 @@ import type { HistoryEntry, StatusDocument, StatusProblem, StatusRollout } from 
 
 const A_COMMAND = 'a command'
 
-/** How host/os/errands/errand-runner.ts says that a command failed, and then the command's last output. */
+/** How host/os/guarded-commands/runner.ts says that a command failed, and then the command's last output. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
 /** The cause of a failed serving check may name an app, or quote Kubernetes about it. */

@@ -1,7 +1,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
-import { awaitsReboot, rebootHint } from '../errands/awaited-reboot.ts'
+import { awaitsReboot, rebootHint } from '../guarded-commands/awaited-reboot.ts'
 import { lostText, osTargetText, savedText, steerText } from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'

@@ -40,7 +40,7 @@ export const backupListSchema = documentOf({
   silent: z.array(z.object({ name: z.string(), why: z.string() })),
 })
 
-/** See backups/takeover.ts. */
+/** See features/backups/takeover.ts. */
 const takeoverSchema = z.object({
   manifests: manifestListSchema,
   isKnown: z.boolean(),

@@ -9,28 +9,37 @@ import * as z from 'zod'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
 import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
-import { surveySchema } from '../../core/eras/survey.ts'
+import { surveySchema } from '../../core/generations/survey.ts'
 import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
 import { resetMarkSchema } from '../../core/plan/plan.ts'
 import { timeoutSchema } from '../../core/shutdown/order.ts'
-import { shutdownProgressSchema } from '../../core/shutdown/stages.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
+import { noticeSchema } from '../../core/status/cluster-events.ts'
 import { healthSchema } from '../../core/status/health.ts'
-import { noticeSchema } from '../../core/status/notices.ts'
 import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
-import { backupsSchema, listingSchema, plannedSchema, requestSchema } from '../../core/volumes/listing.ts'
-import { claimSchema } from '../../core/volumes/record.ts'
+import { appsSchema, leftoversSchema } from '../../features/apps/app-report.ts'
+import { imageReportSchema } from '../../features/apps/images/app-images.ts'
+import {
+  bundleAnswerSchema,
+  bundleFileAnswerSchema,
+  fileWantedSchema,
+} from '../../features/bundles/manifest.ts'
+import { shutdownProgressSchema } from '../../features/shutdown/core/stages.ts'
+import {
+  backupsSchema,
+  listingSchema,
+  plannedSchema,
+  requestSchema,
+} from '../../features/volumes/core/listing.ts'
+import { claimSchema } from '../../features/volumes/core/record.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
 import { outcomeOf } from '../base/outcome.ts'
-import { imageReportSchema } from '../distribution/app-images/app-images.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
-import { appsSchema, leftoversSchema } from '../observe/apps/app-report.ts'
-import { pieceSchema } from '../observe/inquiry/support-files.ts'
 import { logLineSchema } from '../observe/journal/log-line.ts'
-import { bundleAnswerSchema, bundleFileAnswerSchema, fileWantedSchema } from '../os/bundles/manifest.ts'
-import { errandOutputSchema } from '../os/errands/errand-output.ts'
+import { pieceSchema } from '../observe/support/support-files.ts'
+import { errandOutputSchema } from '../os/guarded-commands/output.ts'
 import {
   comparedSchema,
   UPLOAD_PIECE_BYTES,

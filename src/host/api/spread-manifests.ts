@@ -6,7 +6,7 @@
 import { errorText } from '../../core/base/error-text.ts'
 import type { Artefact } from '../../core/file-sources.ts'
 import type { StatusNode } from '../../core/status/status.ts'
-import type { InquiryRouter } from '../observe/inquiry/inquiry-router.ts'
+import type { InquiryRouter } from '../net/rpc/peers.ts'
 import type { TakenFile } from './view.ts'
 
 /** Less than a client waits: 8 MiB at 1 Mbit/s. A repeated command goes on where the last one stopped. */

@@ -1,4 +1,8 @@
 /** How people and programs reach this node: local socket, page and remote API. */
+
+import { imageReports } from '../../features/apps/image-reports.ts'
+import type { Backups } from '../../features/backups/backups.ts'
+import { startPageServer } from '../../features/dashboard/server.ts'
 import {
   adoptDisk,
   isOnAnotherMember,
@@ -9,7 +13,6 @@ import {
   volumeAnswer,
   withRefusal,
 } from '../api/daemon-requests.ts'
-import { startPageServer } from '../api/page/page-server.ts'
 import { trackPreviousSettings } from '../api/previous-settings.ts'
 import { credentialsOf } from '../api/remote/certificate.ts'
 import { startRemoteApi } from '../api/remote/https-server.ts'
@@ -17,9 +20,7 @@ import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { spreadManifest } from '../api/spread-manifests.ts'
 import type { DaemonView } from '../api/view.ts'
 import { stackOf } from '../base/as-error.ts'
-import type { Backups } from '../distribution/backups/backups.ts'
 import type { Distribution } from '../distribution/distribution.ts'
-import { imageReports } from '../observe/apps/image-reports.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'

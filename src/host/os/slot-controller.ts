@@ -6,12 +6,12 @@ import { errorText } from '../../core/base/error-text.ts'
 import { isImageOf, type OsFacts, type OsOrder, type OsRelease, type SlotLevels } from '../../core/plan/os.ts'
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { faultIn, unreadable } from './engines/find-engine.ts'
+import { TurnSteps, type TurnStepsOptions } from './rollout-step/actions.ts'
+import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
+import { armedIn, armedVersionIn, drainedFor, stagedIn } from './rollout-step/facts.ts'
+import type { HealthChecks } from './rollout-step/health-checks.ts'
+import { TurnRecord } from './rollout-step/rollout-step.ts'
 import type { SlotStatus, StageTarget } from './slot-engine.ts'
-import { DiskReserve, RESERVE_BYTES } from './turn/disk-reserve.ts'
-import type { HealthChecks } from './turn/health-checks.ts'
-import { TurnSteps, type TurnStepsOptions } from './turn/steps.ts'
-import { TurnRecord } from './turn/turn.ts'
-import { armedIn, armedVersionIn, drainedFor, stagedIn } from './turn/turn-facts.ts'
 
 export interface FetchProgress {
   readonly bytes: number

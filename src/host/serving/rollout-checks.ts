@@ -24,7 +24,7 @@ import {
   withoutStaleStatus,
 } from '../../core/serving/verdict.ts'
 import type { WriteLog } from '../base/log/log.ts'
-import type { TestPodRequest } from '../observe/inquiry/protocol.ts'
+import type { TestPodRequest } from '../net/rpc/protocol.ts'
 import { type PodNetwork, wholePodNetwork } from './probes.ts'
 import type { EntryPoint, Survey } from './survey.ts'
 

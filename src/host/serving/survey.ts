@@ -5,8 +5,8 @@ import { SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.t
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
 import { type Requests, readObject } from '../distribution/kubernetes/objects.ts'
+import type { TestPodRequest } from '../net/rpc/protocol.ts'
 import { listAll } from '../observe/health/read-workloads.ts'
-import type { TestPodRequest } from '../observe/inquiry/protocol.ts'
 import { asWorkloadPod, hasEnded, isReady, labelsSchema, listPods, type Pod } from './pods.ts'
 import { reconcileTestPod, testPodSchema } from './test-pod.ts'
 

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
 import { listObjects, type Requests } from '../distribution/kubernetes/objects.ts'
-import type { TestPodRequest } from '../observe/inquiry/protocol.ts'
+import type { TestPodRequest } from '../net/rpc/protocol.ts'
 import { asWorkloadPod, hasEnded, type Pod } from './pods.ts'
 
 const LABEL = 'muster.dev/serving-check'

@@ -18,9 +18,9 @@ import {
 } from '../../core/consensus/leader-record.ts'
 import type { FounderLevels } from '../../core/consensus/level.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
-import type { Era } from '../../core/eras/era.ts'
-import type { RecoverySurvey } from '../../core/eras/survey.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
+import type { Era } from '../../core/generations/generation.ts'
+import type { RecoverySurvey } from '../../core/generations/survey.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
@@ -30,6 +30,7 @@ import type { KeptSilence } from '../../core/membership/silence.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
+import type { ErrandOrder } from '../../core/plan/command-rollout.ts'
 import {
   type Command,
   type CommandAnswer,
@@ -37,7 +38,6 @@ import {
   no,
   type SignedCommand,
 } from '../../core/plan/commands.ts'
-import type { ErrandOrder } from '../../core/plan/errand-rollout.ts'
 import type {
   AddressOrder,
   DistributionOrder,
@@ -148,7 +148,7 @@ export interface CommandIssuer {
 /** A command waits to start under an act. */
 export interface ErrandBegin {
   readonly attempt: number
-  /** PID and start time (errands/process-identity.ts). */
+  /** PID and start time (guarded-commands/process-identity.ts). */
   readonly process: string
   readonly reboots: boolean
 }

@@ -9,10 +9,10 @@ import {
   type SignedPrograms,
 } from '../disk-images/boot-programs.ts'
 import { makeGrub } from '../disk-images/grub.ts'
-import type { Card } from './card.ts'
 import type { DiskImage } from './disk-image.ts'
 import type { BootFiles } from './dnsmasq.ts'
 import { type Installer, installerModules } from './installer.ts'
+import type { Card } from './network-interface.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
 /** People write the first two into their DHCP servers. `uefi` is shim, or the same as `unsigned` if the system has none. */

@@ -8,8 +8,8 @@ import { createInterface } from 'node:readline'
 import { execa } from 'execa'
 import { ipv4FromNumber, ipv4ToNumber } from '../../core/base/ipv4.ts'
 import { explainDenial } from '../../host/base/security-policy.ts'
-import type { Card } from './card.ts'
 import { ServeError } from './errors.ts'
+import type { Card } from './network-interface.ts'
 
 /** RFC 4578, 2.1, and its errata: 7 is x86-64. */
 export type BootFiles = ReadonlyMap<number, string>

@@ -11,9 +11,9 @@ import { versionIn } from '../../host/distribution/kubernetes/program/program-in
 import { startContent } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
-import { withRelease } from '../bundles/release.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
+import { withRelease } from './k3s-release.ts'
 
 export interface KubernetesSource {
   readonly cluster: ClusterSettings

@@ -3,7 +3,7 @@ import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { chmod, copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
-import { INSTALLED, prefixOf } from '../bundles/muster-packages.ts'
+import { INSTALLED, prefixOf } from '../../features/bundles/build/muster-packages.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 

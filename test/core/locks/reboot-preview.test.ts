@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Step } from '../../../src/core/base/step.ts'
 import { whyNotSpared } from '../../../src/core/locks/reboot-preview.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/turns.ts'
+import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/rollout-steps.ts'
 import { followersOf, leaderOf, planIn } from '../cast.ts'
 import { running, work } from '../k3s-stage.ts'
 

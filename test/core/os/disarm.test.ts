@@ -1,8 +1,8 @@
 /** No power cut may boot an image whose turn ended before the reboot. */
 import { expect, test } from 'vitest'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
-import { wantsErrandPermit } from '../../../src/core/errands/errand-phase.ts'
-import { osOrder } from '../../../src/core/os/os-turn.ts'
+import { wantsErrandPermit } from '../../../src/core/guarded-commands/phase.ts'
+import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
 import { type Actor, amend, leaderOf, planIn } from '../cast.ts'
 import { command, osOrderOf, type SlotStage, slotted, upgrade } from '../os-stage.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { millis } from '../../../src/core/base/ids.ts'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
-import { osOrder } from '../../../src/core/os/os-turn.ts'
+import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import { type Actor, amend, leaderOf, planIn } from '../cast.ts'
 import { OLD, osOrderOf, type SlotStage, slotted, upgrade } from '../os-stage.ts'
 

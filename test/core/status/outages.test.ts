@@ -6,8 +6,8 @@ import {
   outageStateOf,
   watchApps,
 } from '../../../src/core/status/apps/outages.ts'
+import { endOf, type Notice } from '../../../src/core/status/cluster-events.ts'
 import type { AppHealth } from '../../../src/core/status/health.ts'
-import { endOf, type Notice } from '../../../src/core/status/notices.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'

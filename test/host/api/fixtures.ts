@@ -2,12 +2,17 @@
 
 import { Readable } from 'node:stream'
 import type { Digest } from '../../../src/core/base/ids.ts'
-import type { Era } from '../../../src/core/eras/era.ts'
-import type { RecoverySurvey } from '../../../src/core/eras/survey.ts'
+import type { Era } from '../../../src/core/generations/generation.ts'
+import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
-import type { ShutdownProgress } from '../../../src/core/shutdown/stages.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
+import type { AppReport } from '../../../src/features/apps/app-report.ts'
+import { BackupError } from '../../../src/features/backups/backup-errors.ts'
+import type { BackupListing } from '../../../src/features/backups/list-backups.ts'
+import type { Takeover } from '../../../src/features/backups/takeover.ts'
+import type { Bundles } from '../../../src/features/bundles/loaded-bundles.ts'
+import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
 import type {
   DaemonView,
@@ -17,13 +22,8 @@ import type {
   TakenFile,
 } from '../../../src/host/api/view.ts'
 import type { LogEvent } from '../../../src/host/base/log/log.ts'
-import { BackupError } from '../../../src/host/distribution/backups/backup-errors.ts'
-import type { BackupListing } from '../../../src/host/distribution/backups/list-backups.ts'
-import type { Takeover } from '../../../src/host/distribution/backups/takeover.ts'
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
-import type { AppReport } from '../../../src/host/observe/apps/app-report.ts'
-import { InquiryError, type InquiryQuestion } from '../../../src/host/observe/inquiry/protocol.ts'
-import type { Bundles } from '../../../src/host/os/bundles/loaded-bundles.ts'
+import { InquiryError, type InquiryQuestion } from '../../../src/host/net/rpc/protocol.ts'
 import type { CommandIssuer, ErrandBegin } from '../../../src/host/state/core-driver.ts'
 
 const ids = ['12D3KooWAlpha', '12D3KooWBravo', '12D3KooWCharlie', '12D3KooWDelta', '12D3KooWEcho'] as const

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { spreadManifest } from '../../../src/host/api/spread-manifests.ts'
-import { isSilent } from '../../../src/host/observe/inquiry/ask-member.ts'
+import { isSilent } from '../../../src/host/net/rpc/client.ts'
 import { readyStatus } from './fixtures.ts'
 
 const SHOP = { name: 'shop', sha256: 'a'.repeat(64) }

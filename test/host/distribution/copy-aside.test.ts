@@ -2,7 +2,7 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
-import { temporary } from './backups/fixtures.ts'
+import { temporary } from '../../features/backups/fixtures.ts'
 
 it('takes no room from a disk that has too little for it, and says what is needed', async () => {
   const directory = temporary()

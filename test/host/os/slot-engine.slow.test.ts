@@ -8,7 +8,7 @@ import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { ToolEngine } from '../../../src/host/os/engines/tool-engine.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import type { SlotEngine } from '../../../src/host/os/slot-engine.ts'
-import { named } from './engines/double.ts'
+import { named } from './engines/fake.ts'
 import { imageOf, KairosTestMachine } from './engines/kairos/machines.ts'
 import { slotContract, type TestMachine, type Version } from './slot-engine.ts'
 
@@ -44,7 +44,7 @@ class ExecMachine implements TestMachine {
   constructor() {
     const slots = { A: { digest: null, version: 'v1' }, B: { digest: null, version: 'v0' } }
     writeFileSync(this.#state, JSON.stringify({ booted: 'A', next: 'A', once: null, failed: null, slots }))
-    const double = join(import.meta.dirname, 'engines/exec-double.ts')
+    const double = join(import.meta.dirname, 'engines/exec-fake.ts')
     writeFileSync(this.program, `#!/bin/sh\nexec '${process.execPath}' '${double}' '${this.#state}' "$@"\n`)
     chmodSync(this.program, 0o755)
   }

@@ -7,7 +7,7 @@ import { afterAll, describe, expect, it } from 'vitest'
 import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import { BootcDouble, OstreeDouble, RpmOstreeDouble } from './engines/deployments.ts'
-import { failedWith } from './engines/double.ts'
+import { failedWith } from './engines/fake.ts'
 import {
   K3osDouble,
   KairosAgentDouble,
@@ -15,7 +15,7 @@ import {
   RosDouble,
   SnapDouble,
   TalosDouble,
-} from './engines/doubles.ts'
+} from './engines/fakes.ts'
 import { KairosUkiDouble } from './engines/kairos-uki.ts'
 import { slotContract, type TestMachine } from './slot-engine.ts'
 

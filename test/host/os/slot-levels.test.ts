@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
-import { temporary } from '../distribution/backups/fixtures.ts'
+import { temporary } from '../../features/backups/fixtures.ts'
 
 /** The digests of active, which runs, of passive and of recovery. */
 const slots = (...digests: (string | null)[]) => ({

@@ -15,7 +15,7 @@ import { RaucTool } from '../../../src/host/os/engines/rauc.ts'
 import { ToolEngine } from '../../../src/host/os/engines/tool-engine.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import type { SlotEngine, StageTarget } from '../../../src/host/os/slot-engine.ts'
-import { named } from '../../host/os/engines/double.ts'
+import { named } from '../../host/os/engines/fake.ts'
 import type { TestMachine, Version } from '../../host/os/slot-engine.ts'
 
 const SLOT_BYTES = 1024 * 1024

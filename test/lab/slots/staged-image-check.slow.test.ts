@@ -14,8 +14,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
+import { stagedImageFault } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
-import { stagedImageFault } from '../../../src/host/os/turn/staged-image-check.ts'
 
 let directory: string
 let log: string[]

@@ -4,11 +4,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import { sharedAddressRemark } from '../../../src/tools/pxe/card.ts'
 import { dnsmasqArguments, rangeBeside, reader } from '../../../src/tools/pxe/dnsmasq.ts'
 import { needsIn } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
 import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
+import { sharedAddressRemark } from '../../../src/tools/pxe/network-interface.ts'
 import { piecesOf } from '../../../src/tools/pxe/pieces.ts'
 
 const MIB = 1024 * 1024

@@ -109,7 +109,7 @@ export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPla
   const { os } = plan
   if (os?.state !== 'running' || plan.act !== null || settingsUnderWay(plan)?.state === 'running') return null
   if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
-  // A leader hands over first (errand.ts).
+  // A leader hands over first (guarded-command.ts).
   if (node === by && plan.voters.length > 1) return null
   if (downtimeFault(plan, os.policy) !== null) return null
   if (!os.isCanaryPassed && os.under.length > 0) return null

@@ -1,5 +1,5 @@
 /**
- * What can happen to any rollout. Who may have a turn is in settings-rollout.ts, os.ts and errand-rollout.ts.
+ * What can happen to any rollout. Who may have a turn is in settings-rollout.ts, os.ts and command-rollout.ts.
  *
  *     running ◀──▶ paused          running ──▶ done      every machine is done (an image's rollout keeps running)
  *     running, paused ──▶ halted ──resume──▶ running     a machine failed

@@ -1,7 +1,7 @@
 /** The event for apps that stay on one machine. It is kept and copied among the outages, and so is told once. */
 import { joinNames } from '../../base/join-names.ts'
+import { endOf, MESSAGE_MAX, machinesInTurn, type Notice } from '../cluster-events.ts'
 import type { AppHealth } from '../health.ts'
-import { endOf, MESSAGE_MAX, machinesInTurn, type Notice } from '../notices.ts'
 import type { StatusDocument } from '../status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
 import { fullName, groupBy, keyOf } from './workloads.ts'

@@ -6,8 +6,8 @@
  */
 import * as z from 'zod'
 import { joinNames } from '../../base/join-names.ts'
+import { endOf, MESSAGE_MAX, machinesInTurn, type Notice, noticeSchema } from '../cluster-events.ts'
 import { type AppHealth, isDown } from '../health.ts'
-import { endOf, MESSAGE_MAX, machinesInTurn, type Notice, noticeSchema } from '../notices.ts'
 import type { StatusDocument } from '../status.ts'
 import { START_MS } from './judge.ts'
 import { fullName, keyOf } from './workloads.ts'

@@ -8,7 +8,7 @@ import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
 import { connectKubernetes } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import { startAftercare } from './aftercare.ts'
-import { giveUp } from './give-up.ts'
+import { giveUp } from './mark-failed.ts'
 
 export interface Failover {
   apply(order: FailoverOrder): void

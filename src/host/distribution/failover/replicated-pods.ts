@@ -3,8 +3,9 @@
  * not ready and the pod is being deleted, which Kubernetes alone begins five minutes later. An earlier deletion would
  * gain nothing, and end a pod whose cable is about to be back.
  */
+
+import { readLonghornVolumes } from '../../../features/longhorn/longhorn-volumes.ts'
 import type { Requests } from '../kubernetes/objects.ts'
-import { readLonghornVolumes } from '../longhorn/longhorn-volumes.ts'
 import { claimsOf, type LostPod, mayMoveWithClaims } from './movable-pods.ts'
 import { podPath } from './released-pods.ts'
 

@@ -1,5 +1,5 @@
 /** The CIDRs of pods and services: people's flags, else k3s' defaults. */
-import { POD_RANGE, SERVICE_RANGE } from '../../../core/kubernetes/founding-flags.ts'
+import { POD_RANGE, SERVICE_RANGE } from '../../../core/kubernetes/bootstrap-flags.ts'
 import { type CidrOverlap, findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
 import { flagValues } from './user-flags.ts'
 

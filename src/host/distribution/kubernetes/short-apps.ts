@@ -1,8 +1,8 @@
 /** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
 import * as z from 'zod'
 import type { Lacking } from '../../../core/rollouts/apps-wait.ts'
+import { readLonghornVolumes } from '../../../features/longhorn/longhorn-volumes.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
-import { readLonghornVolumes } from '../longhorn/longhorn-volumes.ts'
 import { type KubernetesObject, listObjects, metadataSchema, type Requests } from './objects.ts'
 
 const count = z.number().optional()

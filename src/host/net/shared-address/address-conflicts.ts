@@ -1,7 +1,7 @@
 /** Finds other machines that use the shared address: before this server takes it, and while it holds it. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { HeldAddress } from './held-address.ts'
-import { answererOf, isRefused, rivalOf } from './network-card.ts'
+import { answererOf, isRefused, rivalOf } from './network-interface.ts'
 import { contested, taken } from './problems.ts'
 
 /** How long a machine outside the cluster gets to give the address up. */

@@ -3,7 +3,7 @@ import { networkInterfaces } from 'node:os'
 import { NEVER } from '../../../core/base/step.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { keptFile, type PlacedAddress } from './kept-address.ts'
-import { announce, Renewals, removeAddress, setAddress } from './network-card.ts'
+import { announce, Renewals, removeAddress, setAddress } from './network-interface.ts'
 
 /** When the announcement is repeated, because a broadcast may be lost. */
 const AGAIN_MS = [1_000, 2_000, 4_000, 8_000] as const

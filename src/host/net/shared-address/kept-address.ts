@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import { removeAddress } from './network-card.ts'
+import { removeAddress } from './network-interface.ts'
 
 const keptSchema = z.strictObject({ address: z.string(), card: z.string() })
 export type PlacedAddress = Readonly<z.infer<typeof keptSchema>>

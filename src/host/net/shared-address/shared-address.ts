@@ -12,7 +12,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
 import { AddressConflicts } from './address-conflicts.ts'
 import { HeldAddress, isOn } from './held-address.ts'
-import { type AddressPlace, isLeased, placeOf } from './network-card.ts'
+import { type AddressPlace, isLeased, placeOf } from './network-interface.ts'
 import { notSet, outside, ownAddress } from './problems.ts'
 
 const LOOK_MS = 10_000

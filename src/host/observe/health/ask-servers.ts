@@ -2,8 +2,8 @@
 import type * as z from 'zod'
 import { VOLUMES_MAX, type Volume, volumeSchema } from '../../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
-import type { InquiryRouter } from '../inquiry/inquiry-router.ts'
-import type { InquiryQuestion } from '../inquiry/protocol.ts'
+import type { InquiryRouter } from '../../net/rpc/peers.ts'
+import type { InquiryQuestion } from '../../net/rpc/protocol.ts'
 
 export interface Members {
   status(): StatusDocument

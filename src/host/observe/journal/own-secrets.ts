@@ -1,7 +1,7 @@
 /** muster's own secrets: keys, tokens, passwords from the configuration. */
 import type { Secret } from '../../../core/base/secret.ts'
 import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
-import { readKeys } from '../../distribution/backups/s3-keys.ts'
+import { readKeys } from '../../base/s3/s3-keys.ts'
 import type { Identity } from '../../state/identity/identity.ts'
 import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
 

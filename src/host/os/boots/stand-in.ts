@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandIn } from '../../../core/state.ts'
-import { MAPPED_NAME } from '../../disks/places.ts'
+import { MAPPED_NAME } from '../encrypted-layout/paths.ts'
 import { fallOf } from '../engines/kairos/boot-counting.ts'
 import { bootedSlot, type FallCause, fallCause } from '../engines/kairos/booted-slot.ts'
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
+import { InquiryError, type InquiryQuestion } from '../../../../src/host/net/rpc/protocol.ts'
 import { startHealthPoller } from '../../../../src/host/observe/health/health-poller.ts'
-import { InquiryError, type InquiryQuestion } from '../../../../src/host/observe/inquiry/protocol.ts'
 import { node, readyStatus } from '../../api/fixtures.ts'
 import { STOCK } from './fixtures.ts'
 

@@ -6,8 +6,8 @@ import { expect, it } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { BootcDouble, RpmOstreeDouble } from './deployments.ts'
-import { by, type Double, type ToolDouble } from './double.ts'
-import { KairosAgentDouble } from './doubles.ts'
+import { by, type Double, type ToolDouble } from './fake.ts'
+import { KairosAgentDouble } from './fakes.ts'
 
 const LAYOUT = '/var/cache/muster/os-'
 

@@ -1,7 +1,7 @@
 /** They reboot into an image as soon as it is staged, outside any turn. */
 import { expect, it } from 'vitest'
 import { BootcDouble } from './deployments.ts'
-import { FlatcarDouble } from './flatcar-double.ts'
+import { FlatcarDouble } from './flatcar-fake.ts'
 
 it.each([
   ['locksmithd.service', () => new FlatcarDouble()],

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
 import { BootcDouble } from './deployments.ts'
-import { named } from './double.ts'
+import { named } from './fake.ts'
 
 it('an image that was only downloaded is not what boots next', async () => {
   const machine = new BootcDouble()

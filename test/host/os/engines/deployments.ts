@@ -7,7 +7,7 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, isActive, named, type ToolDouble } from './double.ts'
+import { by, Double, failedWith, isActive, named, type ToolDouble } from './fake.ts'
 
 /** All three have a list of deployments, the default first. */
 abstract class Deployments extends Double {

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { failedWith, type ToolDouble } from './double.ts'
+import { failedWith, type ToolDouble } from './fake.ts'
 
 export interface Disk {
   /** The kernel's name for it. */

@@ -4,7 +4,7 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
 import { type Disk, PlayedDisk, partitionOn, RealDisk } from './flatcar-disk.ts'
-import { FlatcarDouble } from './flatcar-double.ts'
+import { FlatcarDouble } from './flatcar-fake.ts'
 import { realProgram } from './real.ts'
 
 const cgpt = realProgram('CGPT_BIN')

@@ -6,8 +6,8 @@ import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
 import { leaveOut } from '../../../left-out.ts'
-import type { ToolDouble } from './double.ts'
-import { KairosAgentDouble } from './doubles.ts'
+import type { ToolDouble } from './fake.ts'
+import { KairosAgentDouble } from './fakes.ts'
 import { programAt } from './real.ts'
 
 interface Agent {

@@ -8,7 +8,7 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, type ToolDouble } from './double.ts'
+import { by, Double, failedWith, type ToolDouble } from './fake.ts'
 
 const ROLES = ['active', 'passive', 'recovery']
 const ENTRY_OF: Readonly<Record<string, string>> = { cos: 'active', fallback: 'passive' }

@@ -4,7 +4,7 @@
  */
 import { spawnSync } from 'node:child_process'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
-import type { ToolDouble } from './double.ts'
+import type { ToolDouble } from './fake.ts'
 
 /** Null if the variable is not set. */
 export function realProgram(variable: string): ToolDouble | null {

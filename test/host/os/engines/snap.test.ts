@@ -7,7 +7,7 @@ import { constants } from 'node:fs'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import { leaveOut } from '../../../left-out.ts'
-import { SnapDouble } from './doubles.ts'
+import { SnapDouble } from './fakes.ts'
 import { snapFacts } from './snap-facts.ts'
 import { realSnap } from './snap-real.ts'
 

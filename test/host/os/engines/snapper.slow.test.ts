@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
-import { SnapperDouble } from './doubles.ts'
+import { SnapperDouble } from './fakes.ts'
 import { installedProgram, realProgram } from './real.ts'
 import { PlayedSnapshots, RealSnapshots, type Snapshots } from './snapshots.ts'
 

@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { failedWith, type ToolDouble } from './double.ts'
+import { failedWith, type ToolDouble } from './fake.ts'
 
 export interface Snapshots {
   readonly snapper: ToolDouble

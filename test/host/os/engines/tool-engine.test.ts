@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Shell } from '../../../../src/host/os/shell.ts'
-import { RaucDouble } from './doubles.ts'
+import { RaucDouble } from './fakes.ts'
 
 let machine: RaucDouble
 beforeEach(() => {

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { namesInUki } from '../../../../src/host/os/images/uki.ts'
+import { stagedImageFault } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
-import { stagedImageFault } from '../../../../src/host/os/turn/staged-image-check.ts'
 
 let directory: string
 beforeEach(() => {

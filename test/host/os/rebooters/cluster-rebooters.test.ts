@@ -2,13 +2,13 @@ import { expect, it } from 'vitest'
 import {
   DEFINITION,
   DEFINITIONS_PATH,
-} from '../../../../src/host/api/rollout-resource/resource-definition.ts'
+} from '../../../../src/features/rollout-resource/resource-definition.ts'
 import { findClusterRebooters } from '../../../../src/host/os/rebooters/cluster-rebooters.ts'
 import { watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { eventually } from '../../../eventually.ts'
+import { ApiServerDouble } from '../../../features/rollout-resource/api-server.ts'
 import { readyStatus } from '../../api/fixtures.ts'
-import { ApiServerDouble } from '../../api/rollout-resource/api-server.ts'
 
 interface Pod {
   readonly image: string

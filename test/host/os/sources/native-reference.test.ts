@@ -7,7 +7,7 @@ import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
 import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/image-offer.ts'
 import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
 import { BootcDouble, OstreeDouble, RpmOstreeDouble } from '../engines/deployments.ts'
-import type { Double } from '../engines/double.ts'
+import type { Double } from '../engines/fake.ts'
 import {
   K3osDouble,
   KairosAgentDouble,
@@ -15,8 +15,8 @@ import {
   SnapDouble,
   SnapperDouble,
   TalosDouble,
-} from '../engines/doubles.ts'
-import { FlatcarDouble } from '../engines/flatcar-double.ts'
+} from '../engines/fakes.ts'
+import { FlatcarDouble } from '../engines/flatcar-fake.ts'
 import { newSigner } from '../images/signer.ts'
 
 const offer = (source: string, kind: SlotKind, more: Partial<OfferOptions> = {}) =>

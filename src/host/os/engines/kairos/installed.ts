@@ -6,7 +6,7 @@
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { SerialQueue } from '../../../base/serial-queue.ts'
-import { diskPlaces, isEncrypted } from '../../../disks/places.ts'
+import { diskPlaces, isEncrypted } from '../../encrypted-layout/paths.ts'
 import { hasName } from '../../images/debugfs.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readBooted } from './booted-slot.ts'

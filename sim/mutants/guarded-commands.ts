@@ -1,0 +1,63 @@
+/** The planted bugs of commands that run under acts: rule 6. */
+import type { Mutant } from './mutant.ts'
+
+export const errandMutants: readonly Mutant[] = [
+  {
+    plays: 'errands',
+    name: 'errand: time gives the act back',
+    file: 'guarded-commands/guarded-command.ts',
+    from: '  if (!begun.began) signResult(step, plan, begun)\n',
+    to: '  if (!begun.began || now - (errand.wanted?.at ?? now) >= ERRAND_ABANDONED_MS) signResult(step, plan, begun)\n',
+  },
+  {
+    plays: 'errands',
+    name: 'errand: the act is given back before the node is healthy',
+    file: 'guarded-commands/guarded-command.ts',
+    from: '  else if (\n    !isOver(state, begun) ||\n    !isMachineHealthy(state) ||\n    (isOrdered && verdictOn(state, attempt) === null)\n  )\n',
+    to: '  else if (!isOver(state, begun))\n',
+    also: {
+      from: '    if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)\n',
+      to: '    signResult(step, plan, begun)\n',
+    },
+  },
+  {
+    plays: 'errands',
+    name: 'errand: a command that runs is taken for over',
+    file: 'guarded-commands/phase.ts',
+    from: '  return isAnotherBoot || errand.over === begun.attempt\n',
+    to: '  return true\n',
+  },
+  {
+    plays: 'errands',
+    name: 'errand: it begins without a permit',
+    file: 'guarded-commands/guarded-command.ts',
+    from: '  if (asking !== null && state.acts.permitted === attempt) {\n',
+    to: '  if (asking !== null) {\n',
+  },
+  {
+    plays: 'errands',
+    name: 'errand: the guard counts the dead',
+    file: 'locks/permits.ts',
+    from: '  if (!facts.healthy) return false\n',
+    to: '  if (id !== node) return true\n',
+    also: {
+      file: 'guarded-commands/queue.ts',
+      from: '  const lack = acceptDowntime ? null : whyNotSpared(step, plan, node)\n',
+      to: '  const lack = acceptDowntime && whyNotSpared(step, plan, node)?.all === 0 ? whyNotSpared(step, plan, node) : null\n',
+    },
+  },
+  {
+    plays: 'errands',
+    name: 'errand: the leader goes down itself',
+    file: 'plan/changes/guarded-command.ts',
+    from: '  node === leader && plan.voters.length > 1\n',
+    to: '  node === leader && plan.voters.length > 99\n',
+  },
+  {
+    plays: 'errands',
+    name: 'errand: what began is forgotten with the daemon',
+    file: 'guarded-commands/phase.ts',
+    from: '  return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null\n',
+    to: '  return errand?.era === era && errand.attempt === attempt && !errand.began ? errand : null\n',
+  },
+]

@@ -1,0 +1,103 @@
+import { stripVTControlCharacters } from 'node:util'
+import type { Command as Verb } from 'commander'
+import type { DaemonClient } from '../../host/api/client.ts'
+import { DaemonApiError } from '../../host/api/errors.ts'
+import { durationText } from '../../host/api/status-text.ts'
+import type { ErrandOutput } from '../../host/os/guarded-commands/output.ts'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../framework/context.ts'
+import { EXIT } from '../framework/errors.ts'
+import { plain } from '../terminal/plain.ts'
+
+const HELP = `
+Each machine keeps the output of the last command that it ran. This shows its end: up to 1,000 lines or 64 KiB, with the
+secrets hidden that muster recognizes. The command ran as root, so only operators and root on a server may read it.
+
+Exit codes: 0 fine, 1 a machine did not answer, 2 wrong usage, 3 no daemon answers. With --json {"machines": [{"name",
+"command", "exitCode", "ageMs", "isCut", "lines"}]}; a machine that has run nothing has only "name", and one that did not
+answer also "error".
+
+Example:
+  muster act run --all -- df -h /usr/local
+  muster act output`
+
+export function addActOutput(act: Verb, context: Context): void {
+  withSocket(withJson(act.command('output')))
+    .summary('show what the last command of `act run --all` printed on each machine')
+    .description(
+      'Shows what the last command of `muster act run --all` printed on each machine, and its exit code.',
+    )
+    .argument('[machine...]', 'names or IDs (default: all)')
+    .addHelpText('after', HELP)
+    .action((names: string[], options: JsonOption & SocketOption) => output(names, options, context))
+}
+
+type Run = Omit<Extract<ErrandOutput, { kind: 'run' }>, 'kind'> & { readonly lines: string[] }
+type MachineOutput = { readonly name: string } & (
+  | Run
+  | { readonly error?: { message: string; hint: string } }
+)
+
+async function output(
+  names: readonly string[],
+  options: JsonOption & SocketOption,
+  context: Context,
+): Promise<void> {
+  const client = context.connect(options)
+  const { nodes } = await client.status()
+  const members = nodes.filter(({ role }) => role !== 'pending').map(({ name }) => name)
+  const machines: MachineOutput[] = []
+  for (const name of names.length > 0 ? names : members) {
+    const machine = await outputOf(name, client)
+    machines.push(machine)
+    if ('error' in machine) context.end(EXIT.failed)
+    if (!options.json) context.print(linesOf(machine, context).join('\n'))
+  }
+  if (options.json) context.printJson({ machines })
+}
+
+/** The others are asked all the same. */
+const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|INQUIRY|NOT_SERVER)$/
+
+async function outputOf(name: string, client: DaemonClient): Promise<MachineOutput> {
+  let run: Run | null = null
+  try {
+    for await (const item of client.errandOutput({ node: name })) {
+      if (item.kind === 'line') run?.lines.push(item.text)
+      else
+        run = {
+          command: item.command,
+          exitCode: item.exitCode,
+          ageMs: item.ageMs,
+          isCut: item.isCut,
+          lines: [],
+        }
+    }
+    return { name, ...run }
+  } catch (error) {
+    if (!(error instanceof DaemonApiError && OF_ONE_MACHINE.test(error.code))) throw error
+    return { name, error: { message: error.message, hint: error.hint } }
+  }
+}
+
+function linesOf(machine: MachineOutput, { terminal }: Context): string[] {
+  const head = (text: string): string => `${terminal.strong(plain(machine.name))}: ${plain(text)}`
+  if (!('lines' in machine))
+    return [head(machine.error ? `${machine.error.message}; ${machine.error.hint}` : 'has run no command')]
+  const { command, exitCode, ageMs, isCut, lines } = machine
+  const end = exitCode === null ? 'has not ended' : `exit code ${exitCode}`
+  return [
+    head(`${command ?? 'a command'} (${end}, ${durationText(ageMs)} ago)`),
+    ...(isCut ? ['  …'] : []),
+    ...lines.map((line) => `  ${shown(line)}`),
+  ]
+}
+
+/** Keeps the columns of a table, and of a progress bar its last state. */
+const shown = (line: string): string =>
+  (stripVTControlCharacters(line).replace(/\r+$/, '').split('\r').at(-1) ?? '').replace(/[^ \t]+/g, plain)

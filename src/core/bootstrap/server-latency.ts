@@ -1,0 +1,54 @@
+/**
+ * A machine too far from the others for a datastore says `avoid` in its record, so that every release picks
+ * it last as a server. A person's setting wins.
+ */
+
+import type { Millis, NodeId } from '../base/ids.ts'
+import type { Claim } from '../base/record.ts'
+import type { Step } from '../base/step.ts'
+import { SERVER_LATENCY_MAX_MS } from '../base/timing.ts'
+import { planOf } from '../consensus/voters.ts'
+import { renewRecord } from '../gossip/gossip.ts'
+import { isMajorityOf } from '../plan/quorum.ts'
+import { serverTarget } from '../plan/server-choice.ts'
+import type { NodeState } from '../state.ts'
+import { eligibleFounders } from './bootstrap.ts'
+
+/** Before this node stands, as the genesis follows from what its promise says. */
+export function tickServerLatency(step: Step): void {
+  const { state, now } = step
+  const serverPreference = preferenceNow(state, now)
+  if (serverPreference === state.claim.serverPreference) return
+  state.claim = { ...state.claim, serverPreference }
+  renewRecord(step)
+}
+
+function preferenceNow(state: NodeState, now: Millis): Claim['serverPreference'] {
+  const { preference, latencies } = state
+  if (preference !== 'neutral' || latencies.size === 0) return preference
+  const plan = planOf(state)
+  const isAway = plan === null ? isAwayFromFounders(state, now) : isAwayFrom(state, plan.voters)
+  return isAway ? 'avoid' : 'neutral'
+}
+
+const isFar = ({ latencies }: NodeState, id: NodeId): boolean =>
+  (latencies.get(id) ?? 0) > SERVER_LATENCY_MAX_MS
+
+const isAwayFrom = (state: NodeState, servers: readonly NodeId[]): boolean =>
+  !servers.includes(state.id) && isMajorityOf(servers.filter((id) => isFar(state, id)).length, servers.length)
+
+/**
+ * A machine with too few others near it steps back. If another site may have enough, too, the first machine
+ * by rank decides for its own.
+ *
+ * Only connected machines count as near. Example: a far machine has found one of three. The other two may be
+ * next to that one, and it would serve far from all of them.
+ */
+function isAwayFromFounders(state: NodeState, now: Millis): boolean {
+  const founders = eligibleFounders(state, now)
+  const far = founders.filter(({ id }) => isFar(state, id))
+  const near = founders.filter(({ id }) => id === state.id || (state.links.has(id) && !isFar(state, id)))
+  const wanted = serverTarget(state.settings.cluster.servers, founders.length)
+  if (far.length === 0) return false
+  return near.length < wanted || (far.length >= wanted && far[0] === founders[0])
+}

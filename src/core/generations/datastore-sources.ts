@@ -1,0 +1,33 @@
+/** Which server rebuilds a new era's datastore from its data, and who is next if it fails. */
+import { compareText, type NodeId } from '../base/ids.ts'
+import { type CertifiedPlan, madeIn, type Plan } from '../plan/plan.ts'
+import { hasDatastore } from './generation.ts'
+import type { SurveyAnswer } from './recover.ts'
+
+/** Best first. */
+export function sourcesOf(
+  plan: Plan,
+  survivors: readonly NodeId[],
+  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  certified: CertifiedPlan,
+): NodeId[] {
+  const { distribution, k3s } = plan.settings
+  if (distribution === 'none' || k3s?.external === true) return []
+  const made = madeIn(plan)
+  const found = survivors.flatMap((id) => {
+    const word = words.get(id)
+    return word?.datastore == null || word.datastore.epoch < made || !hasDatastore(plan, id)
+      ? []
+      : [{ id, word, data: word.datastore }]
+  })
+  const at = (word: SurveyAnswer): number => word.plan.index - certified.index
+  return found
+    .sort(
+      (a, b) =>
+        b.data.epoch - a.data.epoch ||
+        (b.data.logIndex ?? -1) - (a.data.logIndex ?? -1) ||
+        at(b.word) - at(a.word) ||
+        compareText(a.id, b.id),
+    )
+    .map(({ id }) => id)
+}

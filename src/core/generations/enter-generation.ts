@@ -1,0 +1,157 @@
+/**
+ * How a node moves to the next era (generation.ts).
+ *
+ * - A server that confirmed one is silent in the era before, and follows no other unless a person here says
+ * so.
+ * - Machines that come back follow an era with an operator's signature, but not if they have a leader or
+ *   newer plans: their own era may be alive. Then both sides report `era.conflict`. A full era
+ *   (`isChainFull`) is left even with a leader.
+ * - Only a node that is in no plan yet follows an era that all survivors confirmed. Others wait for a person.
+ */
+
+import { setBounded } from '../base/bounded-map.ts'
+import type { NodeId } from '../base/ids.ts'
+import { term } from '../base/ids.ts'
+import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
+import { ERA_RETRY_MS, ERA_SHOWN_MS } from '../base/timing.ts'
+import { beginReplication } from '../consensus/election.ts'
+import { beginRecall } from '../consensus/recall.ts'
+import { blockIfRemoved } from '../consensus/removed.ts'
+import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
+import { certifiedOf, eraOf, isChainFull, isMember } from '../consensus/voters.ts'
+import { announce, renewRecord } from '../gossip/gossip.ts'
+import type { EraRoot } from '../plan/plan.ts'
+import type { MessageOf } from '../protocol.ts'
+import type { Blocked, NodeState } from '../state.ts'
+import { startOfEra } from './fresh-state.ts'
+import { type Era, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
+import type { NextEra } from './generations.ts'
+
+/** Of proposed eras. */
+const NEXT_MAX = 8
+
+export function leavingBlock(state: NodeState): Blocked | null {
+  const { consent } = state.durable
+  if (consent === null) return null
+  const { survivors, base } = consent.start
+  const missing = survivors.filter((id) => !consent.confirmations.some(({ node }) => node === id))
+  const names = missing.map((id) => base.plan.members.find((member) => member.id === id)?.name ?? id)
+  return {
+    code: 'era.leaving',
+    message: `this server has confirmed a new era, and waits for ${names.join(', ')}`,
+    hint: `run \`muster recover\` on ${names.join(' and on ')}; if a server there is lost for good too, run it here again`,
+  }
+}
+
+export function handleEraShare(step: Step, from: NodeId, { era }: MessageOf<'era.share'>): void {
+  const { state, crypto } = step
+  const { root } = state
+  if (root === null || era.start.base.plan.era !== root.id) return
+  const begun = follows(crypto, root, era)
+  const proof = begun === null ? null : proofOf(crypto, begun.id, era)
+  if (begun === null || proof === null) {
+    refuse(step, from, 'era', 'nothing proves it')
+    return
+  }
+  const { consent } = state.durable
+  const known = state.eras.next.get(begun.id)
+  const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === begun.id
+  const mine = isConsented ? consent : (known?.era ?? era)
+  const whole = withConfirmations(crypto, begun.id, mine, era)
+  const next: NextEra = { id: begun.id, era: whole, proof: proofOf(crypto, begun.id, whole) ?? proof }
+  if (next.proof !== 'proposed' && (isConsented || followsByItself(state, next))) {
+    enterEra(step, next.era, begun)
+    return
+  }
+  if (isConsented) {
+    if (whole.confirmations.length > consent.confirmations.length) keepConsent(step, whole)
+    return
+  }
+  if (next.proof === 'proposed' && !era.start.survivors.includes(state.id)) return
+  if (known === undefined) {
+    log(step, 'warn', 'era.seen', { era: next.id, proof: next.proof })
+    setBounded(state.eras.next, next.id, next, NEXT_MAX)
+  } else state.eras.next.set(next.id, next)
+}
+
+function followsByItself(state: NodeState, { era, proof }: NextEra): boolean {
+  const { durable, blocked, replication } = state
+  if (durable.consent !== null || (blocked !== null && !ENDS_WITH_ERA.has(blocked.code))) return false
+  const { base } = era.start
+  const isLed = replication.leader !== null && !isChainFull(base)
+  if (isLed || (certifiedOf(state)?.index ?? 0) > base.index) return false
+  return proof === 'operator' || (!isMember(state) && state.eras.next.size === 0)
+}
+
+export const ENDS_WITH_ERA: ReadonlySet<string> = new Set(['state.restored', 'plan.conflict', 'era.leaving'])
+
+// --- into the next one -----------------------------------------------------------------------------------
+
+/** On disk before any survivor hears of it. */
+export function giveConsent(step: Step, era: Era): void {
+  keepConsent(step, era)
+  const { state } = step
+  becomeIdle(step, 'leaves the era')
+  becomeLeaderless(step, state.replication.leaderTerm)
+  state.eras.tellAt = step.now
+  log(step, 'warn', 'era.left', { era: eraOf(state) })
+}
+
+function keepConsent(step: Step, era: Era): void {
+  persist(step, { consent: era })
+  const { state } = step
+  // The disk may be in another machine by now. That stays the reason until a person decides.
+  if (state.blocked === null || ENDS_WITH_ERA.has(state.blocked.code)) state.blocked = leavingBlock(state)
+}
+
+/** Forgets the last era, except for the way from there (`durable.eras`). */
+export function enterEra(step: Step, era: Era, begun: EraRoot): void {
+  const { state, now } = step
+  const { durable, blocked } = state
+  const left = eraOf(state)
+  becomeIdle(step, 'a new era')
+  const { voting, agentSecret } = durable
+  // A rotation that this era does not know is lost, and its number will stand for another secret.
+  const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
+  persist(step, {
+    eras: [...durable.eras, era],
+    consent: null,
+    restored: false,
+    agentSecret: isLost ? null : agentSecret,
+    certified: begun.first,
+    // Terms never go back, and votes of the last era do not count.
+    voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
+  })
+  Object.assign(state, startOfEra(now, begun))
+  // The last era may have removed this node without the survivors knowing. A person accepted that.
+  if (blocked !== null && (ENDS_WITH_ERA.has(blocked.code) || blocked.code === 'node.removed'))
+    state.blocked = null
+  blockIfRemoved(step)
+  log(step, 'warn', 'era.entered', {
+    era: begun.id,
+    left,
+    index: begun.first.index,
+    voters: begun.first.plan.voters.length,
+  })
+  // The disk may be an old copy in this era, too.
+  beginRecall(step)
+  beginReplication(step, begun.first.plan.voters[0] === state.id)
+  renewRecord(step)
+  announce(step)
+  const peers = [...state.links.keys()]
+  for (const peer of peers) send(step, peer, { kind: 'era.share', era })
+}
+
+export function tickEras(step: Step): void {
+  const { state, now } = step
+  const { consent } = state.durable
+  const { others } = state.eras
+  for (const [id, { at }] of others) if (now - at >= ERA_SHOWN_MS && !state.links.has(id)) others.delete(id)
+  if (consent === null || now < state.eras.tellAt) return
+  state.eras.tellAt = after(step, ERA_RETRY_MS)
+  for (const id of consent.start.survivors)
+    if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
+}
+
+export const eraDeadlines = ({ durable, eras }: NodeState): Deadline[] =>
+  durable.consent === null ? [] : [{ at: eras.tellAt, why: 'waiting for other survivors' }]

@@ -1,0 +1,79 @@
+import type { Millis, NodeId } from '../base/ids.ts'
+import type { HostProblem } from '../base/problem.ts'
+import { ERA_BEHIND_MS } from '../base/timing.ts'
+import { eraOf, isEraFull, isOwnOrEarlierEra, planOf } from '../consensus/voters.ts'
+import { recordOf } from '../gossip/gossip.ts'
+import { departedOf, memberOf, nameOf } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
+import type { NextEra } from './generations.ts'
+
+export function eraProblems(state: NodeState, now: Millis): HostProblem[] {
+  if (planOf(state) === null) return []
+  return [...conflict(state, now), ...proposed(state), ...(isEraFull(state) ? [ERA_FULL] : [])]
+}
+
+/** Other nodes stay in another era. */
+function conflict(state: NodeState, now: Millis): HostProblem[] {
+  const own = eraOf(state)
+  const plan = planOf(state)
+  if (own === null || plan === null) return []
+  const begun = [...state.eras.next.values()].find(({ proof }) => proof !== 'proposed')
+  // A node of an earlier era mostly follows at once. Strangers do not count.
+  const others = [...state.eras.others].filter(
+    ([id, { era, since }]) =>
+      (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
+      (!isOwnOrEarlierEra(state, era) || now - since >= ERA_BEHIND_MS),
+  )
+  const eras = new Set([...(begun === undefined ? [] : [begun.id]), ...others.map(([, { era }]) => era)])
+  if (eras.size === 0) return []
+  const name = (id: NodeId): string => recordOf(state, id)?.claim.name ?? nameOf(plan, id)
+  const who = others
+    .map(([id]) => name(id))
+    .sort()
+    .slice(0, 5)
+    .join(', ')
+  const list = [...eras].map(
+    (era) => `${era.slice(0, 12)}${isOwnOrEarlierEra(state, era) ? ' (the one before)' : ''}`,
+  )
+  return [
+    {
+      code: 'era.conflict',
+      severity: 'error',
+      message: `this cluster was recovered more than once, and has two eras: this one is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
+      hint: isDropped(state, begun)
+        ? 'both keep running, but the other one goes on without this server: after `muster reset` here, this machine can join it as a new node'
+        : begun === undefined
+          ? 'both keep running; choose one. `muster recover` moves a machine from a replaced era to the new one; after `muster reset`, any machine can join as a new node'
+          : 'the other one replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
+    },
+  ]
+}
+
+/** `muster recover` here would only say so. */
+const isDropped = ({ id }: NodeState, begun: NextEra | undefined): boolean => {
+  if (begun === undefined) return false
+  const { base, survivors } = begun.era.start
+  return memberOf(base.plan, id)?.role === 'server' && !survivors.includes(id)
+}
+
+function proposed(state: NodeState): HostProblem[] {
+  const asked = [...state.eras.next.values()].find(({ proof }) => proof === 'proposed')
+  if (asked === undefined) return []
+  const { by, base } = asked.era.start
+  return [
+    {
+      code: 'era.proposed',
+      severity: 'warning',
+      message: `${nameOf(base.plan, by.where)} wants to continue the cluster without the lost servers, and waits for this server to confirm that`,
+      hint: 'look at the proposal with `muster recover --dry-run` here, and confirm it with `muster recover`',
+    },
+  ]
+}
+
+export const ERA_FULL: HostProblem = {
+  code: 'era.full',
+  severity: 'warning',
+  message:
+    'the servers of this cluster have changed too often: they cannot change any more, and lost ones are not replaced',
+  hint: 'everything else works; to allow changes again, run `muster recover` on every server, or once on the leader with an operator’s key',
+}

@@ -1,0 +1,451 @@
+/**
+ * `muster recover`: surveys the servers that are left, and begins a new era (generation.ts) once a person confirms
+ * it. An era also ends once its voters have changed too often: then all servers survive.
+ */
+
+import { setBounded } from '../base/bounded-map.ts'
+import { compareText, type Digest, type Millis, type NodeId } from '../base/ids.ts'
+import { redactedAuthor } from '../base/redact.ts'
+import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
+import { SURVEY_MS } from '../base/timing.ts'
+import { isRecalling } from '../consensus/recall.ts'
+import { certifiedOf, eraOf, isAfter, isChainFull } from '../consensus/voters.ts'
+import type { Event } from '../events.ts'
+import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
+import {
+  type CertifiedPlan,
+  type EraRoot,
+  isDatastoreInternal,
+  isThereDatastore,
+  memberOf,
+  nameOf,
+  type Plan,
+} from '../plan/plan.ts'
+import { isMajority } from '../plan/quorum.ts'
+import type { MessageOf } from '../protocol.ts'
+import type { NodeState } from '../state.ts'
+import { sourcesOf } from './datastore-sources.ts'
+import { ENDS_WITH_ERA, enterEra, giveConsent } from './enter-generation.ts'
+import {
+  ERAS_MAX,
+  type Era,
+  type EraStart,
+  eraStatement,
+  keepsDatastore,
+  maySurvive,
+  proofOf,
+  rootOf,
+  withConfirmations,
+} from './generation.ts'
+import type { NextEra } from './generations.ts'
+import type { EraProposal, RecoverySurvey, SurveyNode } from './survey.ts'
+
+export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
+
+interface Asked {
+  readonly request: string
+  readonly from: string | null
+  readonly by: EraStart['by']
+  readonly until: Millis
+}
+
+interface Draft {
+  readonly era: Era
+  readonly root: EraRoot
+  /** It replaces a lost quorum of the plan, so a leader makes it void. */
+  readonly isForPlan: boolean
+}
+
+export interface RecoverState {
+  asked: Asked[]
+  readonly words: Map<NodeId, SurveyAnswer>
+  readonly drafts: Map<Digest, Draft>
+}
+
+export const startRecover = (): RecoverState => ({ asked: [], words: new Map(), drafts: new Map() })
+
+/** People look several times before they decide. */
+const DRAFTS_MAX = 8
+
+// --- the survey ------------------------------------------------------------------------------------------
+
+export function takeSurvey(
+  step: Step,
+  { request, from, who, why }: Extract<Event, { kind: 'survey' }>,
+): void {
+  const { state } = step
+  const era = eraOf(state)
+  const { recover } = state
+  if (recover.asked.length === 0) recover.words.clear()
+  const said = redactedAuthor({ who, why })
+  const by = { who: said.who.slice(0, 64), where: state.id, why: said.why?.slice(0, 256) ?? null }
+  recover.asked.push({ request, from, by, until: after(step, era === null ? 0 : SURVEY_MS) })
+  if (era !== null) for (const id of state.links.keys()) send(step, id, { kind: 'survey', era })
+}
+
+export function handleSurvey(step: Step, from: NodeId, message: MessageOf<'survey'>): void {
+  const { state } = step
+  const certified = certifiedOf(state)
+  if (certified === null || message.era !== certified.plan.era) return
+  send(step, from, { kind: 'survey.word', era: message.era, ...wordOf(state, certified) })
+}
+
+function wordOf(state: NodeState, { plan, term, index }: CertifiedPlan): SurveyAnswer {
+  const { accepted } = state.durable.voting
+  const { distribution: facts, replication, blocked } = state
+  const isOurs = facts.dataBegun && facts.dataGenesis === state.genesisId
+  return {
+    plan: { term, index },
+    signed: accepted === null ? null : { term: accepted.term, index: accepted.index },
+    nextAddress: Math.max(plan.nextAddress, accepted?.plan.nextAddress ?? 0),
+    blocked: blocked?.code ?? (isRecalling(state) ? 'recalling' : null),
+    leader: replication.leader,
+    datastore:
+      isOurs && facts.dataEpoch !== null
+        ? {
+            epoch: facts.dataEpoch,
+            healthy: facts.healthy,
+            voters: facts.members
+              .filter(({ voter }) => voter)
+              .map(({ name }) => name)
+              .slice(0, 16),
+            logIndex: facts.logIndex,
+          }
+        : null,
+  }
+}
+
+export function handleSurveyWord(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
+  const { state } = step
+  const certified = certifiedOf(state)
+  if (certified === null || message.era !== certified.plan.era || state.recover.asked.length === 0) return
+  const { kind: _, era, ...word } = message
+  state.recover.words.set(from, word)
+  if (word.plan.index > certified.index) send(step, from, { kind: 'plan.pull', era, index: certified.index })
+}
+
+export function tickRecover(step: Step): void {
+  const { state, now } = step
+  const { recover } = state
+  if (recover.asked.length === 0) return
+  const isDone = hasHeardAll(state)
+  const due = recover.asked.filter(({ until }) => isDone || now >= until)
+  recover.asked = recover.asked.filter((asked) => !due.includes(asked))
+  for (const asked of due) {
+    step.effects.push({ kind: 'surveyed', request: asked.request, survey: surveyOf(step, asked) })
+  }
+}
+
+function hasHeardAll({ links, recover, durable }: NodeState): boolean {
+  const { certified } = durable
+  if (certified === null) return true
+  const connected = certified.plan.members.filter(({ id }) => links.has(id))
+  const newest = Math.max(-1, ...[...recover.words.values()].map(({ plan }) => plan.index))
+  return connected.every(({ id }) => recover.words.has(id)) && newest <= certified.index
+}
+
+function surveyOf(step: Step, { from, by }: Asked): RecoverySurvey {
+  const { state } = step
+  const certified = certifiedOf(state)
+  if (certified === null) {
+    const refused = {
+      message: 'this node is not in a cluster yet',
+      hint: '`muster status` shows what it is waiting for',
+    }
+    return { era: null, nodes: [], proposal: null, refused }
+  }
+  const { plan } = certified
+  // Anyone with the token can answer. Only members count.
+  const heard = [...state.recover.words].filter(([id]) => memberOf(plan, id) !== undefined)
+  const words = new Map([...heard, [state.id, wordOf(state, certified)] as const])
+  const found = from === null ? waiting(state) : null
+  const outcome = found === null ? propose(step, certified, words, from, by) : found
+  const seen = { era: plan.era, nodes: plan.members.map((member) => nodeOf(member, words.get(member.id))) }
+  return 'message' in outcome
+    ? { ...seen, proposal: null, refused: outcome }
+    : { ...seen, proposal: outcome, refused: null }
+}
+
+const nodeOf = ({ id, name, role }: Plan['members'][number], word: SurveyAnswer | undefined): SurveyNode => ({
+  id,
+  name,
+  role,
+  answers: word !== undefined,
+  plan: word?.plan ?? null,
+  blocked: word?.blocked ?? null,
+  datastore: word?.datastore ?? null,
+})
+
+/** Others' eras come before a new one, and proven ones first: they only need to be followed. */
+function waiting(state: NodeState): EraProposal | null {
+  const known = certifiedOf(state)?.index ?? 0
+  // No era without this node's newest plan.
+  const all = [...state.eras.next.values()].filter(
+    ({ era, proof }) => proof !== 'proposed' || era.start.base.index >= known,
+  )
+  const next = all.find(({ proof }) => proof !== 'proposed') ?? all[0]
+  if (next === undefined) return null
+  return proposalOf(next.id, next.era, next.proof === 'proposed' ? 'confirm' : 'follow', [])
+}
+
+interface Refused {
+  readonly message: string
+  readonly hint: string
+}
+
+function propose(
+  step: Step,
+  certified: CertifiedPlan,
+  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  from: string | null,
+  by: EraStart['by'],
+): EraProposal | Refused {
+  const { state, crypto } = step
+  const { plan } = certified
+  const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, words)
+  const refused = recoverFault(state, certified, words, isForPlan)
+  if (refused !== null) return refused
+  const isLeft = (id: NodeId): boolean => {
+    const word = words.get(id)
+    return (
+      word !== undefined && (word.blocked === null || CAN_GO_ON.has(word.blocked)) && maySurvive(plan, id)
+    )
+  }
+  const silent = plan.voters.filter((id) => state.links.has(id) && !words.has(id) && maySurvive(plan, id))
+  if (silent.length > 0) {
+    const names = silent.map((id) => nameOf(plan, id)).join(', ')
+    return {
+      message: `no answer from ${names}, although connected`,
+      hint: 'try again in a moment; a machine that is lost for good does not stay connected',
+    }
+  }
+  const survivors = plan.voters.filter(isLeft).sort(compareText)
+  const isWell = isServed(plan, survivors, words)
+  const sources = isWell ? [] : sourcesOf(plan, survivors, words, certified)
+  const chosen =
+    from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
+  if (from !== null && isWell)
+    return { message: 'the datastore works, and continues as it is', hint: 'run the command without --from' }
+  if (from !== null && chosen === undefined) {
+    const names = sources.map((id) => nameOf(plan, id)).join(', ') || 'none that answers'
+    return {
+      message: `${from} has no datastore data to continue from`,
+      hint: `servers that have some: ${names}`,
+    }
+  }
+  if (isThereDatastore(plan) && !isWell && sources.length === 0) {
+    return {
+      message: 'no server that answers has datastore data on its disk',
+      hint: 'bring back a server that has some, or restore its disk; otherwise start a new cluster: `muster reset` on all machines',
+    }
+  }
+  const [source] = chosen === undefined ? sources : [chosen]
+  const start: EraStart = {
+    base: certified,
+    survivors,
+    // If a person ends the first one's act, the next tries.
+    sources: source === undefined ? [] : [source, ...sources.filter((id) => id !== source)],
+    // Only servers can know of addresses that this plan lacks. Others may make them up.
+    nextAddress: Math.max(...plan.voters.map((id) => words.get(id)?.nextAddress ?? plan.nextAddress)),
+    by,
+    at: wallNow(step),
+  }
+  const root = rootOf(crypto, start)
+  if (root === null)
+    return {
+      message: 'no new era can begin from this plan',
+      hint: 'rotate the token, or start a new cluster',
+    }
+  const era: Era = { start, operator: null, confirmations: [] }
+  setBounded(state.recover.drafts, root.id, { era, root, isForPlan }, DRAFTS_MAX)
+  return proposalOf(root.id, era, 'new', unsettled(plan, certified, words))
+}
+
+/** Reasons not to vote that do not matter for a new era. */
+const CAN_GO_ON: ReadonlySet<string> = new Set([...ENDS_WITH_ERA, 'recalling'])
+
+/** The datastore's own list of voters counts, which may be longer than the plan's. */
+function isServed(
+  plan: Plan,
+  survivors: readonly NodeId[],
+  words: ReadonlyMap<NodeId, SurveyAnswer>,
+): boolean {
+  if (!keepsDatastore(plan, survivors)) return false
+  if (plan.settings.k3s?.external === true) return true
+  const names = new Set(survivors.map((id) => nameOf(plan, id)))
+  return survivors.some((id) => {
+    const data = words.get(id)?.datastore
+    if (data == null || !data.healthy || data.epoch !== plan.datastore.epoch) return false
+    return isMajority(data.voters, names)
+  })
+}
+
+function isDatastoreLost(plan: Plan, words: ReadonlyMap<NodeId, SurveyAnswer>): boolean {
+  const { clusterId, members } = plan.datastore
+  if (clusterId === null || !isDatastoreInternal(plan)) return false
+  const left = members.filter((id) => (words.get(id)?.datastore?.epoch ?? -1) >= plan.datastore.made)
+  return !isMajority(members, new Set(left))
+}
+
+function recoverFault(
+  state: NodeState,
+  { plan, term, index }: CertifiedPlan,
+  words: ReadonlyMap<NodeId, SurveyAnswer>,
+  isForPlan: boolean,
+): Refused | null {
+  const { blocked } = state
+  if (blocked !== null && !ENDS_WITH_ERA.has(blocked.code))
+    return { message: blocked.message, hint: blocked.hint }
+  if (!maySurvive(plan, state.id)) {
+    const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
+    return { message: 'this node is not a server', hint: `run it on a server that still works, of ${names}` }
+  }
+  if (state.durable.eras.length >= ERAS_MAX)
+    return {
+      message: `this cluster has already had ${ERAS_MAX} new eras, which is the maximum`,
+      hint: 'start a new cluster: `muster reset` on all machines',
+    }
+  // A newer plan would have come here with its certificate. Without one only a server's claim counts: it
+  // would not follow an era that lacks what it knows.
+  const ahead = [...words].find(([id, word]) => maySurvive(plan, id) && isAfter(word.plan, { term, index }))
+  if (ahead !== undefined) {
+    const [id, word] = ahead
+    const hint = `run it on ${nameOf(plan, id)}, or try again in a moment`
+    return { message: `${nameOf(plan, id)} knows plan ${word.plan.index}, but this node only ${index}`, hint }
+  }
+  if (!isForPlan) return null
+  for (const [id, { leader, blocked: why }] of words) {
+    if (leader === null || why !== null) continue
+    const by = id === leader ? '' : `, says ${nameOf(plan, id)}`
+    return {
+      message: `there is nothing to recover: ${nameOf(plan, leader)} leads${by}`,
+      hint: '`muster status` shows what is missing; remove lost servers with `muster node remove`',
+    }
+  }
+  // A server that still asks what it has signed will vote in a moment.
+  const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
+  const able = new Set([...words].filter(([, word]) => isAble(word)).map(([id]) => id))
+  if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
+  const names = plan.voters.filter((id) => able.has(id)).map((id) => nameOf(plan, id))
+  return {
+    message: `there is nothing to recover: a majority of the servers answers (${names.join(', ')})`,
+    hint: 'they will elect a leader in a moment: see `muster status`',
+  }
+}
+
+/** Signed entries that no survivor knows to be committed. */
+function unsettled(plan: Plan, certified: CertifiedPlan, words: ReadonlyMap<NodeId, SurveyAnswer>): string[] {
+  const signed = [...words].filter(([, word]) => word.signed !== null && isAfter(word.signed, certified))
+  if (signed.length === 0) return []
+  const names = signed.map(([id]) => nameOf(plan, id)).join(', ')
+  return [`${names} signed a change that may already have been committed: it is lost`]
+}
+
+function proposalOf(id: Digest, era: Era, kind: EraProposal['kind'], more: readonly string[]): EraProposal {
+  const { base, survivors, sources } = era.start
+  const { plan } = base
+  const name = (node: NodeId): string => nameOf(plan, node)
+  const dropped = plan.members
+    .filter((member) => member.role === 'server' && !survivors.includes(member.id))
+    .map((member) => member.name)
+  const [first, ...others] = sources
+  const consequences = [
+    `changes after plan ${base.index} that only the lost servers know, such as a revocation, are lost`,
+    ...more,
+  ]
+  if (dropped.length > 0)
+    consequences.push(
+      `${dropped.join(', ')} leave the cluster: with \`muster reset\` they join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
+    )
+  if (first !== undefined)
+    consequences.push(
+      `the datastore continues from the data of ${name(first)}: what that server had not received is lost`,
+    )
+  if (first === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan))
+    consequences.push('no datastore is known: if only the lost servers have one, it is lost')
+  if (others.length > 0)
+    consequences.push(
+      `the datastore’s data on ${others.map(name).join(', ')} is moved aside; they join again`,
+    )
+  return {
+    id,
+    kind,
+    survivors: survivors.map(name),
+    dropped,
+    source: first === undefined ? null : name(first),
+    plan: { term: base.term, index: base.index },
+    waitsFor:
+      kind === 'follow'
+        ? []
+        : survivors.filter((node) => !era.confirmations.some((one) => one.node === node)).map(name),
+    consequences,
+  }
+}
+
+// --- the confirmation ------------------------------------------------------------------------------------
+
+export function takeRecover(step: Step, given: Extract<Event, { kind: 'recover' }>): void {
+  step.effects.push({ kind: 'answer', request: given.request, ...recover(step, given) })
+}
+
+function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'recover' }>): CommandAnswer {
+  const { state, crypto } = step
+  const { blocked } = state
+  const draft = state.recover.drafts.get(id)
+  const next = state.eras.next.get(id)
+  const isBegun = next !== undefined && next.proof !== 'proposed'
+  const mayGo =
+    blocked === null || ENDS_WITH_ERA.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
+  if (!mayGo) return no(blocked.message, blocked.hint)
+  const meant = draft ?? fromOthers(step, next)
+  if (meant === null || meant.era.start.base.plan.era !== eraOf(state))
+    return no('there is no such proposal here', 'run `muster recover --dry-run` again')
+  const known = certifiedOf(state)?.index ?? 0
+  if (known > meant.era.start.base.index && !isBegun)
+    return no(`this node has a newer plan now: ${known}`, 'run `muster recover --dry-run` again')
+  if (meant.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
+    return no('there is a leader now: there is nothing to recover', 'see `muster status`')
+  const said: Era = { ...meant.era, operator: operator ?? meant.era.operator }
+  const proof = proofOf(crypto, id, said)
+  if (operator !== null && proof !== 'operator')
+    return no(
+      'no operator of this cluster signed this',
+      'sign it with a key listed in the cluster’s `operators`',
+    )
+  if (proof === 'operator') return begin(step, said, meant.root)
+  const { survivors } = said.start
+  const own = { node: state.id, signature: crypto.sign(eraStatement(id)) }
+  const confirmed = withConfirmations(crypto, id, said, { ...said, confirmations: [own] })
+  if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, meant.root)
+  giveConsent(step, confirmed)
+  const names = survivors
+    .filter((node) => !confirmed.confirmations.some((one) => one.node === node))
+    .map((node) => nameOf(said.start.base.plan, node))
+  return yes(
+    `this server has left its era, and waits for ${names.join(', ')}`,
+    `run \`muster recover\` on ${names.join(' and on ')}`,
+  )
+}
+
+function fromOthers({ crypto }: Step, next: NextEra | undefined): Draft | null {
+  const root = next === undefined ? null : rootOf(crypto, next.era.start)
+  return next === undefined || root === null
+    ? null
+    : { era: next.era, root, isForPlan: next.proof === 'proposed' && !isChainFull(next.era.start.base) }
+}
+
+function begin(step: Step, era: Era, root: EraRoot): CommandAnswer {
+  const { state } = step
+  state.recover.drafts.clear()
+  enterEra(step, era, root)
+  log(step, 'warn', 'era.begun', { era: root.id })
+  const isIn = memberOf(root.first.plan, state.id) !== undefined
+  const message = isIn
+    ? `the era ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
+    : `the era ${root.id.slice(0, 12)} has begun, but this node is not a member of it`
+  return yes(message, isIn ? 'see `muster status`' : 'run `muster reset` here to let it join as a new node')
+}
+
+export const recoverDeadlines = ({ recover }: NodeState): Deadline[] =>
+  recover.asked.map(({ until }) => ({ at: until, why: 'surveying who is left' }))

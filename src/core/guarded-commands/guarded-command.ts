@@ -1,0 +1,241 @@
+/**
+ * A guarded command (`muster act run`), on the node that holds its act. It begins once a majority permits it
+ * and that is on disk, and is over when its process is gone or the machine has rebooted. The act ends once
+ * the node has been healthy for a while, or if nothing began and nobody wants it. Time ends nothing that
+ * began (rule 6).
+ */
+
+import { millis } from '../base/ids.ts'
+import { after, type Deadline, log, persist, type Step } from '../base/step.ts'
+import { DECLINE_MS, ERRAND_ABANDONED_MS, ERRAND_ASK_MS, OS_STEADY_MS } from '../base/timing.ts'
+import { isRecalling } from '../consensus/recall.ts'
+import { planOf } from '../consensus/voters.ts'
+import type { Event } from '../events.ts'
+import { ownAct } from '../locks/permits.ts'
+import { isMachineHealthy } from '../os/machine-health.ts'
+import { signErrandResult } from '../plan/causes.ts'
+import { isRebootTold } from '../plan/changes/guarded-command.ts'
+import { ERRAND_FAULT_MAX, type ErrandOrder } from '../plan/command-rollout.ts'
+import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
+import type { NodeState } from '../state.ts'
+import { type ErrandDecision, type ErrandState, errandDecision, errandTurn, isOver } from './phase.ts'
+
+const LONG_AGO = millis(Number.MIN_SAFE_INTEGER)
+
+// --- at the socket -----------------------------------------------------------------------------------------
+
+export function beginErrand(step: Step, asked: Extract<Event, { kind: 'errand.begin' }>): void {
+  const { state } = step
+  const act = ownAct(state)
+  const plan = planOf(state)
+  const { errand } = state
+  if (plan === null || act?.kind !== 'run' || act.attempt !== asked.attempt) {
+    answer(step, asked.request, no(`this node does not hold act ${asked.attempt}`, 'ask for another one'))
+    return
+  }
+  const decided = errandDecision(state, plan, act.attempt)
+  // The daemon died before its answer, and the process still waits (src/host/os/guarded-commands/gated-process.ts).
+  if (decided?.began === true && decided.process === asked.process) {
+    answer(step, asked.request, yes(`act ${act.attempt} is held: go`))
+    return
+  }
+  if (decided !== null || errand.asking !== null) {
+    answer(
+      step,
+      asked.request,
+      no(`act ${act.attempt} belongs to another command on this node`, 'ask for another one'),
+    )
+    return
+  }
+  errand.wanted = { attempt: act.attempt, at: step.now }
+  if (errand.waitsSince?.attempt !== act.attempt) errand.waitsSince = errand.wanted
+  errand.asking = { ...asked, until: after(step, ERRAND_ASK_MS) }
+}
+
+/** The act is given back, unless the command began. */
+export function cancelErrand(step: Step, { attempt }: Extract<Event, { kind: 'errand.cancel' }>): void {
+  const { errand } = step.state
+  if (errand.asking?.attempt === attempt)
+    dismiss(step, no('the command was cancelled', 'ask for another one'))
+  errand.wanted = { attempt, at: LONG_AGO }
+}
+
+/** A command that reboots the machine is over only with the next boot, unless it failed. */
+export function noteErrandExit({ state, now }: Step, ended: Extract<Event, { kind: 'errand.over' }>): void {
+  const { errand } = state.durable
+  if (errand === null || errand.process !== ended.process) return
+  const isFailed = ended.code !== null && ended.code !== 0
+  if (!errand.reboots || isFailed) state.errand.over = errand.attempt
+  else if (state.errand.ended?.attempt !== errand.attempt)
+    state.errand.ended = { attempt: errand.attempt, at: now }
+}
+
+function answer(step: Step, request: string, said: CommandAnswer): void {
+  step.effects.push({ kind: 'answer', request, ...said })
+}
+
+// --- as time goes by ---------------------------------------------------------------------------------------
+
+export function tickErrand(step: Step): void {
+  const { state, now } = step
+  noteReboot(step)
+  const { errand } = state
+  const plan = planOf(state)
+  const act = ownAct(state)
+  const holds = act?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
+  if (errand.asking !== null && !holds)
+    dismiss(step, no('the act was taken from this node', 'see `muster history`, and ask for another one'))
+  if (!holds) {
+    errand.wanted = null
+    errand.waitsSince = null
+    errand.wellSince = null
+    return
+  }
+  const { attempt } = act
+  if (errand.wanted?.attempt !== attempt) errand.wellSince = null
+  // A command from the plan is always wanted.
+  const isOrdered = errandTurn(plan) !== null
+  if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
+  const begun = errandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
+  if (begun === null) return
+  if (!begun.began) signResult(step, plan, begun)
+  else if (
+    !isOver(state, begun) ||
+    !isMachineHealthy(state) ||
+    (isOrdered && verdictOn(state, attempt) === null)
+  )
+    errand.wellSince = null
+  else {
+    errand.wellSince ??= now
+    if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)
+  }
+}
+
+/** Checks that keep failing release the disruption lock, because the repair may need it. */
+const awaitsChecks = (state: NodeState): boolean =>
+  servingFailure(state) !== null && overdueServingFailure(state) === null
+
+/** Whether the command begins or the act is given back unused: whichever is on disk first (rule 2). */
+function decide(step: Step, { era }: Plan, attempt: number): ErrandDecision | null {
+  const { state, now } = step
+  const { asking, wanted, waitsSince } = state.errand
+  if (asking !== null && state.acts.permitted === attempt) {
+    const { process, reboots } = asking
+    const begun: ErrandDecision = { era, attempt, began: true, process, reboots, boot: state.boot }
+    persist(step, { errand: begun })
+    log(step, 'info', 'errand.begun', { attempt })
+    step.effects.push({ kind: 'errand', process })
+    dismiss(step, yes(`act ${attempt} is held: go`))
+    return begun
+  }
+  if (asking !== null && now < asking.until) return null
+  // Others wait for this act, so it is given back after a while without permits (decline.ts). The command
+  // asks again.
+  const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
+  if (asking !== null)
+    dismiss(step, no(unpermitted(state), 'wait, then try again; `muster act run` does so by itself', true))
+  const isAbandoned = asking === null && wanted !== null && now - wanted.at >= ERRAND_ABANDONED_MS
+  const isImpossible = asking === null && verdictOn(state, attempt) !== null
+  if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
+  const unused: ErrandDecision = { era, attempt, began: false, process: '', reboots: false, boot: null }
+  persist(step, { errand: unused })
+  return unused
+}
+
+function unpermitted(state: NodeState): string {
+  const plan = planOf(state)
+  if (awaitsBaseline(state)) return TAKING_BASELINE
+  if (state.os.facts?.armed != null) return 'this machine first has to disarm an image that would boot next'
+  const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
+  const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
+  return `a majority of the servers must permit it; no permit yet from ${names.join(', ')}`
+}
+
+function dismiss(step: Step, said: CommandAnswer): void {
+  const { errand } = step.state
+  if (errand.asking === null) return
+  errand.wanted = { attempt: errand.asking.attempt, at: step.now }
+  answer(step, errand.asking.request, said)
+  errand.asking = null
+}
+
+function signResult(step: Step, plan: Plan, { attempt, began }: ErrandDecision): void {
+  const { state, crypto } = step
+  if (state.acts.result !== null) return
+  const fault = errandTurn(plan) === null ? null : (verdictOn(state, attempt)?.fault ?? servingFailure(state))
+  const ran = { node: state.id, attempt, began, ...(fault !== null && { fault }) }
+  state.acts.result = { kind: 'ran', ran: signErrandResult(crypto, plan.era, ran) }
+  log(step, 'info', 'errand.over', { attempt, began })
+}
+
+// --- commands from the plan ------------------------------------------------------------------------------
+
+export function errandOrder(state: NodeState): ErrandOrder | null {
+  const plan = planOf(state)
+  const act = ownAct(state)
+  if (plan?.errand === undefined || act === null || errandTurn(plan) !== act) return null
+  const begun = errandDecision(state, plan, act.attempt)
+  if (begun?.began === false) return null
+  const { words, reboots, drains } = plan.errand
+  const hasBooted = begun !== null && begun.boot !== state.boot
+  return { attempt: act.attempt, words, reboots, drains, process: begun?.process ?? null, hasBooted }
+}
+
+/** A failed command does not reboot the machine any more. */
+export function noteErrandVerdict(
+  { state }: Step,
+  { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,
+): void {
+  const { errand } = state
+  errand.verdict = { attempt, fault: fault === null ? null : fault.slice(0, ERRAND_FAULT_MAX) || 'it failed' }
+  if (fault !== null && state.durable.errand?.attempt === attempt) errand.over = attempt
+}
+
+const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): ErrandState['verdict'] =>
+  verdict?.attempt === attempt ? verdict : null
+
+/** This node reports a reboot without an act until the history has it. */
+function noteReboot(step: Step): void {
+  const { state } = step
+  const { boot } = state.durable
+  const plan = planOf(state)
+  if (boot?.unguarded == null || plan === null) return
+  const isTold = isRebootTold(plan, state.id, boot.unguarded)
+  if (isTold || !isServer(plan, state.id)) persist(step, { boot: { ...boot, unguarded: null } })
+}
+
+/** Whether the machine rebooted since the last run, and whether it held an act for that. */
+export function rememberBoot(step: Step): void {
+  const { state } = step
+  const { boot, certified } = state.durable
+  if (state.boot === null || boot?.id === state.boot) return
+  const act = certified?.plan.act ?? null
+  const isGuarded =
+    act?.node === state.id && (act.kind === 'run' || act.kind === 'reboot' || act.kind === 'upgrade')
+  const isUnguarded = boot !== null && certified !== null && !isGuarded && state.shutdown === null
+  persist(step, {
+    boot: { id: state.boot, unguarded: isUnguarded ? certified.index : (boot?.unguarded ?? null) },
+  })
+}
+
+/** The host goes on watching the process after a restart of the daemon. */
+export function resumeErrand({ state, effects }: Step): void {
+  const { errand } = state.durable
+  if (errand?.began === true && !isOver(state, errand))
+    effects.push({ kind: 'errand', process: errand.process })
+}
+
+export function errandDeadlines(state: NodeState): Deadline[] {
+  const { asking, wanted, wellSince } = state.errand
+  const plan = planOf(state)
+  const act = ownAct(state)
+  if (act?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
+  if (state.acts.result !== null) return []
+  if (asking !== null) return [{ at: asking.until, why: 'permits for a command' }]
+  if (awaitsChecks(state)) return []
+  if (wellSince !== null) return [{ at: millis(wellSince + OS_STEADY_MS), why: 'healthy after a command' }]
+  if (wanted === null || errandDecision(state, plan, act.attempt) !== null) return []
+  return [{ at: millis(wanted.at + ERRAND_ABANDONED_MS), why: 'an act that nobody wants' }]
+}

@@ -1,0 +1,125 @@
+/**
+ * Who gets the act for a guarded command: first come, first served. Only in the leader's memory, as a waiting
+ * command asks again.
+ */
+
+import type { Millis, NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
+import { ERRAND_FRESH_MS } from '../base/timing.ts'
+import { transferLeadership } from '../consensus/election.ts'
+import { factsOf, isAlive } from '../consensus/heartbeats.ts'
+import { isProposed, propose } from '../consensus/replication.ts'
+import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
+import { serversChange, successorOf } from '../membership/server-replacement.ts'
+import {
+  type ErrandFault,
+  errandFault,
+  isRebootTold,
+  leaderFault,
+  waitFault,
+} from '../plan/changes/guarded-command.ts'
+import type { Command } from '../plan/commands.ts'
+import { type Act, actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
+
+/** In the order of their first request. */
+export type ErrandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>
+
+type Asked = Extract<Command, { verb: 'act-run' }>
+
+/** Null if the node gets the act; else it queues, where waiting helps. */
+export function errandActFault(
+  step: Step,
+  plan: Plan,
+  { acceptDowntime }: Asked,
+  node: NodeId,
+): ErrandFault | null {
+  const { state, now } = step
+  forgetStale(state, now)
+  const waits = faultNow(step, plan, node, acceptDowntime) ?? behind(state, plan, node)
+  const leads = waits === null ? leaderFault(plan, node, state.id) : null
+  const fault = waits ?? leads
+  if (fault === null) state.errands.delete(node)
+  else if (fault.later) state.errands.set(node, { at: now, acceptDowntime })
+  if (leads !== null) handOver(step, plan)
+  return fault
+}
+
+function forgetStale({ errands }: NodeState, now: Millis): void {
+  for (const [id, { at }] of errands) if (now - at >= ERRAND_FRESH_MS) errands.delete(id)
+}
+
+/** A leader hands over only once nothing else is in the way. */
+function faultNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): ErrandFault | null {
+  const { state, now } = step
+  const { act, datastore, settings } = plan
+  if (act !== null)
+    return {
+      ...waitFault(holderText(state, plan, act, now)),
+      hint: `wait until it ends; if it never will, run \`muster act break ${act.attempt}\``,
+    }
+  const fault = errandFault(plan, { node, origin: node, acceptDowntime })
+  if (fault !== null) return fault
+  if (serversChange(step, plan) !== null) return waitFault('a lost server is being replaced')
+  if (!isServer(plan, node)) return null
+  if (settings.distribution !== 'none' && !datastore.members.includes(node))
+    return waitFault(`${nameOf(plan, node)} is not a member of the datastore yet`)
+  if (hasUncountedVoter(step, plan)) return waitFault('another server is joining the datastore')
+  const lack = acceptDowntime ? null : whyNotSpared(step, plan, node)
+  return lack === null
+    ? null
+    : waitFault(
+        `without ${nameOf(plan, node)} there is no healthy majority; silent or not healthy: ${lack.unwell.join(', ')}`,
+      )
+}
+
+function holderText(state: NodeState, plan: Plan, act: Act, now: Millis): string {
+  const silent = isAlive(state, act.node, now) ? '' : ', and is silent'
+  return `${nameOf(plan, act.node)} holds act ${act.attempt} (${actWord(act.kind)})${silent}`
+}
+
+function behind({ errands }: NodeState, plan: Plan, node: NodeId): ErrandFault | null {
+  const [first] = errands.keys()
+  return first === undefined || first === node ? null : waitFault(`${nameOf(plan, first)} asked first`)
+}
+
+/**
+ * A waiting node that could have the act once the agents of a rollout are back. No others start meanwhile:
+ * one would always be away, and the command would never run.
+ */
+export function errandDue(step: Step, plan: Plan): string | null {
+  const { state, now } = step
+  if (state.errands.size === 0) return null
+  forgetStale(state, now)
+  const [first] = state.errands
+  if (first === undefined) return null
+  const [node, { acceptDowntime }] = first
+  const { os, rollout } = plan
+  const without = { ...plan, os: os && { ...os, under: [] }, rollout: rollout && { ...rollout, under: [] } }
+  const isFree = faultNow(step, without, node, acceptDowntime) === null
+  return isFree ? `${nameOf(plan, node)} to run its command` : null
+}
+
+export function handOver(step: Step, plan: Plan): void {
+  const { state, now } = step
+  const successor = successorOf(state, plan, now, () => true)
+  if (successor === null) return
+  log(step, 'info', 'errand.hands-over', { successor })
+  transferLeadership(step, successor)
+}
+
+export const forgetErrands = ({ errands }: NodeState): void => errands.clear()
+
+/** For the history: servers that went down without an act. */
+export function watchReboots(step: Step, plan: Plan): void {
+  const { state } = step
+  for (const { id, role } of plan.members) {
+    if (role !== 'server') continue
+    const own = state.durable.boot?.unguarded ?? null
+    const since = id === state.id ? own : (factsOf(state, id)?.unguarded ?? null)
+    if (since === null || isRebootTold(plan, id, since)) continue
+    if (isProposed(state, ({ kind }) => kind === 'unguarded')) return
+    log(step, 'warn', 'server.rebooted-unguarded', { node: id })
+    propose(step, { kind: 'unguarded', node: id, since })
+  }
+}

@@ -1,0 +1,81 @@
+/** `muster act run --all`: each machine holds the act in its turn (guarded-command.ts). */
+import type { NodeId } from '../../base/ids.ts'
+import type { ErrandResult } from '../causes.ts'
+import { commandText, type ErrandRollout, shownCommand } from '../command-rollout.ts'
+import type { Command } from '../commands.ts'
+import type { NextPlan, Plan } from '../plan.ts'
+import { tooFewServers } from '../quorum.ts'
+import { settingsUnderWay } from '../revisions.ts'
+import { rolloutOf, storeRollout } from '../rollout.ts'
+import { type ErrandFault, errandFault, giveErrandAct, leaderFault } from './guarded-command.ts'
+import { completed, failedAt } from './rollout.ts'
+
+type RunAll = Extract<Command, { verb: 'run-all' }>
+
+export function runAllFault(plan: Plan, { words, acceptDowntime }: RunAll): ErrandFault | null {
+  const { errand, voters } = plan
+  // The same command, given again while some machines are away, begins anew for all.
+  const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
+  if (errand !== undefined && !isAgain)
+    return {
+      fault: `${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
+      hint: '`muster rollout status` shows how far it is; `muster rollout abort` cancels it',
+      later: errand.state === 'running',
+    }
+  if (settingsUnderWay(plan) !== null)
+    return {
+      fault: 'a rollout of new settings is under way',
+      hint: 'let it finish: see `muster rollout status`',
+      later: true,
+    }
+  const few = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
+  return few === null || acceptDowntime
+    ? null
+    : { fault: few, hint: 'accept that with --accept-downtime, or add servers first', later: false }
+}
+
+const isSame = (a: readonly string[], b: readonly string[]): boolean => commandText(a) === commandText(b)
+
+export const beginErrands = ({ members }: Plan, command: RunAll, number: number): ErrandRollout => {
+  const { words, reboots, drains, timeoutMs, acceptDowntime } = command
+  return {
+    words,
+    reboots,
+    drains,
+    timeoutMs,
+    acceptDowntime,
+    number,
+    state: 'running',
+    reason: null,
+    left: members.map(({ id }) => id),
+    moved: [],
+    attempt: null,
+    failed: null,
+  }
+}
+
+export function turnErrand(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
+  const { errand } = plan
+  if (errand?.state !== 'running' || !errand.left.includes(node)) return null
+  const { acceptDowntime } = errand
+  if (errandFault(plan, { node, origin: node, acceptDowntime }) !== null) return null
+  if (leaderFault(plan, node, by) !== null) return null
+  const lent = giveErrandAct(plan, node, acceptDowntime)
+  return next({ ...lent, errand: { ...errand, attempt: lent.acts } }, node, 'run')
+}
+
+export const endErrand = (plan: Plan, ran: ErrandResult, next: NextPlan): Plan => {
+  const name = ran.fault !== undefined ? 'run-failed' : ran.began ? 'ran' : 'returned'
+  return next({ act: null, ...errandAfter(plan, ran) }, ran.node, name)
+}
+
+/** An unused turn comes again later. */
+function errandAfter(plan: Plan, ran: ErrandResult): Pick<Plan, 'errand'> {
+  const { errand } = plan
+  const rollout = rolloutOf(plan, 'command')
+  if (errand === undefined || rollout?.holder !== ran.node) return {}
+  if (ran.fault !== undefined) return storeRollout(plan, failedAt(plan, rollout, ran, ran.fault))
+  return ran.began
+    ? storeRollout(plan, completed(plan, rollout, ran.node))
+    : { errand: { ...errand, attempt: null } }
+}

@@ -1,0 +1,63 @@
+/**
+ * `muster act run --all`: who is next. A machine that is off runs the command once it is back, and no other
+ * waits for it.
+ */
+
+import type { NodeId } from '../base/ids.ts'
+import { log, type Step } from '../base/step.ts'
+import { isAlive } from '../consensus/heartbeats.ts'
+import { propose } from '../consensus/replication.ts'
+import { handOver } from '../guarded-commands/queue.ts'
+import { errandFault } from '../plan/changes/guarded-command.ts'
+import { isOsUnderWay } from '../plan/os.ts'
+import { isServer, type Plan } from '../plan/plan.ts'
+import { type Rollout, rolloutOf } from '../plan/rollout.ts'
+import { isAwaited, isReady, type StateAt, stageText } from './node-reports.ts'
+import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
+
+export function nextErrand(step: Step, plan: Plan): string | null {
+  const rollout = rolloutOf(plan, 'command')
+  if (rollout === null) return null
+  const { number, left, state } = rollout
+  const due = 'a command to have run on all machines'
+  if (left.length === 0) {
+    log(step, 'info', 'errand.everywhere', { number })
+    propose(step, { kind: 'errand-done', number })
+    return due
+  }
+  if (state !== 'running') return null
+  // No agent starts while this waits (queue.ts).
+  const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
+  const node = nextOf(step, free, errandStrategy(step, free, rollout))
+  if (node === undefined) return null
+  if (isOsUnderWay(plan)) return due
+  if (node === step.state.id && plan.voters.length > 1) handOver(step, plan)
+  else propose(step, { kind: 'errand', node })
+  return due
+}
+
+export function errandStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
+  const { left, acceptDowntime } = rollout
+  const servers = left.filter((id) => isServer(plan, id) && isAwaited(look, id))
+  return {
+    rollout,
+    next: servers.length > 0 ? 'servers' : 'agents',
+    order: left,
+    servers,
+    lacks: (id) => lackOf(look, plan, id, acceptDowntime),
+    under: [],
+    unasked: [],
+    patienceMs: plan.errand?.timeoutMs ?? 0,
+    // The machine itself judges the result.
+    faultOf: () => null,
+    endOf: () => null,
+  }
+}
+
+function lackOf(look: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
+  if (!isAlive(look.state, id, look.now)) return 'is away, and follows once it is back'
+  if (!isReady(look, plan, id)) return `is not ready: ${stageText(look, plan, id)}`
+  // rollout-steps.ts already names the act's holder.
+  const free = { ...plan, act: null }
+  return errandFault(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
+}

@@ -1,0 +1,91 @@
+/** The act that this node holds: asks for permits, and signs the result for datastore and settings. */
+
+import type { Millis } from '../base/ids.ts'
+import { isKubernetes } from '../base/settings.ts'
+import { type Deadline, log, type Step } from '../base/step.ts'
+import { isRecalling } from '../consensus/recall.ts'
+import { planOf } from '../consensus/voters.ts'
+import { wantsErrandPermit } from '../guarded-commands/phase.ts'
+import { type ActStep, askForPermits, hasDeclined, ownAct } from '../locks/permits.ts'
+import { stepToPermit } from '../os/os-phase.ts'
+import { type ActOutcome, beginsDatastore, outcomeStatement, signedResult } from '../plan/causes.ts'
+import { osTurnOf } from '../plan/os.ts'
+import type { OwnAct, Plan } from '../plan/plan.ts'
+import { revisionOf, runsNewest } from '../plan/revisions.ts'
+import { awaitsBaseline, servingFailure } from '../serving/state.ts'
+import type { NodeState } from '../state.ts'
+
+export function tickHeldAct(step: Step): void {
+  const { state, now } = step
+  const act = ownAct(state)
+  const plan = planOf(state)
+  const { acts } = state
+  const held = plan?.act?.attempt ?? null
+  if (acts.seen?.attempt !== held) acts.seen = held === null ? null : { attempt: held, at: now }
+  const isIdle = plan === null || state.blocked !== null || isRecalling(state)
+  const turn = isIdle ? null : (act ?? osTurnOf(plan, state.id))
+  if (acts.result !== null && signedResult(acts.result).attempt !== turn?.attempt) acts.result = null
+  if (isIdle || act === null) {
+    acts.asking = null
+    acts.permitted = null
+    return
+  }
+  // A server that changed before its daemon restarted reports that without a permit.
+  const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
+  if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
+    report(step, plan, act, act.kind)
+    if (acts.permitted === act.attempt) return
+  }
+  askForPermits(step, plan, act, stepWanted(state, plan, act, now))
+}
+
+function stepWanted(state: NodeState, plan: Plan, act: OwnAct, now: Millis): ActStep | null {
+  // A machine that is to power off must not reboot instead.
+  if (state.shutdown === 'going') return null
+  if (awaitsBaseline(state)) return null
+  if (act.kind === 'reboot') return stepToPermit(state, plan, now)
+  if (act.kind === 'run') return wantsErrandPermit(state, act) ? 'begin' : null
+  return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
+}
+
+/** Before it goes down: the binary, and for a rollout's first change the datastore's snapshot. */
+function isPrepared(state: NodeState, plan: Plan, act: OwnAct): boolean {
+  const { prepared, snapshot } = state.distribution
+  if (!isKubernetes(plan.settings.distribution)) return true
+  if (prepared !== revisionOf(plan)) return false
+  const wanted = act.kind === 'upgrade' ? (plan.rollout?.snapshot ?? null) : null
+  return wanted === null || wanted.taken || snapshot === wanted.name
+}
+
+function report(step: Step, plan: Plan, act: OwnAct, kind: ActOutcome['act']): void {
+  const { state } = step
+  const { distribution: facts, acts } = state
+  const revision = revisionOf(plan)
+  const isSaid = acts.result?.kind === 'outcome' && acts.result.outcome.revision === revision
+  if (isSaid || facts.clusterId === null) return
+  if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return
+  if (facts.dataEpoch !== plan.datastore.epoch || facts.dataGenesis !== state.genesisId) return
+  if (!beginsDatastore(act) && facts.clusterId !== plan.datastore.clusterId) return
+  if (kind === 'upgrade' && !facts.ready) return
+  if (kind === 'upgrade' && servingFailure(state) !== null) return
+  const content = {
+    act: kind,
+    node: state.id,
+    attempt: act.attempt,
+    epoch: plan.datastore.epoch,
+    clusterId: facts.clusterId,
+    revision,
+  }
+  const signature = step.crypto.sign(outcomeStatement(plan.era, content))
+  acts.result = { kind: 'outcome', outcome: { ...content, signature } }
+  log(step, 'info', 'act.done', { act: kind, attempt: act.attempt })
+}
+
+export function heldActDeadlines(state: NodeState, now: Millis): Deadline[] {
+  const act = ownAct(state)
+  if (act === null || state.blocked !== null || isRecalling(state)) return []
+  const plan = planOf(state)
+  if (state.acts.permitted === act.attempt || plan === null || stepWanted(state, plan, act, now) === null)
+    return []
+  return [{ at: state.acts.askAt, why: 'asking for permits' }]
+}

@@ -1,0 +1,128 @@
+/** Follows the apps' outages on servers: the leader looks at the apps, and the others copy what it has found. */
+
+import { type RiskState, watchRisks } from '../../core/status/apps/lasting-risks.ts'
+import {
+  mergeOutages,
+  OUTAGES_MAX,
+  type Outage,
+  outageSchema,
+  outageStateOf,
+  watchApps,
+} from '../../core/status/apps/outages.ts'
+import { isSilentMember } from '../../core/status/apps/workloads.ts'
+import type { OnBug } from '../../core/status/guard.ts'
+import { hasKubernetes } from '../../core/status/status.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import {
+  type Asked,
+  itemsFrom,
+  itemsFromAnyServer,
+  liveServers,
+  type Members,
+} from '../../host/observe/health/ask-servers.ts'
+import { APPS_MAX, appsAsked } from '../../host/observe/health/health-poller.ts'
+
+export interface OutageWatchOptions extends Members {
+  /** From before this daemon started. */
+  readonly stored: readonly Outage[]
+  /** Around a shutdown, when apps are meant to be down. */
+  readonly isQuiet?: () => boolean
+  readonly onBug: OnBug
+  readonly lookMs?: number
+  readonly now?: () => number
+}
+
+export interface OutageWatch {
+  outages(): readonly Outage[]
+  stop(): Promise<void>
+}
+
+const LOOK_MS = 10_000
+/** After a look the leader rests this many times as long, which bounds the cost in a large cluster. */
+const REST_TIMES = 10
+/** The same while an alarm may be on its way. */
+const URGENT_TIMES = 2
+const REST_MAX_MS = 60_000
+/** Only a look that reads the pods shows what is at risk. */
+const FULL_LOOK_MS = 60_000
+
+const OUTAGES: Asked<Outage> = {
+  question: { about: 'outages', risks: true },
+  item: outageSchema,
+  itemsMax: OUTAGES_MAX,
+  answerMs: 5_000,
+}
+
+export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
+  const { status, stored, onBug, lookMs = LOOK_MS, now = Date.now } = options
+  let state = outageStateOf(stored)
+  let untold: RiskState['untold'] = new Map()
+  let fullAt = 0
+  /** The last looks. The quickest tells the size of the cluster; a slow one may have waited for an election. */
+  let tookMs = [0, 0, 0]
+  let ledTerm: number | null = null
+  let followedTerm: number | null = null
+
+  const lead = async (ending: AbortSignal): Promise<void> => {
+    const seen = status()
+    if (ledTerm !== seen.cluster.term) {
+      // This server may have been off while another one told of an outage.
+      const others = liveServers(seen).filter((id) => id !== seen.self.id)
+      const theirs = await Promise.all(others.map((id) => itemsFrom(options, id, OUTAGES, ending)))
+      state = outageStateOf(mergeOutages([...state.outages, ...theirs.flatMap((each) => each ?? [])]))
+      untold = new Map()
+      ledTerm = seen.cluster.term
+    }
+    if (options.isQuiet?.()) {
+      state = outageStateOf(state.outages)
+      untold = new Map()
+      return
+    }
+    const isFull = Math.abs(now() - fullAt) >= FULL_LOOK_MS
+    const began = performance.now()
+    const apps = await itemsFromAnyServer(options, appsAsked(!isFull), ending)
+    // Kubernetes does not answer while etcd elects a leader, which is just when apps go down. Their time runs on.
+    if (apps === null) {
+      state = { ...state, mending: new Map() }
+      return
+    }
+    tookMs = [performance.now() - began, ...tookMs.slice(0, -1)]
+    const found = { apps, isWhole: apps.length < APPS_MAX }
+    state = watchApps(state, found, status(), now())
+    if (!isFull) return
+    const risks = watchRisks({ outages: state.outages, untold }, found, status(), now())
+    state = { ...state, outages: risks.outages }
+    untold = risks.untold
+    fullAt = now()
+  }
+
+  const follow = async (leader: string, ending: AbortSignal): Promise<void> => {
+    const theirs = await itemsFrom(options, leader, OUTAGES, ending)
+    if (theirs === null) return
+    // A new leader may not have collected the outages yet, so the first answer of a term drops none.
+    const { term } = status().cluster
+    state = outageStateOf(followedTerm === term ? theirs : mergeOutages([...state.outages, ...theirs]))
+    followedTerm = term
+  }
+
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile(ending) {
+      const seen = status()
+      const { self, cluster } = seen
+      if (self.role !== 'server') state = outageStateOf([])
+      if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return lookMs
+      await (cluster.leader === self.id ? lead(ending) : follow(cluster.leader, ending))
+      const isUrgent = state.suspects.size > 0 || seen.nodes.some(isSilentMember)
+      return Math.max(
+        lookMs,
+        Math.min(REST_MAX_MS, (isUrgent ? URGENT_TIMES : REST_TIMES) * Math.min(...tookMs)),
+      )
+    },
+    onError(error) {
+      onBug('events.apps', error)
+      return lookMs
+    },
+  })
+  return { outages: () => state.outages, stop: () => loop.stop() }
+}

@@ -1,0 +1,91 @@
+/**
+ * Sends an event to a webhook (webhook-payload.ts), with a key signed as by GitHub and Stripe:
+ *
+ *     POST <address>
+ *     muster-event-id: <id>
+ *     muster-signature: t=<seconds since 1970>,v1=<HMAC-SHA256 of "<t>.<body>" by the key, in hexadecimal>
+ */
+import { createHmac } from 'node:crypto'
+import type { IncomingMessage } from 'node:http'
+import type { Secret } from '../../core/base/secret.ts'
+import { asError } from '../../host/base/as-error.ts'
+import { type OriginOptions, reasonOf, requestTo } from '../../host/downloads/origin.ts'
+import { type EventDocument, type EventFormat, webhookPayload } from './webhook-payload.ts'
+
+const ANSWER_MS = 15_000
+const ANSWER_SHOWN = 200
+
+export interface Webhook {
+  readonly url: Secret<string>
+  readonly key: Secret<string> | null
+  readonly format: EventFormat
+  readonly origin: OriginOptions
+}
+
+/** The rest of the URL may be as good as a password. */
+export const receiverHost = ({ url }: Webhook): string => new URL(url.reveal()).host
+
+function signature(key: string, body: string): string {
+  const seconds = Math.floor(Date.now() / 1_000)
+  const digest = createHmac('sha256', key).update(`${seconds}.${body}`).digest('hex')
+  return `t=${seconds},v1=${digest}`
+}
+
+export interface WebhookAnswer {
+  readonly status: number
+  readonly text: string
+}
+
+export async function postEvent(
+  hook: Webhook,
+  event: EventDocument,
+  ending: AbortSignal,
+): Promise<WebhookAnswer> {
+  const { headers, body } = webhookPayload(hook.format, event)
+  const signal = AbortSignal.any([ending, AbortSignal.timeout(ANSWER_MS)])
+  const signed = hook.key === null ? {} : { 'muster-signature': signature(hook.key.reveal(), body) }
+  const answer = await sent(
+    hook,
+    { ...headers, ...signed, 'muster-event-id': encodeURI(event.id) },
+    body,
+    signal,
+  )
+  return { status: answer.statusCode ?? 0, text: await firstLine(answer) }
+}
+
+export function refusalOfWebhook({ status }: WebhookAnswer): string | null {
+  if (status >= 200 && status < 300) return null
+  return `it answers with ${status}${status >= 300 && status < 400 ? ', a redirect, which muster does not follow' : ''}`
+}
+
+async function firstLine(answer: IncomingMessage): Promise<string> {
+  try {
+    for await (const piece of answer) return firstOf(String(piece))
+  } catch {
+    // The status has arrived, and it is what counts.
+  }
+  return ''
+}
+
+const firstOf = (text: string): string => (text.trim().split('\n')[0] ?? '').slice(0, ANSWER_SHOWN)
+
+function sent(
+  { url, origin }: Webhook,
+  own: Readonly<Record<string, string>>,
+  body: string,
+  signal: AbortSignal,
+): Promise<IncomingMessage> {
+  const address = new URL(url.reveal())
+  const headers = { ...own, 'content-length': Buffer.byteLength(body), 'user-agent': 'muster' }
+  return new Promise((resolve, reject) => {
+    const fail = (error: Error): void =>
+      reject(new Error(signal.aborted ? 'no answer in time' : reasonOf(error), { cause: error }))
+    const common = { method: 'POST', headers, signal }
+    try {
+      const request = requestTo(address, common, origin)
+      request.on('response', resolve).on('error', fail).end(body)
+    } catch (error) {
+      fail(asError(error))
+    }
+  })
+}

@@ -1,0 +1,287 @@
+/**
+ * What Kubernetes made of the plan's manifests, on every machine. A working server reads it back itself. All
+ * others ask one, often while a manifest is not applied, and rarely after that.
+ */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
+import { pollEvery } from '../../host/base/shared-timer.ts'
+import {
+  type LocalControlPlane,
+  leadsControlPlane,
+  runsControlPlane,
+  withOwnApi,
+} from '../../host/distribution/control-plane.ts'
+import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { InquiryRouter } from '../../host/net/rpc/peers.ts'
+import { InquiryError } from '../../host/net/rpc/protocol.ts'
+import {
+  ALL_APPS,
+  type AppObject,
+  type AppReport,
+  type AppState,
+  appObjectSchema,
+  appStateSchema,
+  leftoversSchema,
+  REASON_MAX,
+  type Stray,
+  straySchema,
+} from './app-report.ts'
+import { stackHasObjects } from './k0s-stacks.ts'
+import { addonHasObjects } from './k3s-addons.ts'
+import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-back.ts'
+
+export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'now'> {
+  manifests(): readonly PlannedManifest[]
+  readonly ask: InquiryRouter['ask']
+  withoutSecrets(text: string): string
+  readonly log: WriteLog
+}
+
+export interface Apps {
+  /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
+  list(withObjects: boolean, checked?: string): Promise<AppReport[]>
+  /** This server's answer to another member. @throws InquiryError if it cannot know */
+  answer(withObjects: boolean, checked?: string): AsyncIterable<AppsItem>
+  /** Has Kubernetes apply a text that it has already. Returns false unless this is a server. */
+  applyAgain(app: PlannedManifest): Promise<boolean>
+  /** This server's part in that. */
+  applyAgainHere(app: PlannedManifest): void
+  /**
+   * Whether Kubernetes has objects of an app that is not in the plan, as after the restore of a backup without
+   * manifests. A new manifest of that name deletes those that it lacks. False if no server can tell.
+   */
+  hasLeftovers(name: string): Promise<boolean>
+  /** The same for another member. @throws InquiryError if this server cannot know */
+  answerLeftovers(name: string): Promise<boolean>
+  problems(): HostProblem[]
+  stop(): void
+}
+
+/** A frame is too small for all objects of a large manifest, so they follow their app one by one. */
+const itemSchema = z.union([
+  z.object({ app: appStateSchema, hasObjects: z.boolean() }),
+  z.object({ object: appObjectSchema }),
+  z.object({ stray: straySchema }),
+])
+type AppsItem = z.infer<typeof itemSchema>
+
+const POLL_MS = 5_000
+const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
+/** Servers answer one question a second from each member. */
+const ASK_AGAIN_MS = 1_500
+const ANSWER_MS = { states: 8_000, objects: 100_000 } as const
+/** A list does not wait longer for a look that is under way. */
+const LIST_WAIT_MS = 3_000
+const ITEMS_MAX = 50_000
+
+const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
+
+const noApiHere = (): InquiryError =>
+  new InquiryError(
+    'MUSTER_E_NO_KUBERNETES',
+    'it does not run the Kubernetes API',
+    'ask a server that is ready',
+  )
+
+export function startApps(options: AppsOptions): Apps {
+  const { manifests, status } = options
+  const readBack = new ReadBack({ ...options, now: () => performance.now() })
+  let known: readonly AppState[] = []
+  let askedAt = Number.NEGATIVE_INFINITY
+  let looking: Promise<void> | null = null
+  let lastError = ''
+
+  const states = (): AppState[] =>
+    manifests().map(
+      ({ name, sha256 }) =>
+        known.find((each) => each.name === name && each.sha256 === sha256) ?? {
+          name,
+          sha256,
+          state: 'pending',
+          reason: null,
+        },
+    )
+
+  const withApi = async <T>(use: (kind: KubernetesKind, api: Requests) => Promise<T>): Promise<T> => {
+    const kind = options.distribution()?.kind ?? 'none'
+    if (!isKubernetes(kind) || !runsControlPlane(options)) throw noApiHere()
+    return await withOwnApi(options, (api) => use(kind, api))
+  }
+
+  const ownStates = (): AppState[] =>
+    readBack.states().map((app) => ({
+      ...app,
+      reason: app.reason && options.withoutSecrets(app.reason).slice(0, REASON_MAX),
+    }))
+
+  const readHere = async (): Promise<void> => {
+    try {
+      await withApi((kind, api) =>
+        readBack.look({ kind, api, node: status().self.name, isLeader: leadsControlPlane(options) }),
+      )
+    } finally {
+      known = ownStates()
+    }
+  }
+
+  const otherServers = (): string[] => {
+    const { self, nodes, cluster } = status()
+    return nodes
+      .filter(({ id, role, alive }) => role === 'server' && alive && id !== self.id)
+      .sort((a, b) => Number(b.id === cluster.leader) - Number(a.id === cluster.leader))
+      .map(({ id }) => id)
+  }
+
+  const answerLeftovers = (name: string): Promise<boolean> =>
+    withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
+
+  const askLeftovers = async (name: string): Promise<boolean> => {
+    // The question for the list of apps may have used up this member's turn.
+    await sleep(ASK_AGAIN_MS)
+    for (const id of otherServers()) {
+      const said = await options
+        .ask(id, { about: 'leftovers', name }, AbortSignal.timeout(ANSWER_MS.states))
+        .then(async (items) => leftoversSchema.parse((await Array.fromAsync(items))[0]))
+        .catch(() => null)
+      if (said !== null) return said.hasLeftovers
+    }
+    return false
+  }
+
+  /** Returns null if no server answers. */
+  const askServers = async (objects: boolean, checked?: string): Promise<AppReport[] | null> => {
+    for (const id of otherServers()) {
+      const signal = AbortSignal.timeout(
+        objects || checked !== undefined ? ANSWER_MS.objects : ANSWER_MS.states,
+      )
+      const said = await options
+        .ask(id, { about: 'manifests', objects, checked }, signal)
+        .then(reportsOf)
+        .catch(() => null)
+      // A truncated answer ends like a complete one.
+      if (said !== null && !signal.aborted) return said
+    }
+    return null
+  }
+
+  const lookOnce = async (isWanted: boolean): Promise<void> => {
+    const isDue = readBack.follow(manifests())
+    if (!isDue) return
+    if (runsControlPlane(options)) return await readHere()
+    const isOpen = states().some(({ state }) => state !== 'applied')
+    const everyMs = isWanted ? ASK_AGAIN_MS : isOpen ? ASK_MS.open : ASK_MS.applied
+    if (manifests().length === 0 || performance.now() - askedAt < everyMs) return
+    askedAt = performance.now()
+    known = (await askServers(false))?.map(({ objects: _, ...app }) => app) ?? known
+  }
+
+  const look = (isWanted: boolean): Promise<void> => {
+    looking ??= lookOnce(isWanted)
+      .then(() => '', errorText)
+      .then((message) => {
+        if (message !== '' && message !== lastError) options.log('warn', 'apps.not-read', { message })
+        lastError = message
+        looking = null
+      })
+    return looking
+  }
+
+  const lookBriefly = (): Promise<unknown> =>
+    Promise.race([look(true), sleep(LIST_WAIT_MS, null, { ref: false })])
+
+  /** A busy server is not ready for moments, in which its API mostly answers. */
+  const isServer = (): boolean => status().self.role === 'server'
+
+  const reportHere = async (app: AppState, withObjects: boolean, checked?: string): Promise<AppReport> => {
+    const objects = withObjects ? await readBack.objectsOf(app.name) : null
+    if (app.state !== 'applied' || (checked !== app.name && checked !== ALL_APPS)) return { ...app, objects }
+    const kind = options.distribution()?.kind ?? 'none'
+    if (!isKubernetes(kind) || !isServer()) return { ...app, objects }
+    const check = (api: Requests): Promise<Stray[]> => readBack.straysOf(app.name, kind, api)
+    const strays = await withOwnApi(options, check).catch(() => undefined)
+    return { ...app, objects, strays }
+  }
+
+  const applyAgainHere = (app: PlannedManifest): void => {
+    readBack.follow(manifests())
+    readBack.applyAgain(app)
+    known = ownStates()
+    void look(true)
+  }
+
+  return {
+    async list(withObjects, checked) {
+      await lookBriefly()
+      const apps: AppReport[] = []
+      for (const app of states()) apps.push(await reportHere(app, withObjects, checked))
+      const lacksObjects = withObjects && apps.some(({ objects }) => objects === null)
+      const lacksCheck = checked !== undefined && apps.length > 0 && !runsControlPlane(options)
+      if (!lacksObjects && !lacksCheck) return apps
+      const told = (await askServers(withObjects, checked)) ?? []
+      return apps.map((app) => {
+        const theirs = told.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+        return {
+          ...app,
+          objects: app.objects ?? theirs?.objects ?? null,
+          strays: app.strays ?? theirs?.strays,
+        }
+      })
+    },
+    async *answer(withObjects, checked) {
+      if (!withObjects && !runsControlPlane(options)) throw noApiHere()
+      if (runsControlPlane(options)) await lookBriefly()
+      readBack.follow(manifests())
+      for (const app of states()) {
+        const { objects, strays = [] } = await reportHere(app, withObjects, checked)
+        yield { app, hasObjects: objects !== null }
+        for (const object of objects ?? []) yield { object }
+        for (const stray of strays) yield { stray }
+      }
+    },
+    applyAgainHere,
+    async applyAgain({ name, sha256 }) {
+      if (!isServer()) return false
+      applyAgainHere({ name, sha256 })
+      // Every k3s server applies its own files, but of k0s' controllers only one, which k0s chooses.
+      const others = options.distribution()?.kind === 'k0s' ? otherServers() : []
+      const question = { about: 'apply-again', name, sha256 } as const
+      const tell = async (id: string): Promise<unknown> =>
+        Array.fromAsync(await options.ask(id, question, AbortSignal.timeout(ANSWER_MS.states)))
+      await Promise.allSettled(others.map(tell))
+      return true
+    },
+    answerLeftovers,
+    hasLeftovers: (name) => answerLeftovers(name).catch(() => askLeftovers(name)),
+    problems: () => states().flatMap((app) => (app.state === 'refused' ? [refusedApp(app)] : [])),
+    stop: pollEvery(POLL_MS, () => void look(false)),
+  }
+}
+
+async function reportsOf(items: AsyncIterable<unknown>): Promise<AppReport[]> {
+  const apps: (AppState & { objects: AppObject[] | null; strays?: Stray[] })[] = []
+  let count = 0
+  for await (const given of items) {
+    if (++count > ITEMS_MAX) throw new Error('the answer is too long')
+    const item = itemSchema.parse(given)
+    if ('app' in item) apps.push({ ...item.app, objects: item.hasObjects ? [] : null })
+    const app = apps.at(-1)
+    if ('object' in item) app?.objects?.push(item.object)
+    if ('stray' in item && app !== undefined) {
+      app.strays ??= []
+      app.strays.push(item.stray)
+    }
+  }
+  return apps
+}
+
+const refusedApp = ({ name, reason }: AppState): HostProblem => ({
+  code: `app.refused.${name}`,
+  severity: 'error',
+  message: `the manifest ${name} is refused by Kubernetes: ${reason}`,
+  hint: `correct it and run \`muster app apply FILE --name ${name}\`, or take it out with \`muster app remove ${name}\`; it is tried again until then`,
+})

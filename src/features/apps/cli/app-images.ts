@@ -1,0 +1,145 @@
+/** The images of `app apply --image` reach the machines before the manifest does, and the former ones go after it. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { sendFile } from '../../../cli/rollout/send-file.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
+import type { Command } from '../../../core/plan/commands.ts'
+import { fullImageName } from '../../../core/status/apps/images.ts'
+import { inMebibytes } from '../../../host/base/files/free-space.ts'
+import { type AppOptions, warnAndAsk } from './change-app.ts'
+import { type GivenArchive, openArchive } from './image-archive.ts'
+import { nullFromOlderDaemon } from './manifest-warnings.ts'
+
+/** Each machine answers one question a second. */
+const POLL_MS = 1_500
+
+/** Any word counts, because operators and charts have fields of their own for images. */
+const imagesNamedIn = (manifest: string): Set<string> =>
+  new Set([...new Set(manifest.match(/\w[\w./:@-]{0,383}/g))].map(fullImageName))
+
+const change = (
+  app: string,
+  add: Archive | null,
+  drop: string[] = [],
+): Extract<Command, { verb: 'archives' }> => ({
+  verb: 'archives',
+  app,
+  add,
+  drop,
+})
+
+/** Refuses what no pod would start from. */
+export async function archivesFor(
+  paths: readonly string[],
+  manifest: string,
+  options: AppOptions,
+  context: Context,
+): Promise<GivenArchive[]> {
+  if (paths.length === 0) return []
+  const named = imagesNamedIn(manifest)
+  const known = await context.connect(options).appImages({ machines: '1' }).catch(nullFromOlderDaemon)
+  const ofMachines = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
+  const all = await Promise.all(paths.map(openArchive))
+  for (const { file, archive } of all) {
+    const used = archive.images.filter((name) => named.has(name))
+    if (used.length === 0)
+      throw new UsageError(
+        `${file.name} has ${joinNames(archive.images)}, which the manifest does not name`,
+        'correct the name or the tag; if a chart or an operator makes up the name, write it into a comment',
+      )
+    if (used.every((name) => name.endsWith(':latest')) && !/IfNotPresent|Never/.test(manifest))
+      throw new UsageError(
+        `Kubernetes would ask a registry for ${joinNames(used)} all the same`,
+        'give the image a tag of its own, or its containers `imagePullPolicy: IfNotPresent`',
+      )
+    if (ofMachines.length > 0 && !ofMachines.some((each) => archive.architectures.includes(each)))
+      throw new UsageError(
+        `${file.name} is for ${joinNames(archive.architectures)}, and the machines are ${joinNames(ofMachines)}`,
+        `build it with \`docker build --platform linux/${ofMachines[0]}\``,
+      )
+    const isOther = ({ sha256, images }: Archive) =>
+      sha256 !== archive.sha256 && images.some((one) => used.includes(one))
+    if (known?.archives.some(isOther))
+      context.remark(
+        `The cluster has ${joinNames(used)} from another file. Pods that run keep that until they restart.`,
+      )
+  }
+  if (/pullPolicy"?: *["']?Always/i.test(manifest))
+    context.remark(
+      'warning: a container with `imagePullPolicy: Always` needs its registry, also with --image',
+    )
+  return all
+}
+
+export const archiveLine = ({ archive: { images, size } }: GivenArchive): string =>
+  `${joinNames(images)} would go to all machines: ${inMebibytes(size)}`
+
+export async function bringImages(
+  app: string,
+  given: readonly GivenArchive[],
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  if (given.length === 0) return
+  if (options.yes !== true) {
+    await warnAndAsk(await levelLines(change(app, null), options, context), options, context)
+    await raiseFor(change(app, null), options, context)
+  }
+  const client = context.connect(options)
+  for (const { file, archive } of given) {
+    // Nobody should send gigabytes to learn that they may not.
+    await confirmAndSend({ ...change(app, archive), dryRun: true }, null, options, context)
+    await sendFile(file, false, client, context, archive)
+    await confirmAndSend(change(app, archive), null, options, context)
+  }
+  await untilOnMachines(
+    given.map(({ archive }) => archive.sha256),
+    options,
+    context,
+  )
+}
+
+/** A machine that is off gets them when it is back. */
+async function untilOnMachines(
+  sums: readonly string[],
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const over = context.io.timeout(parseDuration(options.timeout))
+  let said = ''
+  for (; said === '' || !over.aborted; await sleep(POLL_MS)) {
+    const { machines } = await context.connect(options).appImages({ machines: '1' })
+    const lacking = machines.filter(({ report }) => !sums.every((sum) => report?.ready.includes(sum)))
+    if (lacking.length === 0) return
+    const [fault] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
+    const line = `${joinNames(lacking.map(({ name }) => name))}${fault === undefined ? '' : `: ${fault}`}`
+    if (line !== said) context.remark(`Waiting for the images on ${line}`)
+    said = line
+  }
+  throw new VerbError(
+    'MUSTER_E_NOT_REACHED',
+    `the images are not yet on ${said}`,
+    'the manifest was not applied; the machines go on trying, so run the command again, or without --image to wait no longer',
+  )
+}
+
+/** Takes out the app's archives that its manifest no longer needs. @returns whether there were any */
+export async function dropUnusedImages(
+  app: string,
+  manifest: string,
+  options: AppOptions,
+  context: Context,
+): Promise<boolean> {
+  const known = await context.connect(options).appImages({}).catch(nullFromOlderDaemon)
+  const own = known?.archives.filter((archive) => archive.app === app) ?? []
+  if (own.length === 0) return false
+  const kept = archivesInUse(own, imagesNamedIn(manifest))
+  const drop = own.filter((archive) => !kept.includes(archive)).map(({ sha256 }) => sha256)
+  if (drop.length > 0 && !options.dryRun)
+    await confirmAndSend(change(app, null, drop), null, options, context)
+  return drop.length > 0
+}

@@ -1,0 +1,30 @@
+/** Which app a file is meant for. The next version of shop-1.4.yaml is an update, not a second app. */
+
+import { UsageError } from '../../../cli/framework/errors.ts'
+import { manifestName } from '../../../config/cluster/manifests.ts'
+
+const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i
+
+export function appNameOf(
+  fileName: string | null,
+  given: string | undefined,
+  present: readonly string[],
+): string {
+  if (given !== undefined) {
+    if (given !== '' && manifestName(given) === given) return given
+    throw new UsageError(
+      `an app cannot be named ${JSON.stringify(given)}`,
+      `use up to 40 small letters, digits and dashes, such as ${manifestName(given) || 'shop'}`,
+    )
+  }
+  const whole = manifestName(fileName ?? '')
+  // `<(…)` is the file /dev/fd/63.
+  if (/^(\d*|stdin)$/.test(whole))
+    throw new UsageError('the app needs a name', 'add --name, such as --name shop')
+  if (present.includes(whole)) return whole
+  const stem = manifestName((fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')) || whole
+  if (present.includes(stem)) return stem
+  // The configuration keeps the version in the name: shop-1-4.
+  const [versioned, ...others] = present.filter((name) => new RegExp(`^${stem}-v?\\d+-\\d+(-|$)`).test(name))
+  return versioned !== undefined && others.length === 0 ? versioned : stem
+}

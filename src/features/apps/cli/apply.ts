@@ -1,0 +1,195 @@
+import type { Command as Verb } from 'commander'
+import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { type AppObject, type AppReport, objectText } from '../app-report.ts'
+import { archiveLine, archivesFor, bringImages, dropUnusedImages } from './app-images.ts'
+import { appNameOf } from './app-name.ts'
+import {
+  type AppOptions,
+  checked,
+  presentApps,
+  requireManifestAccepted,
+  sendManifest,
+  settled,
+  shown,
+  warnAndAsk,
+  withAppOptions,
+} from './change-app.ts'
+import {
+  fateOf,
+  inBoth,
+  lacksHeading,
+  leftoverDeletions,
+  objectsText,
+  straysOf,
+  unknownDeletions,
+  without,
+} from './deletions.ts'
+import { type GivenManifest, manifestFrom } from './manifest-source.ts'
+import { nullFromOlderDaemon } from './manifest-warnings.ts'
+
+interface ApplyOptions extends AppOptions {
+  readonly name?: string
+  readonly checksum?: string
+  readonly image?: readonly string[]
+}
+
+const HELP = `
+The app is named after the file, without its version: shop-1.5.yaml updates shop. Objects that the app had and the new
+text lacks are deleted, with their volumes: you see them first, and are asked. If Kubernetes refuses the manifest, the
+command fails with the reason, and \`muster status\` shows it until the app is corrected or removed. The same text is
+applied again, which brings back objects that were deleted. An image of --image needs no registry, and stays for as long
+as the app’s manifest names it.
+${COMMAND_HELP} It also has "name", "sha256", and "added" and "deleted" as lists of
+{"group", "kind", "namespace", "name"}, or null if no server can tell.
+
+Examples:
+  muster app apply shop.yaml
+  muster app apply shop.yaml --image shop.tar
+  muster app apply https://get.example/v1.5/install.yaml --name till
+  helm template shop ./chart | muster app apply - --name shop --yes`
+
+export function addAppApply(app: Verb, context: Context): void {
+  withAppOptions(app.command('apply'))
+    .argument('<file>', 'a manifest: a file, an address, or - for the standard input')
+    .option('--name <name>', 'the name of the app (default: that of the file)')
+    .option('--checksum <sha256>', 'the SHA-256 that the file must have; needed with http://')
+    .option(
+      '--image <file>',
+      'a file of `docker save`, for all machines; may be given more than once',
+      (path, before: string[] = []) => [...before, path],
+    )
+    .summary('add or update an app, and wait until Kubernetes has applied it')
+    .description('Gives one manifest to all servers, and waits until Kubernetes has applied it.')
+    .addHelpText('after', HELP)
+    .action((source: string, options: ApplyOptions) => apply(source, options, context))
+}
+
+async function apply(source: string, options: ApplyOptions, context: Context): Promise<void> {
+  const given = await manifestFrom(source, options.checksum, context)
+  const apps = await presentApps(options, context)
+  const name = appNameOf(
+    given.fileName,
+    options.name,
+    apps.map((app) => app.name),
+  )
+  const listed = apps.find((app) => app.name === name)
+  const old = listed && (await checked(listed, options, context))
+  const others = apps.filter((app) => app !== listed)
+  if (options.name === undefined) refuseMistakenName(name, given, old, others)
+  const archives = await archivesFor(options.image ?? [], given.text, options, context)
+  const isSame = old?.sha256 === given.sha256
+  const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers({ app: name }))
+  const before = hasLeftovers ? null : objectsBefore(old, given)
+  const missing = straysOf(old, 'deleted')
+  const fate = fateOf(without(before ?? [], given.objects), old, others, lacksHeading(name))
+  const [added, deleted] =
+    before === null ? [null, null] : [without(given.objects, without(before, missing)), fate.deleted]
+  const warnings = [
+    ...(deleted === null ? [hasLeftovers ? leftoverDeletions(name) : unknownDeletions(name)] : []),
+    ...fate.lines,
+    ...(isSame ? [] : others.flatMap((app) => sharedWith(app, given) ?? [])),
+  ]
+  const print = (message: string, more: readonly string[] = []): void =>
+    options.json
+      ? context.printJson({ ok: true, message, name, sha256: given.sha256, added, deleted })
+      : context.print([message, ...more].map(shown).join('\n'))
+  const count = `${given.objects.length} object${given.objects.length === 1 ? '' : 's'}`
+  if (options.dryRun && !isSame) await requireManifestAccepted(name, given.sha256, options, context)
+  if (options.dryRun)
+    return print(
+      isSame
+        ? `${name} has this text already${lacking(missing, ', and would get back ')}`
+        : `${name} would be ${old ? 'updated' : 'added'}: ${count}`,
+      [...warnings, ...archives.map(archiveLine)],
+    )
+  if (!isSame) await warnAndAsk(warnings, options, context)
+  await bringImages(name, archives, options, context)
+  if (isSame) await applyAgain(old, options, context)
+  else {
+    await sendManifest(name, given.text, old?.sha256 ?? null, options, context)
+    context.remark(`Waiting for Kubernetes to apply ${name}.`)
+  }
+  const app = await settled({ name, sha256: given.sha256 }, `applied ${name}`, options, context)
+  await requireWhole(app, missing.length > 0, options, context)
+  await dropUnusedImages(name, given.text, options, context)
+  const again = lacking(missing, 'got back ') || 'has this text already'
+  print(isSame ? `${name} is applied, and ${again}` : `${name} is applied: ${count}`)
+}
+
+const lacking = (missing: readonly AppObject[], words: string): string =>
+  missing.length === 0 ? '' : `${words}${objectsText(missing)}`
+
+async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
+  const { name, sha256 } = app
+  const answer = await context.connect(options).applyAgain({ name, sha256 }).catch(nullFromOlderDaemon)
+  if (answer?.hasBegun) return context.remark(`Waiting for Kubernetes to apply ${name} again.`)
+  const missing = straysOf(app, 'deleted')
+  if (missing.length === 0) return
+  throw new VerbError(
+    'MUSTER_E_REFUSED',
+    `${name} lacks ${objectsText(missing)}, and this machine cannot have it applied again`,
+    'run the command on a server, or with --cluster and an operator’s key',
+  )
+}
+
+/** An object that waits for its finalizer can be applied without an error, and vanishes afterwards. */
+async function requireWhole(
+  app: AppReport,
+  wasLacking: boolean,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const { name, state, reason } = app
+  const missing = wasLacking ? straysOf(await checked(app, options, context), 'deleted') : []
+  if (missing.length > 0)
+    throw new VerbError(
+      'MUSTER_E_NOT_REACHED',
+      `${name} still lacks ${objectsText(missing)}, which Kubernetes is deleting`,
+      'run the command again once that is done; a volume claim goes only when no pod uses it',
+    )
+  if (state === 'applied') return
+  throw new VerbError(
+    'MUSTER_E_REFUSED',
+    `Kubernetes refuses ${name}: ${reason}`,
+    `its other objects may have been applied; correct it and apply it again, or take it out with \`muster app remove ${name}\``,
+    { name, reason },
+  )
+}
+
+/** Returns the objects that the app has now, or null if no server can tell. */
+function objectsBefore(old: AppReport | undefined, given: GivenManifest): readonly AppObject[] | null {
+  if (old === undefined) return []
+  return old.sha256 === given.sha256 ? given.objects : old.objects
+}
+
+/** Many projects call their file install.yaml, and a renamed file is still the same app. */
+function refuseMistakenName(
+  name: string,
+  given: GivenManifest,
+  old: AppReport | undefined,
+  others: readonly AppReport[],
+): void {
+  const isOther =
+    old?.objects?.length && old.state !== 'refused' && inBoth(given.objects, old.objects).length === 0
+  if (isOther)
+    throw new UsageError(
+      `there is an app named ${name}, but it has none of these objects`,
+      `for a second app choose another --name; \`--name ${name}\` replaces that one, and deletes its objects`,
+    )
+  const owner = old === undefined ? others.find((app) => sharedWith(app, given) !== null) : undefined
+  if (owner !== undefined)
+    throw new UsageError(
+      `${sharedWith(owner, given)}`,
+      `\`--name ${owner.name}\` updates that app; \`--name ${name}\` adds a second one all the same`,
+    )
+}
+
+/** Apps often bring the same Namespace, which does no harm until one of them drops it. */
+function sharedWith({ name, objects }: AppReport, given: GivenManifest): string | null {
+  const [first, ...rest] = inBoth(given.objects, objects ?? []).filter(({ kind }) => kind !== 'Namespace')
+  if (first === undefined) return null
+  const more = rest.length === 0 ? '' : ` and ${rest.length} more of these objects`
+  return `the app ${name} already has ${objectText(first)}${more}: two apps would overwrite each other`
+}

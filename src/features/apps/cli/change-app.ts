@@ -1,0 +1,134 @@
+/** What `app apply` and `app remove` share: their options, the question, the command, and the wait. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Command as Verb } from 'commander'
+import {
+  type CommandOptions,
+  confirmAndSend,
+  reasonAndKeyOf,
+  requireAccepted,
+  withCommandOptions,
+  withYesOption,
+} from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { VerbError } from '../../../cli/framework/errors.ts'
+import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
+import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
+import { durationText } from '../../../host/api/status-text.ts'
+import type { AppReport } from '../app-report.ts'
+
+export interface AppOptions extends CommandOptions {
+  readonly dryRun?: true
+  readonly timeout: string
+}
+
+/** Members ask a server no more often than this. */
+const POLL_MS = 750
+
+export const withAppOptions = (command: Verb): Verb =>
+  withYesOption(withCommandOptions(command))
+    .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
+    .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
+
+/** Also refuses wrong options, and a reader's key, before anything is asked. */
+export async function presentApps(options: AppOptions, context: Context): Promise<readonly AppReport[]> {
+  parseDuration(options.timeout)
+  reasonAndKeyOf(options, context)
+  const client = context.connect(options)
+  const { distribution } = (await client.settings()).settings
+  if (isKubernetes(distribution)) return await client.apps({ objects: '1' })
+  throw new VerbError(
+    'MUSTER_E_REFUSED',
+    `this cluster runs no Kubernetes: its distribution is ${distribution}`,
+    'apps need a cluster with k3s or k0s',
+  )
+}
+
+/** Looks the app's objects up in Kubernetes. */
+export async function checked(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
+  const apps = await context.connect(options).apps({ check: app.name })
+  const now = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
+  return { ...app, strays: now?.strays }
+}
+
+export const shown = (line: string): string => `${/^ */.exec(line)?.[0]}${plain(line.trimStart())}`
+
+/** With --yes, or without a terminal, the warnings are still said. */
+export async function warnAndAsk(
+  warnings: readonly string[],
+  options: AppOptions,
+  { io }: Context,
+): Promise<void> {
+  if (warnings.length === 0) return
+  if (options.yes !== true && io.stdin.isTTY === true) return await confirm(warnings.join('\n'), io)
+  io.stderr.write(`${warnings.map(shown).join('\n')}\n`)
+  if (options.yes !== true) requireTerminalOrYes(io)
+}
+
+/**
+ * @param text null takes the manifest out of the plan
+ * @param seen the checksum that the app had when the user was told what happens; null if it was new
+ */
+export async function sendManifest(
+  name: string,
+  text: string | null,
+  seen: string | null,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const client = context.connect(options)
+  const taken = text === null ? null : await client.takeManifest({ name, text })
+  if (taken?.ok === false) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
+  const now = (await client.apps({})).find((app) => app.name === name)?.sha256 ?? null
+  if (now !== seen) throw changedMeanwhile(name)
+  const file = taken === null ? null : { url: null, sha256: taken.sha256 }
+  await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
+}
+
+/** For a dry run. Only Kubernetes can tell whether it takes the objects, when it gets them. */
+export const requireManifestAccepted = (
+  name: string,
+  sha256: string,
+  options: AppOptions,
+  context: Context,
+): Promise<void> => requireAccepted({ verb: 'manifest', name, file: { url: null, sha256 } }, options, context)
+
+const changedMeanwhile = (name: string): VerbError =>
+  new VerbError(
+    'MUSTER_E_REFUSED',
+    `somebody else changed ${name} in the meantime`,
+    'see `muster app list`, and run the command again',
+  )
+
+/** Returns once Kubernetes has applied or refused this text. @param doing such as `applied shop` */
+export async function settled(
+  { name, sha256 }: Pick<AppReport, 'name' | 'sha256'>,
+  doing: string,
+  options: AppOptions,
+  context: Context,
+): Promise<AppReport> {
+  const client = context.connect(options)
+  const timeoutMs = parseDuration(options.timeout)
+  const over = context.io.timeout(timeoutMs)
+  let last: AppReport | null = null
+  while (!over.aborted) {
+    const apps = await client.apps({}, over).catch((error: unknown) => {
+      if (isDaemonAway(error) || over.aborted) return null
+      throw error
+    })
+    const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
+    // The machine that answers may get the plan a moment after the command has returned.
+    if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)
+    if (app !== null && app.state !== 'pending') return app
+    if (app?.reason != null && app.reason !== last?.reason) context.remark(`not yet: ${app.reason}`)
+    last = app ?? last
+    await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
+  }
+  throw new VerbError(
+    'MUSTER_E_NOT_REACHED',
+    `Kubernetes has not ${doing} within ${durationText(timeoutMs)}${last?.reason == null ? '' : `: ${last.reason}`}`,
+    'it goes on trying: see `muster app list` and `muster status`, or run the command again to wait longer',
+  )
+}

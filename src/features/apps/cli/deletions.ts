@@ -1,0 +1,81 @@
+/** Says what Kubernetes deletes when a manifest changes or goes. */
+
+import { plain } from '../../../cli/terminal/plain.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { type AppObject, type AppReport, objectText, type Stray } from '../app-report.ts'
+
+/** Most kinds have a namespace, and k3s puts objects that name none into `default`. */
+const keyOf = ({ group, kind, namespace, name }: AppObject): string =>
+  [group, kind, namespace ?? 'default', name].join('/')
+
+export function without(objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] {
+  const keys = new Set(others.map(keyOf))
+  return objects.filter((object) => !keys.has(keyOf(object)))
+}
+
+export const inBoth = (objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] =>
+  without(objects, without(objects, others))
+
+export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray['fate']): AppObject[] =>
+  (app?.strays ?? []).flatMap((stray) => (stray.fate === fate ? [stray.object] : []))
+
+export const objectsText = (objects: readonly AppObject[]): string => joinNames(objects.map(objectText))
+
+/** @param dropped what the app no longer has. Kubernetes deletes only those that the app still owns. */
+export function fateOf(
+  dropped: readonly AppObject[],
+  app: AppReport | undefined,
+  others: readonly AppReport[],
+  heading: string,
+): { readonly deleted: AppObject[]; readonly lines: string[] } {
+  const kept = inBoth(dropped, straysOf(app, 'taken'))
+  const spaces = new Set(
+    without(dropped, kept).flatMap(({ kind, name }) => (kind === 'Namespace' ? name : [])),
+  )
+  // A Namespace takes all in it along, whoever owns that.
+  const staying = kept.filter(({ namespace }) => namespace === null || !spaces.has(namespace))
+  const deleted = without(dropped, staying)
+  const lines = [
+    ...(deleted.length === 0 ? [] : [heading, ...deletionLines(deleted, others)]),
+    ...(staying.length === 0
+      ? []
+      : [`Kubernetes keeps what another app has taken over: ${plain(objectsText(staying))}.`]),
+  ]
+  return { deleted, lines }
+}
+
+export const lacksHeading = (name: string): string =>
+  `The new text of ${name} lacks these objects. Kubernetes deletes them:`
+
+/** What goes with an object, by its kind. These are listed first, and all of them. */
+const LOSSES: ReadonlyMap<string, string> = new Map([
+  ['Namespace', 'with everything in it, volumes too'],
+  ['PersistentVolumeClaim', 'with the data on its volume'],
+  ['PersistentVolume', 'perhaps with its data'],
+  ['CustomResourceDefinition', 'with all objects of that kind'],
+  ['HelmChart', 'with all that the chart installed'],
+])
+const OTHERS_SHOWN = 20
+
+/** @param others the apps that stay: they may have objects in a namespace that goes */
+export function deletionLines(deleted: readonly AppObject[], others: readonly AppReport[]): string[] {
+  const isHit = (object: AppObject, { objects }: AppReport): boolean =>
+    inBoth([object], objects ?? []).length > 0 ||
+    (object.kind === 'Namespace' && (objects ?? []).some(({ namespace }) => namespace === object.name))
+  const lineOf = (object: AppObject): string => {
+    const hit = others.filter((app) => isHit(object, app)).map(({ name }) => name)
+    const needed =
+      hit.length === 0 ? [] : [`although ${hit.join(' and ')} ${hit.length === 1 ? 'uses' : 'use'} it`]
+    return `  ${plain([objectText(object), LOSSES.get(object.kind) ?? [], needed].flat().join(', '))}`
+  }
+  const grave = deleted.filter(({ kind }) => LOSSES.has(kind))
+  const rest = without(deleted, grave)
+  const more = rest.length > OTHERS_SHOWN ? [`  and ${rest.length - OTHERS_SHOWN} more`] : []
+  return [...[...grave, ...rest.slice(0, OTHERS_SHOWN)].map(lineOf), ...more]
+}
+
+export const unknownDeletions = (name: string): string =>
+  `No server can tell which objects ${name} has now. Those that are no longer in it are deleted, with their volumes.`
+
+export const leftoverDeletions = (name: string): string =>
+  `Kubernetes still has objects of an earlier app named ${name}, whose manifest muster does not have. Those that this one lacks are deleted, with their volumes.`

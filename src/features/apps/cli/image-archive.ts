@@ -1,0 +1,79 @@
+/** Reads which images a file of `docker save` has, or an OCI archive of podman, skopeo or buildx. */
+import { stat } from 'node:fs/promises'
+import { posix } from 'node:path'
+import { Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import * as z from 'zod'
+import { UsageError } from '../../../cli/framework/errors.ts'
+import { errorCode, errorText } from '../../../core/base/error-text.ts'
+import { ARCHIVE_IMAGES_MAX, type Archive, archiveSchema } from '../../../core/kubernetes/app-archives.ts'
+import { fullImageName } from '../../../core/status/apps/images.ts'
+import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { tarEntries } from '../../../host/base/files/tar.ts'
+import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-images/image-file.ts'
+
+export interface GivenArchive {
+  readonly file: ImageFile
+  readonly archive: Archive
+}
+
+const DOCUMENT_BYTES_MAX = 1024 ** 2
+/** PowerShell's `>` turns a file into text. */
+const HOW_TO_SAVE = 'make it with `docker save --output FILE NAME:TAG`, not with `docker export` or `>`'
+
+const dockerSchema = z.array(z.object({ RepoTags: z.array(z.string()).nullish() }))
+const indexSchema = z.object({
+  manifests: z.array(z.object({ annotations: z.record(z.string(), z.string()).default({}) })),
+})
+/** buildx adds attestations, whose system is `unknown`. */
+const configSchema = z.object({ architecture: z.string(), os: z.literal('linux'), rootfs: z.object({}) })
+
+export async function openArchive(name: string): Promise<GivenArchive> {
+  const unfit = (why: string): UsageError => new UsageError(`${name} ${why}`, HOW_TO_SAVE)
+  const { read, ...content } = await contentOf(name).catch((error: unknown) => {
+    throw unfit(
+      errorCode(error) === 'ENOENT' ? 'does not exist' : `is no archive of images: ${errorText(error)}`,
+    )
+  })
+  if (content.architectures.length === 0) throw unfit('has no image for Linux')
+  if (content.images.length === 0) throw unfit('has an image without a name')
+  const file: ImageFile = { name, form: 'app', isInDisk: false, read }
+  const archive = archiveSchema.safeParse({ ...content, ...(await measure(file)) }).data
+  if (archive === undefined)
+    throw unfit(`has more than ${ARCHIVE_IMAGES_MAX} images, or a name that is not valid`)
+  return { file, archive }
+}
+
+async function contentOf(
+  path: string,
+): Promise<Pick<Archive, 'images' | 'architectures'> & Pick<ImageFile, 'read'>> {
+  // A pipe could be read only once.
+  if (!(await stat(path)).isFile()) throw new Error('it is not a file')
+  const read = await unpackedReader(path)
+  const architectures = new Set<string>()
+  let ofDocker: string[] = []
+  let ofIndex: string[] | null = null
+  for await (const { header, body } of tarEntries(Readable.from(read()))) {
+    if (header.size > DOCUMENT_BYTES_MAX) continue
+    const document = jsonOrNull(await text(body))
+    const name = posix.normalize(header.name)
+    if (name === 'manifest.json')
+      ofDocker = dockerSchema.parse(document).flatMap(({ RepoTags }) => RepoTags ?? [])
+    if (name === 'index.json') ofIndex = indexSchema.parse(document).manifests.flatMap(nameInIndex)
+    const config = configSchema.safeParse(document).data
+    if (config !== undefined) architectures.add(config.architecture)
+  }
+  // containerd prefers the index, too.
+  return {
+    read,
+    images: [...new Set(ofIndex ?? ofDocker.map(fullImageName))],
+    architectures: [...architectures],
+  }
+}
+
+/** containerd takes it as it stands, and Kubernetes finds only a whole one. */
+function nameInIndex({ annotations }: z.infer<typeof indexSchema>['manifests'][number]): string[] {
+  const name =
+    annotations['io.containerd.image.name'] ?? annotations['org.opencontainers.image.ref.name'] ?? ''
+  return name === fullImageName(name) ? [name] : []
+}

@@ -1,0 +1,44 @@
+import type { Command as Verb } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { table } from '../../../cli/terminal/table.ts'
+import { ALL_APPS, type AppReport } from '../app-report.ts'
+import { objectsText, straysOf } from './deletions.ts'
+import { NO_OBJECTS_SHA256 } from './remove.ts'
+
+const HELP = `
+An app is applied, pending, refused, removing, or incomplete: somebody has deleted objects of it.
+Applied means that Kubernetes has all its objects;
+\`muster top\` shows whether their pods run. With --json {"apps": [{"name", "sha256", "state", "reason"}]}.
+
+Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+
+export function addAppList(app: Verb, context: Context): void {
+  withSocket(withJson(app.command('list')))
+    .summary('show the apps, and whether Kubernetes has applied them')
+    .description('Shows each manifest of the cluster with its state and the beginning of its checksum.')
+    .addHelpText('after', HELP)
+    .action(async (options: JsonOption & SocketOption) => {
+      const apps = (await context.connect(options).apps({ check: ALL_APPS })).map(rowOf)
+      if (options.json) return context.printJson({ apps })
+      if (apps.length === 0) return context.print('no apps: `muster app apply FILE` adds one')
+      const rows = apps.map(({ name, state, sha256, reason }) =>
+        [name, state, sha256.slice(0, 12), reason ?? ''].map(plain),
+      )
+      context.print(table(['NAME', 'STATE', 'CHECKSUM', 'REASON'], rows).join('\n'))
+    })
+}
+
+function rowOf(app: AppReport) {
+  const { name, sha256, state, reason } = app
+  const missing = straysOf(app, 'deleted')
+  if (missing.length === 0)
+    return { name, sha256, state: sha256 === NO_OBJECTS_SHA256 ? 'removing' : state, reason }
+  return { name, sha256, state: 'incomplete', reason: `it lacks ${objectsText(missing)}: apply it again` }
+}

@@ -1,0 +1,135 @@
+/** Reads a manifest from a file, an address or the standard input. All three are decoded and checked alike. */
+import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { basename } from 'node:path'
+import { proxyAndCa } from '../../../cli/config/release-downloads.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import type { ConfigFault } from '../../../config/config-error.ts'
+import { MANIFEST_BYTES_MAX, readManifest } from '../../../config/manifest/read-manifest.ts'
+import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { fetchBytes } from '../../../host/downloads/fetch-text.ts'
+import { type AppObject, groupOf } from '../app-report.ts'
+
+export interface GivenManifest {
+  /** Null for the standard input. */
+  readonly fileName: string | null
+  readonly text: string
+  /** Of the text, which differs from that of the file if it had to be decoded. */
+  readonly sha256: string
+  readonly objects: readonly AppObject[]
+}
+
+const DOWNLOAD_MS = 5 * 60_000
+
+export const sumOf = (content: Uint8Array | string): string =>
+  createHash('sha256').update(content).digest('hex')
+
+export async function manifestFrom(
+  source: string,
+  checksum: string | undefined,
+  context: Context,
+): Promise<GivenManifest> {
+  const url = /^[a-z][a-z0-9+.-]*:\/\//i.test(source) ? addressOf(source, checksum) : null
+  const fileName = source === '-' ? null : url === null ? basename(source) : fileNameOf(source)
+  // An address may have a password or a token.
+  const called =
+    url === null ? (source === '-' ? 'the standard input' : source) : `${url.origin}${url.pathname}`
+  const wanted = checksum === undefined ? null : checksumOf(checksum, fileName ?? '-')
+  const bytes = url === null ? await read(source, called, context) : await download(source, context)
+  if (wanted !== null && wanted !== sumOf(bytes))
+    throw new VerbError(
+      'MUSTER_E_REFUSED',
+      `${called} has the checksum ${sumOf(bytes)}, not ${wanted}`,
+      'check that both belong to the same version',
+    )
+  const reading = readManifest(bytes, called)
+  if (reading.kind === 'fault') throw new UsageError(reading.message, reading.hint)
+  if (reading.objects.length === 0)
+    throw new UsageError(`${called} has no objects`, 'to delete an app, use `muster app remove NAME`')
+  for (const { message, hint } of reading.warnings) context.remark(`warning: ${message} (${hint})`)
+  return {
+    fileName,
+    text: reading.text,
+    sha256: sumOf(reading.text),
+    objects: reading.objects.map(appObjectOf),
+  }
+}
+
+export const appObjectOf = ({
+  apiVersion,
+  ...rest
+}: Omit<AppObject, 'group'> & { readonly apiVersion: string }): AppObject => ({
+  group: groupOf(apiVersion),
+  ...rest,
+})
+
+function addressOf(source: string, checksum: string | undefined): URL {
+  const url = URL.parse(source)
+  if (url === null || !['http:', 'https:'].includes(url.protocol))
+    throw new UsageError(
+      'the address is no valid one with https:// or http://',
+      'give such an address, or a file',
+    )
+  if (url.protocol === 'http:' && checksum === undefined)
+    throw new UsageError(
+      'anybody on the way can change what comes by http://',
+      'add --checksum with the SHA-256 of the file, or use https://',
+    )
+  return url
+}
+
+function checksumOf(value: string, fileName: string): string {
+  const faults: ConfigFault[] = []
+  const sha256 = readChecksum(
+    value,
+    fileName,
+    { file: './--checksum', line: null, key: '--checksum' },
+    faults,
+  )
+  if (sha256 !== null) return sha256
+  throw new UsageError(
+    `--checksum: ${faults[0]?.message}`,
+    'give the 64 hexadecimal digits that `sha256sum FILE` prints',
+  )
+}
+
+/** Also reads a pipe, as in `<(helm template …)`. It stops just past the limit, which the reader then reports. */
+async function read(source: string, called: string, { io }: Context): Promise<Buffer> {
+  const chunks: Uint8Array[] = []
+  let length = 0
+  try {
+    for await (const chunk of source === '-' ? io.stdin : createReadStream(source)) {
+      const bytes = Buffer.from(chunk)
+      chunks.push(bytes)
+      length += bytes.length
+      if (length > MANIFEST_BYTES_MAX) break
+    }
+  } catch (error) {
+    const code: unknown = Reflect.get(Object(error), 'code')
+    if (code === 'EISDIR')
+      throw new UsageError(
+        `${called} is a directory`,
+        'an app is one file: join several with a line --- between them',
+      )
+    const why = code === 'ENOENT' ? 'does not exist' : `cannot be read: ${errorText(error)}`
+    throw new UsageError(
+      `${called} ${why}`,
+      'name a file, an address with https://, or - for the standard input',
+    )
+  }
+  return Buffer.concat(chunks)
+}
+
+async function download(url: string, context: Context): Promise<Buffer> {
+  try {
+    return await fetchBytes(url, proxyAndCa(context), context.io.timeout(DOWNLOAD_MS), MANIFEST_BYTES_MAX)
+  } catch (error) {
+    throw new VerbError(
+      'MUSTER_E_NOT_REACHED',
+      `cannot download ${errorText(error)}`,
+      'check the address, or download the file yourself and name it; a manifest may have 8 MiB',
+    )
+  }
+}

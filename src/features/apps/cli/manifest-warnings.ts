@@ -1,0 +1,85 @@
+/** What a change of the cluster's settings deletes in Kubernetes, for the verbs of `muster config`. */
+
+import type { LocalManifest } from '../../../config/cluster/manifests.ts'
+import { readManifest } from '../../../config/manifest/read-manifest.ts'
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { DaemonApiError } from '../../../host/api/errors.ts'
+import { ALL_APPS, type AppObject } from '../app-report.ts'
+import {
+  deletionLines,
+  fateOf,
+  inBoth,
+  lacksHeading,
+  leftoverDeletions,
+  unknownDeletions,
+  without,
+} from './deletions.ts'
+import { appObjectOf } from './manifest-source.ts'
+
+/** @param brought the texts of local files; those behind a `url` are not known here */
+export async function manifestWarnings(
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+  brought: readonly LocalManifest[],
+  client: Pick<DaemonClient, 'apps' | 'hasLeftovers'>,
+): Promise<string[]> {
+  const next = wanted.k3s?.manifests ?? []
+  const changed = (current.k3s?.manifests ?? []).filter(
+    ({ name, sha256 }) => !next.some((each) => each.name === name && each.sha256 === sha256),
+  )
+  const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
+  const leftovers: string[] = []
+  for (const { name } of added)
+    if (await client.hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
+      leftovers.push(leftoverDeletions(name))
+  if (changed.length === 0) return leftovers
+  const apps = (await client.apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
+  const objectsOf = (sha256: string): readonly AppObject[] | null => {
+    const text = brought.find((each) => each.sha256 === sha256)?.text
+    const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
+    if (reading?.kind === 'manifest') return reading.objects.map(appObjectOf)
+    return apps.find((app) => app.sha256 === sha256)?.objects ?? null
+  }
+  const staying = apps.filter(({ name }) => !changed.some((each) => each.name === name))
+  const deletions = changed.flatMap(({ name, sha256 }) => {
+    const before = objectsOf(sha256)
+    const successor = next.find((each) => each.name === name)
+    if (successor !== undefined) {
+      const after = objectsOf(successor.sha256)
+      if (before === null) return [unknownDeletions(name)]
+      if (after === null)
+        return [`Objects of ${name} that its new text lacks are deleted, with their volumes.`]
+      const app = apps.find((each) => each.name === name)
+      return fateOf(without(before, after), app, staying, lacksHeading(name)).lines
+    }
+    const renamed = added.find(
+      (each) =>
+        stemOf(each.name) === stemOf(name) || inBoth(before ?? [], objectsOf(each.sha256) ?? []).length > 0,
+    )
+    const keep =
+      renamed === undefined
+        ? []
+        : [`If ${renamed.name} is its next version, give that manifest \`name: ${name}\`.`]
+    if (current.distribution !== 'k0s')
+      return [
+        `The manifest ${name} goes, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
+        ...keep,
+      ]
+    const lines = deletionLines(before ?? [], staying)
+    return [
+      `The manifest ${name} goes, and k0s deletes its objects${before === null ? ', with their volumes.' : ':'}`,
+      ...lines,
+      ...keep,
+    ]
+  })
+  return [...leftovers, ...deletions]
+}
+
+/** That daemon has no such routes. @until 15 */
+export function nullFromOlderDaemon(error: unknown): null {
+  if (error instanceof DaemonApiError) return null
+  throw error
+}
+
+const stemOf = (name: string): string => name.replace(/(-v?\d+)+$/, '')

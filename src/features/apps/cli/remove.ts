@@ -1,0 +1,89 @@
+/**
+ * k3s leaves the objects of a file that vanishes, and k0s deletes them only if its leader sees it go. Both delete
+ * what a manifest no longer has. So the app first gets a text without objects, and leaves once that is applied.
+ */
+import type { Command as Verb } from 'commander'
+import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { VerbError } from '../../../cli/framework/errors.ts'
+import { nearest } from '../../../cli/framework/nearest.ts'
+import { dropUnusedImages } from './app-images.ts'
+import {
+  type AppOptions,
+  checked,
+  presentApps,
+  requireManifestAccepted,
+  sendManifest,
+  settled,
+  shown,
+  warnAndAsk,
+  withAppOptions,
+} from './change-app.ts'
+import { fateOf } from './deletions.ts'
+import { sumOf } from './manifest-source.ts'
+
+const NO_OBJECTS = '# This app is being removed.\napiVersion: v1\nkind: List\nitems: []\n'
+export const NO_OBJECTS_SHA256 = sumOf(NO_OBJECTS)
+
+const HELP = `
+With k3s and with k0s all objects of the app are deleted, with their volumes: you see them first, and are asked. If the
+command is interrupted, \`muster app list\` shows the app as removing: run the command again.
+${COMMAND_HELP} It also has "name", and "deleted" as a list of
+{"group", "kind", "namespace", "name"}, or null if no server can tell.`
+
+export function addAppRemove(app: Verb, context: Context): void {
+  withAppOptions(app.command('remove'))
+    .argument('<name>', 'as `muster app list` shows it')
+    .summary('delete an app and its objects')
+    .description('Deletes the objects of one manifest in Kubernetes, and then the manifest.')
+    .addHelpText('after', HELP)
+    .action((name: string, options: AppOptions) => remove(name, options, context))
+}
+
+async function remove(name: string, options: AppOptions, context: Context): Promise<void> {
+  const apps = await presentApps(options, context)
+  const app = apps.find((each) => each.name === name)
+  if (app === undefined) {
+    // Its first `apply` was interrupted, or `muster config` has taken its manifest out.
+    if (await dropUnusedImages(name, '', options, context)) {
+      const message = `the images of ${name} ${options.dryRun ? 'would be' : 'are'} removed`
+      return options.json
+        ? context.printJson({ ok: true, message, name, deleted: [] })
+        : context.print(message)
+    }
+    const names = apps.map((each) => each.name)
+    const hint =
+      names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
+    throw new VerbError('MUSTER_E_REFUSED', `no app is called ${name}`, hint)
+  }
+  const others = apps.filter((each) => each !== app)
+  const heading = `Kubernetes deletes the objects of ${name}:`
+  const fate = fateOf(app.objects ?? [], await checked(app, options, context), others, heading)
+  const deleted = app.objects && fate.deleted
+  const warnings =
+    deleted === null
+      ? [`No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`]
+      : fate.lines
+  const print = (message: string, more: readonly string[] = []): void =>
+    options.json
+      ? context.printJson({ ok: true, message, name, deleted })
+      : context.print([message, ...more].map(shown).join('\n'))
+  if (options.dryRun && app.sha256 !== NO_OBJECTS_SHA256)
+    await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
+  if (options.dryRun) return print(`${name} would be removed`, warnings)
+  await warnAndAsk(warnings, options, context)
+  if (app.sha256 !== NO_OBJECTS_SHA256) await sendManifest(name, NO_OBJECTS, app.sha256, options, context)
+  context.remark(`Waiting for Kubernetes to delete the objects of ${name}.`)
+  const doing = `deleted the objects of ${name}`
+  const { state, reason } = await settled({ name, sha256: NO_OBJECTS_SHA256 }, doing, options, context)
+  if (state === 'refused')
+    throw new VerbError(
+      'MUSTER_E_REFUSED',
+      `Kubernetes has not ${doing}: ${reason}`,
+      `it goes on trying; run \`muster app remove ${name}\` again once the cause is gone`,
+      { name, reason },
+    )
+  await dropUnusedImages(name, '', options, context)
+  await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
+  print(`${name} is removed`)
+}

@@ -1,0 +1,136 @@
+/** Finds a manifest's objects in Kubernetes, and asks by a dry run whether it would take them. */
+
+import * as z from 'zod'
+import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
+import { type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
+import { objectText } from './app-report.ts'
+import { isMap, type WantedObject } from './manifest-content.ts'
+
+const resourceSchema = z.object({
+  name: z.string(),
+  kind: z.string(),
+  namespaced: z.boolean(),
+  verbs: z.array(z.string()).nullish(),
+})
+type Resource = z.infer<typeof resourceSchema>
+const resourcesSchema = z.object({ resources: z.array(resourceSchema).nullish() })
+const groupsSchema = z.object({
+  groups: z.array(z.object({ preferredVersion: z.object({ groupVersion: z.string() }) })),
+})
+const storedSchema = z.object({
+  metadata: z.object({
+    name: z.string(),
+    namespace: z.string().optional(),
+    annotations: z.record(z.string(), z.string()).default({}),
+    labels: z.record(z.string(), z.string()).default({}),
+    deletionTimestamp: z.string().nullish(),
+    ownerReferences: z.array(z.unknown()).default([]),
+  }),
+})
+export type StoredObject = z.infer<typeof storedSchema>
+const listSchema = z.object({ items: z.array(storedSchema).nullish() })
+
+type ObjectName = Omit<WantedObject, 'value'>
+
+/** Kubernetes copies a Service's labels to these. */
+const COPIES = ['Endpoints', 'EndpointSlice']
+
+/** Lives for one look, because the kinds that Kubernetes serves change. */
+export class ClusterObjects {
+  readonly #api: Requests
+  readonly #defaultNamespace: string | null
+  readonly #resources = new Map<string, Promise<readonly Resource[]>>()
+
+  /** @param defaultNamespace for objects that name none; null if the applier has no default */
+  constructor(api: Requests, defaultNamespace: string | null) {
+    this.#api = api
+    this.#defaultNamespace = defaultNamespace
+  }
+
+  async serves(apiVersion: string, kind: string): Promise<boolean> {
+    return (await this.#resourcesOf(apiVersion)).some((each) => each.kind === kind)
+  }
+
+  async stored(object: ObjectName): Promise<StoredObject | null> {
+    const place = await this.#placeOf(object)
+    return 'fault' in place ? null : await readObject(this.#api, place.object, storedSchema)
+  }
+
+  /**
+   * Returns null if Kubernetes would take the object.
+   * @param last the object as it was applied before: fields that are gone since then are removed
+   */
+  async refusalOf(object: WantedObject, last: unknown = null): Promise<string | null> {
+    const about = objectText(object)
+    const place = await this.#placeOf(object)
+    if ('fault' in place) return `${about}: ${place.fault}`
+    const isNew = (await this.stored(object)) === null
+    // A dry run ends before the check that makes this refusal.
+    if (isNew && (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== '')
+      return `${about}: resourceVersion should not be set on objects to be created`
+    try {
+      if (isNew) await this.#api.request('POST', `${place.list}?dryRun=All`, object.value)
+      else await this.#api.request('PATCH', `${place.object}?dryRun=All`, Object(patchOf(last, object.value)))
+      return null
+    } catch (error) {
+      if (!(error instanceof KubernetesApiError) || error.status === null) throw error
+      // With 409 the applier has just been faster.
+      return error.status === 409 && isNew ? null : `${about}: ${error.message}`
+    }
+  }
+
+  /** Returns an object with this label that no other object owns, or null. */
+  async anyLabelled(label: string): Promise<string | null> {
+    const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
+    for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {
+      // A group of another program, such as the metrics server, may be down.
+      const resources = await this.#resourcesOf(apiVersion).catch(() => [])
+      for (const { name, kind, verbs } of resources) {
+        if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue
+        const path = `${pathOf(apiVersion)}/${name}?labelSelector=${encodeURIComponent(label)}`
+        const items = (await readObject(this.#api, path, listSchema))?.items ?? []
+        const left = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
+        if (left !== undefined)
+          return objectText({ kind, namespace: left.namespace ?? null, name: left.name })
+      }
+    }
+    return null
+  }
+
+  async #placeOf({
+    apiVersion,
+    kind,
+    namespace,
+    name,
+  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | { readonly fault: string }> {
+    const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
+    if (resource === undefined) return { fault: `no matches for kind "${kind}" in version "${apiVersion}"` }
+    const inside = namespace ?? this.#defaultNamespace
+    if (resource.namespaced && inside === null) return { fault: 'it names no namespace, and k0s needs one' }
+    if (/^\.{0,2}$/.test(name)) return { fault: 'it has no name' }
+    const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(inside ?? '')}` : ''
+    const list = `${pathOf(apiVersion)}${scope}/${resource.name}`
+    return { list, object: `${list}/${encodeURIComponent(name)}` }
+  }
+
+  #resourcesOf(apiVersion: string): Promise<readonly Resource[]> {
+    if (!/^(v1|[a-z0-9][a-z0-9.-]*\/[a-z0-9]+)$/.test(apiVersion)) return Promise.resolve([])
+    const known =
+      this.#resources.get(apiVersion) ??
+      readObject(this.#api, pathOf(apiVersion), resourcesSchema).then((list) =>
+        (list?.resources ?? []).filter(({ name }) => !name.includes('/')),
+      )
+    this.#resources.set(apiVersion, known)
+    return known
+  }
+}
+
+const pathOf = (apiVersion: string): string => (apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`)
+
+/** A merge patch that sets all of `next`, and removes what only `last` has. */
+function patchOf(last: unknown, next: unknown): unknown {
+  if (!isMap(last) || !isMap(next)) return next
+  const gone = Object.keys(last).map((key) => [key, null])
+  const set = Object.entries(next).map(([key, value]) => [key, patchOf(last[key], value)])
+  return Object.fromEntries([...gone, ...set])
+}

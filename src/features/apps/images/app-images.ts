@@ -1,0 +1,179 @@
+/**
+ * Keeps the images of the plan's archives on this machine, and deletes those that have left the plan. The files stay
+ * in the content store, from which later machines get them.
+ */
+import * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { type AppArchive, sourcesOfImages } from '../../../core/kubernetes/app-archives.ts'
+import { ControllerLoop } from '../../../host/base/controller-loop.ts'
+import type { WriteLog } from '../../../host/base/log/log.ts'
+import type { Content } from '../../../host/downloads/content.ts'
+import type { Containerd, StoredImage } from './containerd.ts'
+
+export interface AppImagesOptions {
+  readonly architecture: string
+  readonly content: Pick<Content, 'ensure' | 'find' | 'keep'>
+  readonly log: WriteLog
+  plan(): { readonly archives?: readonly AppArchive[] | undefined } | null
+  containerd(stopped: AbortSignal): Containerd | null
+}
+
+const FAULT_MAX = 300
+
+export const imageReportSchema = z.object({
+  architecture: z.string().max(32),
+  /** The checksums of the archives for which nothing is left to do here. */
+  ready: z.array(z.string().max(64)),
+  faults: z.record(z.string().max(64), z.string().max(FAULT_MAX)),
+})
+export type ImageReport = z.infer<typeof imageReportSchema>
+
+const LOOK_MS = 3_000
+const RETRY_MS = 20_000
+/** Somebody may have deleted an image. */
+const AGAIN_MS = 10 * 60_000
+
+export class AppImages {
+  readonly #options: AppImagesOptions
+  readonly #loop: ControllerLoop
+  /** These three go by the archive's checksum. */
+  readonly #fetches = new Map<string, AbortController>()
+  readonly #faults = new Map<string, string>()
+  #ready: string[] = []
+  #done = { of: '', until: 0 }
+
+  constructor(options: AppImagesOptions) {
+    this.#options = options
+    this.#loop = new ControllerLoop({
+      reconcile: () => this.#look().then(() => LOOK_MS),
+      onError: (error, failures) => {
+        options.log(failures === 10 ? 'warn' : 'debug', 'app.images-unread', { message: errorText(error) })
+        return RETRY_MS
+      },
+      isCoalesced: true,
+    })
+  }
+
+  report(): ImageReport {
+    return {
+      architecture: this.#options.architecture,
+      ready: this.#ready,
+      faults: Object.fromEntries(this.#faults),
+    }
+  }
+
+  problems(): HostProblem[] {
+    const failing = this.#options.plan()?.archives?.filter(({ sha256 }) => this.#faults.has(sha256)) ?? []
+    return failing.slice(0, 1).map(({ app, images, sha256 }) => ({
+      code: `app.no-image.${app}`,
+      severity: 'warning',
+      message: `this machine lacks the image ${images[0]} of ${app}: ${this.#faults.get(sha256)}`,
+      hint: `muster keeps trying; if the file is lost or damaged, save it again and run \`muster app apply FILE --name ${app} --image ARCHIVE\``,
+    }))
+  }
+
+  async stop(): Promise<void> {
+    await this.#loop.stop()
+    for (const fetch of this.#fetches.values()) fetch.abort()
+  }
+
+  async #look(): Promise<void> {
+    const { plan, content, architecture } = this.#options
+    const planned = plan()
+    if (planned === null) return
+    const { archives = [] } = planned
+    // A cluster that never had an archive has nothing to delete.
+    const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
+    const sums = archives.map(({ sha256 }) => sha256)
+    const of = [containerd !== null, ...sums].join()
+    if (of === this.#done.of && performance.now() < this.#done.until) return
+    const done = { of, until: performance.now() + RETRY_MS }
+    this.#done = done
+    for (const [sha256, fetch] of this.#fetches) if (!sums.includes(sha256)) fetch.abort()
+    for (const sha256 of this.#faults.keys()) if (!sums.includes(sha256)) this.#faults.delete(sha256)
+    await content.keep(sums, 'apps')
+
+    const sources = sourcesOfImages(archives, architecture)
+    const ready: string[] = []
+    for (const archive of archives) {
+      const names = archive.images.filter((name) => sources.get(name)?.sha256 === archive.sha256)
+      if (names.length === 0 || (await this.#provide(archive, names, containerd))) ready.push(archive.sha256)
+    }
+    this.#ready = ready
+    for (const sha256 of ready) this.#faults.delete(sha256)
+    const isTidy = containerd === null || (await this.#removeOthers(containerd, new Set(sources.keys())))
+    if (isTidy && ready.length === sums.length) done.until += AGAIN_MS
+  }
+
+  async #provide(
+    archive: AppArchive,
+    names: readonly string[],
+    containerd: Containerd | null,
+  ): Promise<boolean> {
+    const { sha256, app } = archive
+    const path = await this.#options.content.find(sha256)
+    if (path === null) this.#fetch(archive)
+    if (path === null || containerd === null) return path !== null
+    const stored = await containerd.images()
+    if (names.every((name) => stored.some((one) => one.name === name && one.archive === sha256))) return true
+    try {
+      await containerd.import(path, archive)
+      this.#options.log('info', 'app.images-imported', { app, images: names.join() })
+      return true
+    } catch (error) {
+      this.#noteFault(sha256, errorText(error))
+      return false
+    }
+  }
+
+  /** Beside the loop, so that a file that nobody has holds up no other. */
+  #fetch({ sha256, size, app }: AppArchive): void {
+    if (this.#fetches.has(sha256)) return
+    const fetch = new AbortController()
+    this.#fetches.set(sha256, fetch)
+    void this.#options.content
+      .ensure(
+        { name: `images of ${app}`, sha256, size, url: null },
+        {
+          signal: fetch.signal,
+          progress: ({ problem }) => this.#noteFault(sha256, problem?.message ?? null),
+        },
+      )
+      .then(
+        () => {
+          this.#done = { of: '', until: 0 }
+          this.#loop.wake()
+        },
+        (error: unknown) => this.#noteFault(sha256, fetch.signal.aborted ? null : errorText(error)),
+      )
+      .finally(() => this.#fetches.delete(sha256))
+  }
+
+  #noteFault(sha256: string, why: string | null): void {
+    if (why === null) this.#faults.delete(sha256)
+    else this.#faults.set(sha256, why.slice(0, FAULT_MAX))
+  }
+
+  /** The pods of a former version run on if the new one does not start, and need their image. @returns whether all are gone */
+  async #removeOthers(containerd: Containerd, wanted: ReadonlySet<string>): Promise<boolean> {
+    const stored = await containerd.images()
+    const left = stored.filter((one) => one.archive !== null && !isId(one) && !wanted.has(one.name))
+    if (left.length === 0) return true
+    const used = await containerd.used()
+    const namesakes = ({ digest }: StoredImage) => stored.filter((one) => one.digest === digest)
+    const free = left.filter((image) => namesakes(image).every(({ name }) => !used.has(name)))
+    const ids = stored.filter(
+      (id) =>
+        isId(id) &&
+        namesakes(id).length > 1 &&
+        namesakes(id).every((one) => one === id || free.includes(one)),
+    )
+    if (free.length > 0) await containerd.remove([...ids, ...free].map(({ name }) => name))
+    for (const { name } of free) this.#options.log('info', 'app.image-removed', { name })
+    return free.length === left.length
+  }
+}
+
+/** For Kubernetes, containerd also lists each image by its ID, which would keep the layers. */
+const isId = ({ name }: StoredImage): boolean => name.startsWith('sha256:')

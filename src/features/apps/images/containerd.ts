@@ -1,0 +1,72 @@
+/**
+ * The images in the containerd of k3s or k0s, by its `ctr`. Their own folder of archives would not do: it needs a second
+ * copy of each file, is imported again at each start, reports no failure, and never lets an image go.
+ */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { KubernetesKind } from '../../../core/base/settings.ts'
+import type { Archive } from '../../../core/kubernetes/app-archives.ts'
+import { runProgram } from '../../../host/base/run-program.ts'
+
+export interface StoredImage {
+  readonly name: string
+  readonly digest: string
+  /** The checksum of the archive that muster took it from. */
+  readonly archive: string | null
+}
+
+export interface Containerd {
+  images(): Promise<StoredImage[]>
+  /** The names of the images of all containers, also of those that have ended. */
+  used(): Promise<Set<string>>
+  import(path: string, archive: Archive): Promise<void>
+  remove(names: readonly string[]): Promise<void>
+}
+
+const SOCKETS = { k3s: '/run/k3s/containerd/containerd.sock', k0s: '/run/k0s/containerd.sock' } as const
+const ARCHIVE = 'muster.dev/archive'
+/** Or the kubelet would delete an image that no pod uses here yet. */
+const PINNED = 'io.cri-containerd.pinned=pinned'
+/** For gigabytes on an SD card. */
+const TIMEOUT_MS = 3_600_000
+
+export interface ProgramPlace {
+  readonly kind: KubernetesKind
+  readonly data: string
+  /** Where the program may be, if it is not on the PATH. */
+  readonly binaries: readonly string[]
+}
+
+/** Returns null while no containerd has started here. */
+export function localContainerd(
+  { kind, data, binaries }: ProgramPlace,
+  signal: AbortSignal,
+): Containerd | null {
+  if (!existsSync(SOCKETS[kind])) return null
+  const unpacked = join(data, 'data/current/bin/ctr')
+  const [program = kind, ...first] = existsSync(unpacked)
+    ? [unpacked]
+    : [binaries.find(existsSync) ?? kind, 'ctr']
+  const ctr = async (...words: string[]): Promise<string[][]> => {
+    const args = [...first, '--address', SOCKETS[kind], '--namespace', 'k8s.io', ...words]
+    const { ok, stdout, why } = await runProgram(program, args, { signal, timeoutMs: TIMEOUT_MS })
+    if (!ok) throw new Error(why.split('\n').at(-1))
+    const [, ...rows] = stdout.split('\n')
+    return rows.map((row) => row.trim().split(/\s+/))
+  }
+  return {
+    images: async () =>
+      (await ctr('images', 'list')).map(([name = '', , digest = '', ...rest]) => ({
+        name,
+        digest,
+        archive: new RegExp(`${ARCHIVE}=(\\w+)`).exec(rest.join())?.[1] ?? null,
+      })),
+    used: async () => new Set((await ctr('containers', 'list')).map(([, image = '']) => image)),
+    async import(path, { sha256, images }) {
+      // The first pod has it unpacked, with the right snapshotter, and synced (power-cut/synced-images.ts).
+      await ctr('images', 'import', '--no-unpack', path)
+      for (const name of images) await ctr('images', 'label', name, PINNED, `${ARCHIVE}=${sha256}`)
+    },
+    remove: async (names) => void (await ctr('images', 'remove', '--sync', ...names)),
+  }
+}

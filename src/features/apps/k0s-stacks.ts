@@ -1,0 +1,83 @@
+/**
+ * What k0s did with a manifest (its pkg/applier). It keeps no record but an annotation on each object, makes no
+ * events, and gives up after ten tries. So muster asks Kubernetes for the reason, and has k0s try again.
+ */
+import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { DRY_RUNS_MAX, type Look } from './applier.ts'
+import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
+import { isMap, type WantedObject } from './manifest-content.ts'
+import type { Verdict } from './refusals.ts'
+
+export const STACK = 'k0s.k0sproject.io/stack'
+const LAST_APPLIED = 'k0s.k0sproject.io/last-applied-configuration'
+/** k0s begins a second after a change, and waits up to five for each new kind. */
+const PATIENCE_MS = 8_000
+
+export async function readStack(look: Look): Promise<Verdict> {
+  const { objects, fault } = await look.content()
+  if (fault !== null) return { kind: 'missing', reason: 'k0s cannot read it' }
+  const cluster = new ClusterObjects(look.api, null)
+  if (objects.length === 0) {
+    const left = await cluster.anyLabelled(`${STACK}=${look.owner}`)
+    if (left === null) return { kind: 'applied' }
+    if (look.stalledMs(left) >= PATIENCE_MS) await look.touch()
+    return { kind: 'missing', reason: null }
+  }
+  const missing: { readonly object: WantedObject; readonly last: unknown }[] = []
+  // If the text has an object twice, the last one counts.
+  const distinct = new Map(
+    objects.map((each) => [[each.group, each.kind, each.namespace, each.name].join(), each]),
+  )
+  for (const object of distinct.values()) {
+    const last = lastApplied(await cluster.stored(object))
+    if (!isSame(withoutNamespace(last), withoutNamespace(object.value))) missing.push({ object, last })
+  }
+  if (missing.length === 0) return { kind: 'applied' }
+  if (look.stalledMs(String(missing.length)) < PATIENCE_MS) return { kind: 'missing', reason: null }
+  const refusals = []
+  for (const { object, last } of missing.slice(0, DRY_RUNS_MAX))
+    refusals.push(await cluster.refusalOf(object, last))
+  if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await look.touch()
+  return { kind: 'missing', reason: refusals.find((refusal) => refusal !== null) ?? null }
+}
+
+export const stackHasObjects = async (api: Requests, owner: string): Promise<boolean> =>
+  (await new ClusterObjects(api, null).anyLabelled(`${STACK}=${owner}`)) !== null
+
+function lastApplied(stored: StoredObject | null): unknown {
+  try {
+    return JSON.parse(stored?.metadata.annotations[LAST_APPLIED] ?? 'null')
+  } catch {
+    return null
+  }
+}
+
+/** k0s drops the namespace of an object whose kind has none. */
+const withoutNamespace = (object: unknown): unknown =>
+  isMap(object) && isMap(object.metadata)
+    ? { ...object, metadata: { ...object.metadata, namespace: null } }
+    : object
+
+/** Go reads YAML 1.1, in which 0644 is octal, 1_000 is a number, and the key `on` is `true`. */
+function isSame(applied: unknown, wanted: unknown): boolean {
+  if (Array.isArray(wanted))
+    return (
+      Array.isArray(applied) &&
+      applied.length === wanted.length &&
+      wanted.every((item, i) => isSame(applied[i], item))
+    )
+  if (isMap(wanted))
+    return (
+      isMap(applied) &&
+      Object.keys(applied).length === Object.keys(wanted).length &&
+      Object.entries(wanted).every(([key, value]) =>
+        isSame(applied[key in applied ? key : goKey(key)], value),
+      )
+    )
+  if (typeof applied !== 'number' || applied === wanted) return applied === wanted
+  return (
+    applied === Number.parseInt(String(wanted), 8) || applied === Number(String(wanted).replaceAll('_', ''))
+  )
+}
+
+const goKey = (key: string): string => String(/^(y|yes|on)$/i.test(key))

@@ -1,0 +1,43 @@
+/** Checks the objects of an applied app. Neither k3s nor k0s looks at them again while the text stays the same. */
+import type { KubernetesKind } from '../../core/base/settings.ts'
+import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
+import type { AppObject, Stray } from './app-report.ts'
+import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
+import { STACK } from './k0s-stacks.ts'
+import type { WantedObject } from './manifest-content.ts'
+
+/** What is remembered of an object once its manifest is applied. */
+export interface KnownObject {
+  readonly object: AppObject
+  readonly apiVersion: string
+  /** Kubernetes itself deletes such a Job when it is done. */
+  readonly isTransient: boolean
+}
+
+export const knownObjectOf = ({ apiVersion, value, ...object }: WantedObject): KnownObject => ({
+  object,
+  apiVersion,
+  isTransient: 'ttlSecondsAfterFinished' in Object(Reflect.get(value, 'spec')),
+})
+
+const OWNER: Readonly<Record<KubernetesKind, (stored: StoredObject) => string | undefined>> = {
+  k3s: ({ metadata }) => metadata.annotations['objectset.rio.cattle.io/owner-name'],
+  k0s: ({ metadata }) => metadata.labels[STACK],
+}
+
+export async function findStrays(
+  api: Requests,
+  kind: KubernetesKind,
+  owner: string,
+  known: readonly KnownObject[],
+): Promise<Stray[]> {
+  const cluster = new ClusterObjects(api, 'default')
+  const strays: Stray[] = []
+  for (const { object, apiVersion, isTransient } of known) {
+    const stored = await cluster.stored({ ...object, apiVersion })
+    const isDeleted = stored === null || stored.metadata.deletionTimestamp != null
+    if (isDeleted && !isTransient) strays.push({ object, fate: 'deleted' })
+    if (!isDeleted && (OWNER[kind](stored) ?? owner) !== owner) strays.push({ object, fate: 'taken' })
+  }
+  return strays
+}

@@ -1,0 +1,46 @@
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
+
+export class BackupError extends HintedError {
+  override readonly name = 'BackupError'
+
+  constructor(message: string, hint: string, options?: ErrorOptions) {
+    super('MUSTER_E_BACKUP', message, hint, options)
+  }
+}
+
+export const asBackupError = (error: unknown): BackupError =>
+  error instanceof BackupError ? error : new BackupError(errorText(error), 'fix that error')
+
+export const damaged = (what: string, why: string): BackupError =>
+  new BackupError(
+    `${what} is damaged, or not a muster backup: ${why}`,
+    'use another copy: see `muster snapshot list`',
+  )
+
+export const unreadable = (what: string, error: unknown): BackupError =>
+  errorCode(error) === 'ENOENT'
+    ? new BackupError(
+        `there is no file ${what}`,
+        'see `muster snapshot list`, or give the path of a file on this machine',
+      )
+    : new BackupError(`${what} cannot be read: ${errorText(error)}`, 'check its permissions and its disk')
+
+/** The backup may be fine: this disk is full, or read-only. */
+const unwritten = (what: string, why: string): BackupError =>
+  new BackupError(
+    `could not unpack ${what}: ${why}`,
+    'check that the disk of muster’s state directory is writable and has free space, then try again',
+  )
+
+/** System errors name the failed call. */
+export const unopened = (what: string, error: unknown): BackupError => {
+  const isOfSystem = error instanceof Error && 'syscall' in error
+  return (isOfSystem ? unwritten : damaged)(what, errorText(error))
+}
+
+export const otherToken = (what: string): BackupError =>
+  new BackupError(
+    `${what} is encrypted with a token that this machine does not know`,
+    'give the token that the network had at that time: --token-file FILE',
+  )

@@ -1,0 +1,297 @@
+/**
+ * A backup has a plain header. The rest is encrypted with a key from the network's token, so backup and token
+ * are enough for a restore.
+ *
+ *     muster backup 2\n
+ *     {"name": …}\n              {@link backupHeaderSchema}, authenticated too
+ *     …                           secrets, settings and snapshot, gzip, then AES-256-GCM
+ *     16 bytes                    GCM tag
+ *     32 bytes                    SHA-256 of all before; needs no key
+ *
+ * Secrets and settings (saved-settings.ts) are JSON, each behind its length in 4 bytes. Version 1, which a cluster of
+ * format level 15 writes, lacks the section of the settings (core/old-formats/backup.ts).
+ */
+import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { type FileHandle, open, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { createGunzip, createGzip } from 'node:zlib'
+import { pipe } from 'it-pipe'
+import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
+import { type Digest, digest } from '../../core/base/ids.ts'
+import { FIRST_LEVEL, has } from '../../core/base/levels.ts'
+import { digestSchema } from '../../core/base/record.ts'
+import { backupKey, type Token } from '../../core/base/token.ts'
+import { commentReader, commentWriter } from '../../core/old-formats/backup.ts'
+import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import {
+  backupSecretsSchema,
+  type DatastoreSnapshot,
+  type OpenedBackup,
+} from '../../host/distribution/opened-backup.ts'
+import { damaged, otherToken, unopened, unreadable } from './backup-errors.ts'
+import { type SavedSettings, savedSettingsSchema } from './saved-settings.ts'
+
+const MAGIC = 'muster backup 2\n'
+const OLD_MAGIC = 'muster backup 1\n'
+export const HEADER_MAX = 4_096
+const TAG_BYTES = 16
+const SUM_BYTES = 32
+const SALT_BYTES = 32
+/** Safe: each file has its own key. */
+const NONCE = Buffer.alloc(12)
+const SECRETS_MAX = 64 * 1024
+/** 32 manifests of 8 MiB in base64, even if gzip saves nothing. */
+const SETTINGS_MAX = 384 * 1024 ** 2
+
+export const BACKUP_NAME = /^[a-z0-9][a-z0-9._-]{0,95}$/
+
+/** Later releases may add fields. */
+export const backupHeaderSchema = z.object({
+  name: z.string().regex(BACKUP_NAME),
+  /** Server's clock, milliseconds since 1970. */
+  at: z.number().int().min(0),
+  /** Its genesis. */
+  cluster: digestSchema,
+  network: z.string().max(63),
+  node: z.string().max(63),
+  kind: z.enum(['etcd', 'k3s', 'k0s']),
+  version: z.string().max(128).nullable(),
+  /** The snapshot's. */
+  bytes: z.number().int().min(0),
+  /** From etcdutl; null: not asked. */
+  status: z.object({ revision: z.number(), keys: z.number() }).nullable(),
+  isScheduled: z.boolean(),
+  salt: z.base64().max(64),
+  /** Only tells whether a token fits. */
+  lock: z.string().max(64),
+})
+export type BackupHeader = z.infer<typeof backupHeaderSchema>
+
+export interface CheckedBackup {
+  /** SHA-256 of the header: its salt is random, and the rest is bound to it. */
+  readonly id: Digest
+  readonly about: BackupHeader
+  /** The whole file's. */
+  readonly bytes: number
+}
+
+interface WithSettings {
+  /** Null in backups of plain etcd, and in those of releases before 15. */
+  readonly settings: SavedSettings | null
+}
+
+const sum = (...parts: readonly (string | Uint8Array)[]): Buffer => {
+  const hash = createHash('sha256')
+  for (const part of parts) hash.update(part)
+  return hash.digest()
+}
+
+const lockOf = (token: Token, salt: Uint8Array): string =>
+  sum('muster backup lock', backupKey(token, salt).reveal()).toString('hex').slice(0, 16)
+
+const isLockedBy = (token: Token, { salt, lock }: BackupHeader): boolean =>
+  lockOf(token, Buffer.from(salt, 'base64')) === lock
+
+export function parseHeader(
+  bytes: Uint8Array,
+  what: string,
+): { about: BackupHeader; id: Digest; length: number } {
+  const text = Buffer.from(bytes.subarray(0, HEADER_MAX)).toString('latin1')
+  const length = text.indexOf('\n', MAGIC.length) + 1
+  if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0)
+    throw damaged(what, 'it does not start like one')
+  const head = bytes.subarray(0, length)
+  try {
+    const about = backupHeaderSchema.parse(
+      JSON.parse(Buffer.from(head.subarray(MAGIC.length)).toString('utf8')),
+    )
+    return { about, id: digest(sum(head).toString('hex')), length }
+  } catch (error) {
+    throw damaged(what, errorText(error).slice(0, 200))
+  }
+}
+
+export async function sealBackup(
+  { path: snapshot, secrets, settings }: Pick<DatastoreSnapshot, 'path' | 'secrets'> & WithSettings,
+  fields: Omit<BackupHeader, 'salt' | 'lock'>,
+  token: Token,
+  path: string,
+  level = FIRST_LEVEL,
+): Promise<void> {
+  const isOld = !has({ level }, 'backup.settings')
+  const salt = randomBytes(SALT_BYTES)
+  const header: BackupHeader = { ...fields, salt: salt.toString('base64'), lock: lockOf(token, salt) }
+  const head = Buffer.from(`${isOld ? OLD_MAGIC : MAGIC}${JSON.stringify(header)}\n`)
+  if (head.length > HEADER_MAX) throw new RangeError('the first lines of a backup are too long')
+  const cipher = createCipheriv('aes-256-gcm', backupKey(token, salt).reveal(), NONCE)
+  cipher.setAAD(head)
+  const hash = createHash('sha256')
+  const part = `${path}.part`
+  const framed = async function* (sealed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+    const counted = (bytes: Buffer): Buffer => {
+      hash.update(bytes)
+      return bytes
+    }
+    yield counted(head)
+    for await (const chunk of sealed) yield counted(chunk)
+    yield counted(cipher.getAuthTag())
+    yield hash.digest()
+  }
+  try {
+    const plain = plaintext(snapshot, isOld ? [secrets] : [secrets, settings])
+    const commented = eachChunk(
+      isOld && settings !== null ? commentWriter(Buffer.from(JSON.stringify(settings))) : null,
+    )
+    const file = createWriteStream(part, { mode: 0o600 })
+    await pipeline(plain, createGzip({ level: 1 }), commented, cipher, framed, file)
+    await moveDurably(part, path)
+  } catch (error) {
+    await rm(part, { force: true })
+    throw error
+  }
+}
+
+/** A stage of a pipeline. With null it changes nothing. */
+const eachChunk = (change: ((chunk: Uint8Array) => Uint8Array[]) | null) =>
+  async function* (chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of chunks) yield* change?.(chunk) ?? [chunk]
+  }
+
+async function* plaintext(snapshot: string, sections: readonly unknown[]): AsyncGenerator<Buffer> {
+  for (const section of sections) {
+    const text = Buffer.from(JSON.stringify(section))
+    const length = Buffer.alloc(4)
+    length.writeUInt32BE(text.length)
+    yield* [length, text]
+  }
+  yield* createReadStream(snapshot)
+}
+
+/** Verifies the whole file, without a key. */
+export async function checkBackup(path: string, what = path): Promise<CheckedBackup> {
+  const file = await opened(path, what)
+  try {
+    const { size } = await file.stat()
+    const { about, id } = await headOf(file, what)
+    const found = createHash('sha256')
+    for await (const chunk of createReadStream(path, { end: Math.max(0, size - SUM_BYTES - 1) }))
+      found.update(chunk)
+    const expected = await bytesAt(file, size - SUM_BYTES, SUM_BYTES)
+    if (!found.digest().equals(expected)) throw damaged(what, 'its checksum is wrong')
+    return { id, about, bytes: size }
+  } finally {
+    await file.close()
+  }
+}
+
+export async function readBackupHeader(path: string): Promise<CheckedBackup> {
+  const file = await opened(path, path)
+  try {
+    const { size } = await file.stat()
+    const { about, id } = await headOf(file, path)
+    return { id, about, bytes: size }
+  } finally {
+    await file.close()
+  }
+}
+
+async function opened(path: string, what: string): Promise<FileHandle> {
+  try {
+    // Opening a pipe would block until somebody writes.
+    if ((await stat(path)).isFile()) return await open(path, 'r')
+  } catch (error) {
+    throw unreadable(what, error)
+  }
+  throw damaged(what, 'it is not a file')
+}
+
+const headOf = async (file: FileHandle, what: string): Promise<ReturnType<typeof parseHeader>> =>
+  parseHeader(await bytesAt(file, 0, HEADER_MAX), what)
+
+async function bytesAt(file: FileHandle, at: number, length: number): Promise<Buffer> {
+  const bytes = Buffer.alloc(length)
+  const { bytesRead } = await file.read(bytes, 0, length, Math.max(0, at))
+  return bytes.subarray(0, bytesRead)
+}
+
+/** Writes `snapshot` and `secrets.json` into the directory. */
+export async function openBackup(
+  path: string,
+  tokens: readonly Token[],
+  directory: string,
+  what: string,
+): Promise<OpenedBackup & WithSettings> {
+  const { about, bytes } = await checkBackup(path, what)
+  const token = tokens.find((one) => isLockedBy(one, about))
+  if (token === undefined) throw otherToken(what)
+  const file = await open(path, 'r')
+  try {
+    const { length } = await headOf(file, what)
+    const end = bytes - SUM_BYTES - TAG_BYTES
+    const key = backupKey(token, Buffer.from(about.salt, 'base64')).reveal()
+    const decipher = createDecipheriv('aes-256-gcm', key, NONCE)
+    decipher.setAAD(await bytesAt(file, 0, length))
+    decipher.setAuthTag(await bytesAt(file, end, TAG_BYTES))
+    await makeDirectoryDurably(directory)
+    const isOld = String(await bytesAt(file, 0, OLD_MAGIC.length)) === OLD_MAGIC
+    const secrets: Uint8Array[] = []
+    const saved: Uint8Array[] = []
+    const sealed = createReadStream(path, { start: length, end: end - 1 })
+    const part = join(directory, 'snapshot.part')
+    await pipeline(
+      sealed,
+      decipher,
+      eachChunk(isOld ? commentReader(saved, SETTINGS_MAX) : null),
+      createGunzip(),
+      (plain: AsyncIterable<Uint8Array>) =>
+        pipe(
+          plain,
+          eachChunk(sectionReader(secrets, SECRETS_MAX)),
+          eachChunk(isOld ? null : sectionReader(saved, SETTINGS_MAX)),
+          (snapshot) => exactly(about.bytes, snapshot),
+        ),
+      createWriteStream(part, { mode: 0o600 }),
+    )
+    const settings = savedSettingsSchema.nullable().parse(JSON.parse(String(Buffer.concat(saved)) || 'null'))
+    const needed = backupSecretsSchema.parse(JSON.parse(Buffer.concat(secrets).toString('utf8')))
+    await writeDurably(join(directory, 'secrets.json'), JSON.stringify(needed))
+    // Last: its presence means that all is there.
+    await moveDurably(part, join(directory, 'snapshot'))
+    return { path: join(directory, 'snapshot'), secrets: needed, settings }
+  } catch (error) {
+    await rm(directory, { recursive: true, force: true })
+    throw unopened(what, error)
+  } finally {
+    await file.close()
+  }
+}
+
+/** Takes one section off the stream's beginning, and adds it to `pieces`. */
+function sectionReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
+  let prefix = Buffer.alloc(0)
+  let taken = 0
+  return (chunk) => {
+    const start = 4 - prefix.length
+    if (start > 0) prefix = Buffer.concat([prefix, chunk.subarray(0, start)])
+    if (prefix.length < 4) return []
+    const length = prefix.readUInt32BE()
+    if (length > bytesMax) throw new Error('its secrets or settings are too long')
+    const piece = chunk.subarray(start, start + length - taken)
+    if (piece.length > 0) pieces.push(piece)
+    taken += piece.length
+    return [chunk.subarray(start + piece.length)]
+  }
+}
+
+async function* exactly(bytes: number, snapshot: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let left = bytes
+  for await (const chunk of snapshot) {
+    left -= chunk.length
+    if (left < 0) throw new Error('its snapshot is longer than its header says')
+    if (chunk.length > 0) yield chunk
+  }
+  if (left !== 0) throw new Error('its snapshot ends too early')
+}

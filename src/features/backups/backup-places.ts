@@ -1,0 +1,69 @@
+/** Where a node finds backups: on its own disk, on other servers, and at external destinations. */
+import { join } from 'node:path'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
+import type { Streams } from '../../host/net/p2p/streams/streams.ts'
+import { BackupError } from './backup-errors.ts'
+import type { BackupCluster, BackupOptions } from './backups.ts'
+import { BackupFolder } from './destination.ts'
+import { ExternalCopies } from './external-copies.ts'
+import { type BackupListing, listBackups } from './list-backups.ts'
+import { BackupPeer } from './peers.ts'
+import { S3Destination } from './s3-destination.ts'
+
+export class BackupPlaces {
+  /** This machine's own backups. */
+  readonly shelf: BackupFolder
+  /** A temporary directory, for one job at a time. */
+  readonly work: string
+  readonly s3: S3Destination | null
+  readonly external: ExternalCopies
+  readonly #options: BackupOptions
+  #streams: Streams | null = null
+  /** Jobs run one after another, because all share a directory and the disk. */
+  readonly jobs = new SerialQueue()
+
+  constructor(options: BackupOptions, stopped: AbortSignal) {
+    const { directory, origin, settings } = options
+    this.#options = options
+    this.shelf = new BackupFolder('here', directory, true)
+    this.work = join(directory, 'work')
+    this.s3 = settings.s3 === null ? null : new S3Destination({ ...settings.s3, origin, signal: stopped })
+    const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
+    const destinations = [folder, this.s3].filter((place) => place !== null)
+    this.external = new ExternalCopies(destinations, this.shelf, settings.keep, options)
+  }
+
+  /** From now on, other servers can be asked. */
+  join(streams: Streams): void {
+    this.#streams = streams
+  }
+
+  /** @throws BackupError if this node is in none */
+  cluster(): BackupCluster {
+    const cluster = this.#options.cluster()
+    if (cluster !== null) return cluster
+    throw new BackupError(
+      'this node is not in a cluster with a datastore',
+      '`muster status` shows what it is waiting for',
+    )
+  }
+
+  peersOf({ servers, self }: BackupCluster): BackupPeer[] {
+    const streams = this.#streams
+    if (streams === null) return []
+    return servers.filter(({ id }) => id !== self.id).map(({ id, name }) => new BackupPeer(id, name, streams))
+  }
+
+  list(cluster: BackupCluster | null): Promise<BackupListing> {
+    const { shelf, external } = this
+    const own = { name: cluster?.self.name ?? shelf.name, list: () => shelf.list() }
+    if (cluster === null) return listBackups([own, ...external.places], [])
+    // Servers give agents no list.
+    return isServer(cluster)
+      ? listBackups([own, ...this.peersOf(cluster), ...external.places], [])
+      : listBackups([own, ...external.places], cluster.servers)
+  }
+}
+
+export const isServer = ({ servers, self }: BackupCluster, id = self.id): boolean =>
+  servers.some((server) => server.id === id)

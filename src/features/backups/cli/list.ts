@@ -1,0 +1,63 @@
+import type { Command } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { plain, plainly } from '../../../cli/terminal/plain.ts'
+import { table } from '../../../cli/terminal/table.ts'
+import type { BackupDocument } from '../../../host/api/answer-schemas.ts'
+import { ageText } from '../../../host/api/status-text.ts'
+import { ONLY_SERVERS } from '../core/schedule.ts'
+import { sizeText } from './backup-text.ts'
+
+const HELP = `
+\`verified\` says when a copy was last read back and checked. Servers and places that do not answer are named below.
+
+Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers. With --json {"apiVersion", "backups": […],
+"silent": […]}.`
+
+export function addSnapshotList(snapshot: Command, context: Context): void {
+  withSocket(withJson(snapshot.command('list')))
+    .summary('list the backups, and where they are')
+    .description('Lists the backups on all servers, in the folder and in the bucket.')
+    .addHelpText('after', HELP)
+    .action((options: JsonOption & SocketOption) => list(options, context))
+}
+
+async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
+  const found = await context.connect(options).backups()
+  if (options.json) return context.printJson(found)
+  const { terminal, io } = context
+  const rows = plainly(found.backups).map((backup) => row(backup, io.now()))
+  const [header = '', ...lines] = table(['name', 'made', 'size', 'of', 'verified', 'on'], rows)
+  const servers = found.silent.filter(({ why }) => why === ONLY_SERVERS).map(({ name }) => name)
+  const silent = found.silent.filter(({ why }) => why !== ONLY_SERVERS)
+  if (rows.length > 0) context.print([terminal.faint(header), ...lines].join('\n'))
+  else if (servers.length === 0)
+    context.print(
+      `no backups${silent.length === 0 ? '' : ' on those that answer'}: \`muster snapshot save\` makes one`,
+    )
+  if (servers.length > 0)
+    context.print(
+      plain(
+        `backups are on the servers, and this machine is an agent: run \`muster snapshot list\` on ${servers.join(' or ')}`,
+      ),
+    )
+  for (const { name, why } of silent) context.print(plain(`${name} does not answer: ${why}`))
+}
+
+function row({ name, at, bytes, kind, version, places }: BackupDocument, now: Date): string[] {
+  const verified = places.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()
+  const newest = verified.at(-1)
+  return [
+    name,
+    `${ageText(at, now)} ago`,
+    sizeText(bytes),
+    [kind, ...(version === null ? [] : [version])].join(' '),
+    newest === undefined ? 'never' : `${ageText(newest, now)} ago`,
+    places.map((place) => place.name).join(', '),
+  ]
+}

@@ -1,0 +1,35 @@
+/** What a restore does to the cluster's manifests, for the person who is about to confirm it. */
+import type { Manifest } from '../../../core/kubernetes/settings.ts'
+import type { TakeoverDocument } from '../../../host/api/answer-schemas.ts'
+
+const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
+
+/** @param isKept a person wants the present ones to stay */
+export function manifestsText({ manifests, isKnown, present }: TakeoverDocument, isKept: boolean): string[] {
+  const presently = ({ name }: Manifest): Manifest | undefined => present.find((one) => one.name === name)
+  const changed = manifests.filter((one) => ![undefined, one.sha256].includes(presently(one)?.sha256))
+  const added = manifests.filter((one) => presently(one) === undefined)
+  const dropped = present.filter(({ name }) => !manifests.some((one) => one.name === name))
+  if (isKept) {
+    const others = [...changed, ...dropped]
+    if (others.length === 0) return []
+    return [
+      `warning: ${namesOf(others)} will be applied to the restored data, which may have come from another version. What that had and this one lacks is deleted, with its volumes`,
+    ]
+  }
+  if (!isKnown && dropped.length > 0)
+    return [
+      `this backup does not contain its manifests, and another version of one would delete restored objects, with their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects stay; afterwards use \`muster app apply FILE\`, but with no file that is older than the backup`,
+    ]
+  return [
+    ...(changed.length === 0
+      ? []
+      : [`manifests that become what they were at the backup: ${namesOf(changed)}`]),
+    ...(added.length === 0 ? [] : [`manifests that come back with the backup: ${namesOf(added)}`]),
+    ...(dropped.length === 0
+      ? []
+      : [
+          `manifests that the backup does not have, and muster stops applying: ${namesOf(dropped)}. \`muster app apply FILE\` adds them again afterwards`,
+        ]),
+  ]
+}

@@ -1,0 +1,62 @@
+/**
+ * Whether the cluster makes daily backups by default, as only newer ones do. Servers note it beside their
+ * backups, and new ones ask the others: older members would refuse it in genesis or plan.
+ */
+import { readFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { makeDirectoryDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
+import type { BackupSchedule } from './core/schedule.ts'
+
+/** Like `every: 24h`: all servers agree on the time. */
+export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }
+
+/** `new`: may still found a cluster. */
+type Note = 'new' | 'daily'
+
+export class DefaultSchedule {
+  readonly #directory: string
+  readonly #path: string
+  #note: Note | null
+  /** The last write wins. */
+  readonly #writes = new SerialQueue()
+
+  constructor(directory: string, isNew: boolean) {
+    this.#directory = directory
+    this.#path = join(directory, 'habit')
+    this.#note = isNew ? 'new' : noteIn(this.#path)
+    if (isNew) void this.#keep('new').catch(() => undefined)
+  }
+
+  get isDaily(): boolean {
+    return this.#note === 'daily'
+  }
+
+  async noteCluster(isFounder: boolean): Promise<void> {
+    if (this.#note === 'new') await this.#keep(isFounder ? 'daily' : null)
+  }
+
+  async becomeDaily(): Promise<void> {
+    if (!this.isDaily) await this.#keep('daily')
+  }
+
+  async #keep(note: Note | null): Promise<void> {
+    await this.#writes.run(() => this.#write(note))
+  }
+
+  async #write(note: Note | null): Promise<void> {
+    await makeDirectoryDurably(this.#directory)
+    await (note === null ? rm(this.#path, { force: true }) : writeDurably(this.#path, note))
+    this.#note = note
+  }
+}
+
+function noteIn(path: string): Note | null {
+  try {
+    const text = readFileSync(path, 'utf8')
+    return text === 'new' || text === 'daily' ? text : null
+  } catch {
+    return null
+  }
+}

@@ -1,0 +1,121 @@
+/** Where backups are stored. A copy counts as verified once it was read back. */
+import { copyFile, readdir, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { BackupError } from './backup-errors.ts'
+import { type CheckedBackup, checkBackup, readBackupHeader } from './backup-file.ts'
+
+export interface StoredBackup extends CheckedBackup {
+  /** Milliseconds since 1970; null: never. */
+  readonly verifiedAt: number | null
+}
+
+/** Methods throw why it is not available. */
+export interface BackupSource {
+  /** A server's name, a path, an address. */
+  readonly name: string
+  list(): Promise<StoredBackup[]>
+  /** The caller verifies the file. */
+  fetch(name: string, path: string): Promise<void>
+}
+
+export interface BackupDestination extends BackupSource {
+  /** Verifies the copy. */
+  put(backup: CheckedBackup, path: string): Promise<void>
+  remove(name: string): Promise<void>
+}
+
+export const BACKUP_EXTENSION = '.backup'
+export const VERIFIED_EXTENSION = '.verified'
+
+export class BackupFolder implements BackupDestination {
+  readonly name: string
+  readonly #directory: string
+  readonly #isOwn: boolean
+
+  /**
+   * @param isOwn muster's own, which we create. A person's must exist: below a missing mount we would fill
+   * the wrong disk
+   */
+  constructor(name: string, directory: string, isOwn: boolean) {
+    this.name = name
+    this.#directory = directory
+    this.#isOwn = isOwn
+  }
+
+  path(name: string): string {
+    return join(this.#directory, `${name}${BACKUP_EXTENSION}`)
+  }
+
+  async list(): Promise<StoredBackup[]> {
+    const files = await this.#files()
+    const found = files
+      .filter((file) => file.endsWith(BACKUP_EXTENSION))
+      .map((file) => file.slice(0, -BACKUP_EXTENSION.length))
+    const all = await Promise.all(found.map((name) => this.#look(name)))
+    return all.filter((kept) => kept !== null)
+  }
+
+  async fetch(name: string, path: string): Promise<void> {
+    await copyFile(this.path(name), path)
+  }
+
+  async put(backup: CheckedBackup, from: string): Promise<void> {
+    const { name } = backup.about
+    await this.#files()
+    const part = `${this.path(name)}.part`
+    try {
+      await copyFile(from, part)
+      const { id } = await checkBackup(part)
+      if (id !== backup.id) throw new Error('the copy there differs from the original')
+      await moveDurably(part, this.path(name))
+    } finally {
+      await rm(part, { force: true })
+    }
+    await this.verified(name)
+  }
+
+  /** Temporary files of an earlier daemon. */
+  async clear(): Promise<void> {
+    const files = await readdir(this.#directory).catch(() => [])
+    const left = files.filter((file) => file.includes(`${BACKUP_EXTENSION}.`) && /\.(part|back)$/.test(file))
+    for (const file of left) await rm(join(this.#directory, file), { force: true })
+  }
+
+  async verify(name: string): Promise<CheckedBackup> {
+    const checked = await checkBackup(this.path(name), name)
+    await this.verified(name)
+    return checked
+  }
+
+  async verified(name: string): Promise<void> {
+    await writeDurably(`${this.path(name)}${VERIFIED_EXTENSION}`, '')
+  }
+
+  async remove(name: string): Promise<void> {
+    await rm(`${this.path(name)}${VERIFIED_EXTENSION}`, { force: true })
+    await rm(this.path(name), { force: true })
+  }
+
+  async #look(name: string): Promise<StoredBackup | null> {
+    try {
+      const seen = await readBackupHeader(this.path(name))
+      if (seen.about.name !== name) return null
+      const note = await stat(`${this.path(name)}${VERIFIED_EXTENSION}`).catch(() => null)
+      return { ...seen, verifiedAt: note === null ? null : Math.round(note.mtimeMs) }
+    } catch (error) {
+      if (error instanceof BackupError) return null
+      throw error
+    }
+  }
+
+  async #files(): Promise<string[]> {
+    if (this.#isOwn) await makeDirectoryDurably(this.#directory)
+    try {
+      return await readdir(this.#directory)
+    } catch (error) {
+      throw new Error(`${this.#directory} cannot be read: ${errorText(error)}`, { cause: error })
+    }
+  }
+}

@@ -1,0 +1,78 @@
+/** Finds the backup that a person names, and fetches it if it is not on this machine. */
+import { rm } from 'node:fs/promises'
+import { isAbsolute, join } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
+import { BackupError } from './backup-errors.ts'
+import { checkBackup } from './backup-file.ts'
+import type { BackupPlaces } from './backup-places.ts'
+import type { BackupCluster } from './backups.ts'
+import type { S3Destination } from './s3-destination.ts'
+
+/**
+ * @param from a name, the start of an ID, an absolute path, or `s3://…`
+ * @returns a path on this machine, which may be in the temporary directory
+ */
+export async function findBackup(
+  from: string,
+  cluster: BackupCluster,
+  places: BackupPlaces,
+  log: WriteLog,
+): Promise<string> {
+  const { shelf, work } = places
+  if (isAbsolute(from)) return from
+  const path = join(work, 'found.backup')
+  await rm(work, { recursive: true, force: true })
+  await makeDirectoryDurably(work)
+  if (from.startsWith('s3://')) {
+    await fetchFromS3(places.s3, from, path)
+    return path
+  }
+  const { backups, silent } = await places.list(cluster)
+  const meant = backups.filter(
+    ({ id, about }) => about.name === from || (from.length >= 8 && id.startsWith(from)),
+  )
+  const [backup] = meant
+  if (backup === undefined || meant.length > 1)
+    throw new BackupError(
+      backup === undefined
+        ? `no backup is called ${from}`
+        : `${from} may mean any of ${meant.length} backups`,
+      `see \`muster snapshot list\`${silent.length === 0 ? '' : `; no answer from ${silent.map(({ name }) => name).join(', ')}`}`,
+    )
+  const { name } = backup.about
+  const own = { name: cluster.self.name, take: async () => shelf.path(name) }
+  const others = [...places.peersOf(cluster), ...places.external.places].map((source) => ({
+    name: source.name,
+    take: () => source.fetch(name, path).then(() => path),
+  }))
+  for (const source of [own, ...others].filter((one) => backup.places.some((at) => at.name === one.name))) {
+    try {
+      const taken = await source.take()
+      if ((await checkBackup(taken, name)).id === backup.id) return taken
+      throw new Error('it has a different backup under that name')
+    } catch (error) {
+      log('warn', 'backup.not-copied', { name, from: source.name, message: errorText(error) })
+    }
+  }
+  throw new BackupError(
+    `could not get ${name} from any server or other place that has it`,
+    'try again; `muster logs` shows why each of them failed',
+  )
+}
+
+async function fetchFromS3(s3: S3Destination | null, from: string, path: string): Promise<void> {
+  const unreached = (error: unknown): never => {
+    throw error instanceof BackupError
+      ? new BackupError(`cannot get ${from}: ${error.message}`, error.hint)
+      : error
+  }
+  const name = (await s3?.nameIn(from).catch(unreached)) ?? null
+  if (s3 === null || name === null)
+    throw new BackupError(
+      `cannot get ${from}: this machine’s configuration has ${s3 === null ? 'no S3 address' : `another S3 address, ${s3.name}`}`,
+      'set `backups.s3` and `backups.s3_credentials_file`, then try again',
+    )
+  await s3.fetch(name, path).catch(unreached)
+}

@@ -1,0 +1,74 @@
+/** Backs up a k3s that muster does not run, encrypted for the network that will take it over. */
+import { mkdir, rm, stat } from 'node:fs/promises'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { Token } from '../../../core/base/token.ts'
+import { DatastoreError } from '../../../host/distribution/datastore-problems.ts'
+import { PATH } from '../../../host/distribution/kubernetes/paths.ts'
+import { nodeName } from '../../../host/state/identity/claim.ts'
+import { BackupError } from '../backup-errors.ts'
+import { checkBackup, sealBackup } from '../backup-file.ts'
+import { fixedFlagsOf, type SavedSettings } from '../saved-settings.ts'
+import { type ExistingK3s, type K3sSnapshot, snapshotExistingK3s } from './existing-k3s.ts'
+import { filesNamed, type NeededSettings, neededSettings } from './node-args.ts'
+
+export interface ExistingBackupOptions extends Omit<ExistingK3s, 'work' | 'path'> {
+  /** Temporary files go beside it. */
+  readonly file: string
+  readonly name: string
+  readonly node: string
+  readonly at: Date
+  readonly token: Token
+}
+
+export interface ExistingBackup extends Pick<K3sSnapshot, 'version'> {
+  readonly bytes: number
+  readonly keys: number
+  /** Null if nothing is known. */
+  readonly needed: NeededSettings | null
+  /** False if no Node told the servers' arguments: `needed` then knows only of encryption. */
+  readonly isComplete: boolean
+  /** What the needed arguments name. */
+  readonly files: readonly string[]
+  /** Nodes whose machines muster would call otherwise. */
+  readonly renamed: readonly { readonly from: string; readonly to: string }[]
+}
+
+const FORMER = 'its former cluster'
+
+export async function backUpExisting(wanted: ExistingBackupOptions): Promise<ExistingBackup> {
+  const { file, name, node, at, token } = wanted
+  const work = `${file}.work`
+  try {
+    await rm(work, { recursive: true, force: true })
+    await mkdir(work, { mode: 0o700 })
+  } catch (error) {
+    throw new BackupError(
+      `${file} cannot be written: ${errorText(error)}`,
+      'name a file on a writable disk with enough space',
+    )
+  }
+  try {
+    const taken = await snapshotExistingK3s({ ...wanted, work, path: PATH })
+    const { cluster, version, status, serverArguments, isEncrypted, nodes } = taken
+    const isComplete = serverArguments !== null
+    const needed = isComplete || isEncrypted ? neededSettings(serverArguments ?? [], isEncrypted) : null
+    const args = needed?.args ?? []
+    const fixed = isComplete ? fixedFlagsOf(args) : { 'secrets-encryption': String(isEncrypted) }
+    const settings: SavedSettings = { manifests: [], fixed, args: isComplete ? [...args] : null }
+    const { size } = await stat(taken.path)
+    const about = { name, at: at.getTime(), cluster, network: FORMER, node, kind: 'k3s' } as const
+    await sealBackup(
+      { ...taken, settings },
+      { ...about, version, bytes: size, status, isScheduled: false },
+      token,
+      file,
+    )
+    const { bytes } = await checkBackup(file)
+    const renamed = nodes.map((from) => ({ from, to: nodeName(from) })).filter(({ from, to }) => from !== to)
+    return { bytes, version, keys: status.keys, needed, isComplete, files: filesNamed(args), renamed }
+  } catch (error) {
+    throw error instanceof DatastoreError ? new BackupError(error.problem.message, error.problem.hint) : error
+  } finally {
+    await rm(work, { recursive: true, force: true })
+  }
+}

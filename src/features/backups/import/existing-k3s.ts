@@ -1,0 +1,277 @@
+/**
+ * Takes a snapshot of a k3s that muster does not run, and only reads its files.
+ *
+ * A running etcd gives one. Otherwise k3s starts on a copy, on the loopback, and converts SQLite to etcd
+ * (`--cluster-init`), or resets the etcd member to a cluster of its own.
+ */
+import { existsSync } from 'node:fs'
+import { readdir, readFile, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { execa } from 'execa'
+import { errorCode } from '../../../core/base/error-text.ts'
+import { type Digest, digest } from '../../../core/base/ids.ts'
+import { urlOf } from '../../../host/distribution/etcd/arguments.ts'
+import { connectEtcd, type EtcdClient } from '../../../host/distribution/etcd/client.ts'
+import { saveSnapshot } from '../../../host/distribution/etcd/snapshot.ts'
+import { checkPortFree } from '../../../host/distribution/free-port.ts'
+import { SERVER_PASSWORD, wasReset } from '../../../host/distribution/k3s/cluster-reset.ts'
+import { readData } from '../../../host/distribution/k3s/data.ts'
+import { k3sExitReason } from '../../../host/distribution/k3s/exit-reason.ts'
+import { etcdCredentials } from '../../../host/distribution/k3s/observe.ts'
+import { k3sPaths, serverPaths } from '../../../host/distribution/k3s/paths.ts'
+import { caHash } from '../../../host/distribution/k3s/tokens.ts'
+import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../../host/distribution/kubernetes/paths.ts'
+import { ChecksumCache } from '../../../host/distribution/kubernetes/program/fetch.ts'
+import { findProgram, type InstalledProgram } from '../../../host/distribution/kubernetes/program/program.ts'
+import type { DatastoreSnapshot } from '../../../host/distribution/opened-backup.ts'
+import { BackupError } from '../backup-errors.ts'
+import { copyServer } from './copy-server.ts'
+import { serverArgumentsIn } from './node-args.ts'
+
+export interface ExistingK3s {
+  readonly data: string
+  /** Null: search the usual paths. */
+  readonly program: string | null
+  readonly work: string
+  readonly path: string
+  /** Before the slow part. */
+  onCopy(): void
+}
+
+export interface K3sSnapshot extends DatastoreSnapshot {
+  readonly version: string
+  readonly status: { readonly revision: number; readonly keys: number }
+  /** Hash of the cluster's CA. */
+  readonly cluster: Digest
+  /** Their names. */
+  readonly nodes: readonly string[]
+  /** Null if no Node is a server's, as with `--disable-agent`. */
+  readonly serverArguments: readonly string[] | null
+  /** Whether k3s has a key for Secrets. */
+  readonly isEncrypted: boolean
+}
+
+const URL = urlOf('127.0.0.1', ETCD_CLIENT_PORT)
+/** etcd listens on 127.0.0.1 as well, and cannot listen twice. */
+const ADDRESS = '127.0.0.2'
+const LOOK_MS = 500
+/** k3s copies key by key: 100,000 take minutes. After 15 it exits for want of an API server. */
+const CONVERSION_MS = 16 * 60_000
+const PROGRAM_MS = 60_000
+const END_MS = 30_000
+
+export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSnapshot> {
+  const { data, work } = existing
+  const paths = serverPaths(data)
+  const { server } = paths
+  await checkReadable(server)
+  const { marker, hasLog } = readData(paths)
+  if (marker !== null)
+    throw new BackupError(
+      `the k3s in ${server} already belongs to muster`,
+      '`muster snapshot save` makes a backup of it',
+    )
+  const sqlite = join(server, 'db/state.db')
+  const isSqlite = !hasLog && existsSync(sqlite)
+  if (!hasLog && !isSqlite) throw noDatastore(server)
+  const program = await programOf(existing)
+  const save = async (from: string, dropped: readonly string[]): Promise<K3sSnapshot> => ({
+    ...(await taken(from, join(work, 'snapshot'), dropped)),
+    version: program.version,
+  })
+  if (await isOpen(isSqlite ? sqlite : join(paths.etcd, 'member/snap/db'))) {
+    if (isSqlite)
+      throw new BackupError(
+        'k3s is running, and muster can copy its SQLite database only while k3s is stopped',
+        'stop it with `systemctl stop k3s`, then run this command again; pods keep running meanwhile',
+      )
+    return save(server, [])
+  }
+  for (const port of [API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree('127.0.0.1', port)
+  existing.onCopy()
+  const copy = join(work, 'k3s')
+  await copyServer(server, join(copy, 'server'), isSqlite)
+  const start = starterOf(program.path, existing.path)
+  if (!isSqlite) await forgetOthers(start, copy)
+  return whileServed(start, copy, () => save(join(copy, 'server'), isSqlite ? EXPIRING : []))
+}
+
+async function checkReadable(server: string): Promise<void> {
+  try {
+    await readdir(server)
+  } catch (error) {
+    if (errorCode(error) === 'EACCES')
+      throw new BackupError(`this user may not read ${server}`, 'run this as root')
+    throw new BackupError(
+      `there is no k3s server in ${server}`,
+      'run this on a server of the old cluster, or name its data directory with --data-dir',
+    )
+  }
+}
+
+const noDatastore = (server: string): BackupError =>
+  new BackupError(
+    `${server} contains neither SQLite nor etcd: this k3s keeps its data in an external database`,
+    'export its objects as manifests, with `kubectl get … -o yaml` or Velero: k3s cannot convert an external database to etcd',
+  )
+
+function programOf({ data, work, program, path }: ExistingK3s): Promise<InstalledProgram> {
+  const directories = { directory: work, runDirectory: work, dataDirectory: data, binDirectory: null }
+  const paths = k3sPaths({ root: '/', ...directories })
+  const sources = { paths, local: program, store: null, checksums: new ChecksumCache(), path }
+  const fetching = { signal: AbortSignal.timeout(PROGRAM_MS), onProblem: () => undefined }
+  return findProgram({ artefacts: [], version: null }, sources, fetching)
+}
+
+/** @param dropped prefixes of keys to delete first: only ever in a copy */
+async function taken(
+  server: string,
+  path: string,
+  dropped: readonly string[],
+): Promise<Omit<K3sSnapshot, 'version'>> {
+  const keys = await etcdCredentials({ server })
+  const authority = caHash(await readFile(join(server, 'tls/server-ca.crt'), 'utf8').catch(() => ''))
+  const token = await readFile(join(server, 'token'), 'utf8').catch(() => '')
+  // A password may contain colons.
+  const password = token.trim().replace(/^K10[0-9a-f]*::[^:]*:/, '')
+  if (keys === null || authority === null || password === '')
+    throw new BackupError(
+      `${server} has no ${password === '' ? 'token' : 'certificates'}`,
+      'run this on a working server of the old cluster',
+    )
+  const etcd = connectEtcd(keys)
+  try {
+    for (const prefix of dropped) await etcd.deleteAll(URL, prefix)
+    const { revision, count } = await etcd.list(URL, '', 0)
+    const nodes = await nodesIn(etcd)
+    await saveSnapshot(URL, keys, path)
+    return {
+      path,
+      cluster: digest(authority),
+      secrets: { [SERVER_PASSWORD]: password },
+      status: { revision, keys: count },
+      ...nodes,
+      isEncrypted: existsSync(join(server, 'cred/encryption-config.json')),
+    }
+  } catch (error) {
+    throw new BackupError(
+      `could not save a snapshot of k3s’ etcd: ${(error as Error).message}`,
+      'check whether k3s works (`k3s kubectl get nodes`), then try again',
+    )
+  } finally {
+    etcd.close()
+  }
+}
+
+const NODES = '/registry/minions/'
+/** Nodes have some kilobytes each, and a page must fit into one message. */
+const PAGE = 20
+
+async function nodesIn(etcd: EtcdClient): Promise<Pick<K3sSnapshot, 'nodes' | 'serverArguments'>> {
+  const nodes: string[] = []
+  let serverArguments: readonly string[] | null = null
+  for (let after: string | undefined; ; ) {
+    const { keys, values } = await etcd.list(URL, NODES, PAGE, after)
+    nodes.push(...keys.map((key) => key.slice(NODES.length)))
+    serverArguments ??= serverArgumentsIn(values)
+    after = keys.at(-1)
+    if (keys.length < PAGE) return { nodes, serverArguments }
+  }
+}
+
+/**
+ * Kubernetes lets these keys expire, but k3s' conversion from SQLite drops their leases. The Service `kubernetes`
+ * would then list the old server's address for ever.
+ */
+const EXPIRING = ['/registry/masterleases/', '/registry/peerserverleases/', '/registry/events/']
+
+const flagsIn = (copy: string): string[] => [
+  'server',
+  ...[`--data-dir=${copy}`, `--write-kubeconfig=${join(copy, 'kubeconfig')}`],
+  ...[`--node-ip=${ADDRESS}`, '--bind-address=127.0.0.1', '--disable-agent', '--etcd-disable-snapshots'],
+  ...[
+    '--disable-apiserver',
+    '--disable-controller-manager',
+    '--disable-scheduler',
+    '--disable-cloud-controller',
+    '--disable=servicelb',
+  ],
+  // Puts the encryption key into the datastore, without which no other server could read the Secrets.
+  ...(existsSync(join(copy, 'server/cred/encryption-config.json')) ? ['--secrets-encryption'] : []),
+]
+
+type Start = ReturnType<typeof starterOf>
+
+const starterOf = (program: string, path: string) => (args: readonly string[]) =>
+  execa(program, args, {
+    reject: false,
+    all: true,
+    stdin: 'ignore',
+    cwd: '/',
+    forceKillAfterDelay: END_MS,
+    // People's config files belong to the old cluster, and may name a server to join.
+    env: { PATH: path, K3S_CONFIG_FILE: '/dev/null' },
+    extendEnv: false,
+  })
+
+const failed = (output: string): BackupError =>
+  new BackupError(
+    `k3s could not convert a copy of its datastore: ${k3sExitReason(output).text}`,
+    'the original data is unchanged; check whether k3s starts as usual, then try again',
+  )
+
+/** One member of several has no quorum until it is reset. */
+async function forgetOthers(start: Start, copy: string): Promise<void> {
+  const { all } = await start([...flagsIn(copy), '--cluster-reset'])
+  if (!wasReset(all)) throw failed(all)
+}
+
+async function whileServed<T>(start: Start, copy: string, use: () => Promise<T>): Promise<T> {
+  const k3s = start([...flagsIn(copy), '--cluster-init'])
+  let hasEnded = false
+  const ended = k3s.then(({ all }) => {
+    hasEnded = true
+    return all
+  })
+  try {
+    const begun = performance.now()
+    while (!(await isWhole(join(copy, 'server')))) {
+      if (hasEnded || performance.now() - begun > CONVERSION_MS) {
+        k3s.kill()
+        throw failed(await ended)
+      }
+      await sleep(LOOK_MS)
+    }
+    return await use()
+  } finally {
+    k3s.kill()
+    await ended
+  }
+}
+
+/** k3s writes the CA keys last. */
+async function isWhole(server: string): Promise<boolean> {
+  const keys = await etcdCredentials({ server })
+  if (keys === null || existsSync(join(server, 'db/state.db'))) return false
+  const etcd = connectEtcd(keys)
+  try {
+    return (await etcd.list(URL, '/bootstrap/', 0)).count > 0
+  } catch {
+    return false
+  } finally {
+    etcd.close()
+  }
+}
+
+/** Without root, only one's own processes are visible. */
+async function isOpen(path: string): Promise<boolean> {
+  const file = await stat(path)
+  const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name))
+  for (const pid of pids) {
+    const open = await readdir(`/proc/${pid}/fd`).catch(() => [])
+    const found = await Promise.all(open.map((fd) => stat(`/proc/${pid}/fd/${fd}`).catch(() => null)))
+    if (found.some((one) => one?.ino === file.ino && one.dev === file.dev)) return true
+  }
+  return false
+}

@@ -1,0 +1,103 @@
+/**
+ * How an existing k3s was started. Each Node lists its arguments, those from files too, but no secrets:
+ *
+ *     k3s.io/node-args: '["server","--cluster-cidr","10.52.0.0/16","--secrets-encryption"]'
+ *
+ * etcd holds Nodes as Protocol Buffers, with this text behind its length, or as JSON if the API server says
+ * so.
+ */
+import { BinaryReader } from '@bufbuild/protobuf/wire'
+import * as z from 'zod'
+import { RESERVED, reservedReason } from '../../../core/kubernetes/reserved-flags.ts'
+import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+
+const KEY = 'k3s.io/node-args'
+const BRACE = 0x7b
+/** Field 2, length-delimited: a map entry's value. */
+const VALUE_TAG = 0x12
+/** In place of a secret. */
+const OMITTED = '********'
+
+export function serverArgumentsIn(nodes: readonly Uint8Array[]): readonly string[] | null {
+  for (const bytes of nodes) {
+    const [role, ...args] = wordsSchema.parse(JSON.parse(annotationIn(Buffer.from(bytes)) ?? '[]'))
+    if (role === 'server') return args
+  }
+  return null
+}
+
+function annotationIn(node: Buffer): string | null {
+  if (node[0] === BRACE)
+    return nodeSchema.parse(JSON.parse(node.toString('utf8'))).metadata.annotations[KEY] ?? null
+  const at = node.indexOf(KEY) + KEY.length
+  const isThere = at >= KEY.length && node[at] === VALUE_TAG
+  return isThere ? new BinaryReader(node.subarray(at + 1)).string() : null
+}
+
+const wordsSchema = z.array(z.string())
+const nodeSchema = z.object({
+  metadata: z.object({ annotations: z.record(z.string(), z.string()).default({}) }),
+})
+
+/** For `distribution:`, to continue with this datastore. */
+export type NeededSettings = Partial<Pick<KubernetesSettings, 'flannel' | 'registry'>> & {
+  readonly args?: readonly string[]
+}
+
+/**
+ * Settings of one machine, what muster handles differently, and secrets. All others may matter to the data:
+ * Services have addresses of the old CIDR.
+ */
+const LEFT_OUT = /^(?:node-|etcd-|vpn-|write-kubeconfig|debug$|v$|vmodule$|log$|alsologtostderr$)/
+
+export function neededSettings(given: readonly string[], isEncrypted: boolean): NeededSettings {
+  const flags = flagsOf(given)
+  const backend = flags.findLast(({ name }) => name === 'flannel-backend')?.value
+  const isEncryptedByFlag = flags.some(({ name }) => name === 'secrets-encryption')
+  const args = [
+    ...flags
+      .filter(
+        ({ name, value }) =>
+          !LEFT_OUT.test(name) && reservedReason('k3s', name) === null && value !== OMITTED,
+      )
+      .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
+    ...(isEncrypted && !isEncryptedByFlag ? ['--secrets-encryption'] : []),
+  ]
+  return {
+    ...(backend === 'host-gw' || backend === 'none' ? { flannel: backend } : {}),
+    ...(flags.some(({ name, value }) => name === 'embedded-registry' && value !== 'false')
+      ? { registry: true }
+      : {}),
+    ...(args.length > 0 ? { args } : {}),
+  }
+}
+
+/** Such as `--kube-apiserver-arg=audit-policy-file=/…/audit.yaml`. Not logs and sockets, which programs create. */
+export const filesNamed = (args: readonly string[]): string[] => [
+  ...new Set(
+    args.flatMap((arg) => (/log-path=|\.sock$/.test(arg) ? [] : (/=(\/[^=,]+)$/.exec(arg)?.[1] ?? []))),
+  ),
+]
+
+interface Flag {
+  readonly name: string
+  readonly value: string | null
+}
+
+/**
+ * k3s splits `--name=value` into two words. So a word with dashes and `=` is a value, as of `--kubelet-arg`.
+ */
+function flagsOf(args: readonly string[]): Flag[] {
+  const flags: Flag[] = []
+  for (const [i, arg] of args.entries()) {
+    const isName = (text: string): boolean => /^--?[A-Za-z][A-Za-z0-9-]*$/.test(text)
+    if (!isName(arg)) continue
+    const next = args[i + 1]
+    const name = arg.replace(/^-+/, '')
+    flags.push({
+      name: RESERVED.k3s.letters[name] ?? name,
+      value: next === undefined || isName(next) ? null : next,
+    })
+  }
+  return flags
+}

@@ -1,0 +1,79 @@
+import { errorText } from '../../core/base/error-text.ts'
+import type { Digest } from '../../core/base/ids.ts'
+import type { CheckedBackup } from './backup-file.ts'
+import { type BackupSeen, OCCASIONS, ONLY_SERVERS, outdatedBackups } from './core/schedule.ts'
+import type { BackupSource, StoredBackup } from './destination.ts'
+
+export interface ListedBackup extends Omit<CheckedBackup, 'about'> {
+  readonly about: CheckedBackup['about']
+  readonly places: readonly { readonly name: string; readonly verifiedAt: number | null }[]
+}
+
+export interface BackupListing {
+  /** Newest first. */
+  readonly backups: readonly ListedBackup[]
+  readonly silent: readonly { readonly name: string; readonly why: string }[]
+}
+
+const LIST_MS = 10_000
+
+/** @param untold servers that tell an agent nothing */
+export async function listBackups(
+  sources: readonly Pick<BackupSource, 'name' | 'list'>[],
+  untold: readonly { readonly name: string }[],
+): Promise<BackupListing> {
+  const silent = untold.map(({ name }) => ({ name, why: ONLY_SERVERS }))
+  const found = new Map<string, ListedBackup>()
+  const lists = await Promise.all(
+    sources.map(async (source) => {
+      try {
+        return await withListTimeout(source.list())
+      } catch (error) {
+        silent.push({ name: source.name, why: errorText(error) })
+        return []
+      }
+    }),
+  )
+  for (const [i, list] of lists.entries()) {
+    const name = sources[i]?.name ?? ''
+    for (const { verifiedAt, ...backup } of list) {
+      const known = found.get(backup.id) ?? { ...backup, places: [] }
+      found.set(backup.id, { ...known, places: [...known.places, { name, verifiedAt }] })
+    }
+  }
+  return { backups: [...found.values()].sort((a, b) => b.about.at - a.about.at), silent }
+}
+
+export const withListTimeout = <T>(answer: Promise<T>): Promise<T> => {
+  const late = Promise.withResolvers<never>()
+  const timer = setTimeout(() => late.reject(new Error('no answer in time')), LIST_MS)
+  return Promise.race([answer, late.promise]).finally(() => clearTimeout(timer))
+}
+
+const sortOf = ({
+  isScheduled,
+  name,
+}: CheckedBackup['about']): Pick<BackupSeen, 'isScheduled' | 'occasion'> => ({
+  isScheduled,
+  occasion: OCCASIONS.find((each) => isScheduled && name.startsWith(`${each}-`)),
+})
+
+export const scheduleViewOfStored = ({ id, about, verifiedAt }: StoredBackup): BackupSeen => ({
+  id,
+  at: about.at,
+  ...sortOf(about),
+  isVerified: verifiedAt !== null,
+})
+
+export const backupsOfCluster = (cluster: Digest, all: readonly StoredBackup[]): StoredBackup[] =>
+  all.filter(({ about }) => about.cluster === cluster)
+
+export const beyondRetention = (kept: readonly StoredBackup[], keep: number): string[] =>
+  outdatedBackups(kept.map(scheduleViewOfStored), keep, Date.now())
+
+export const scheduleView = ({ id, about, places }: ListedBackup): BackupSeen => ({
+  id,
+  at: about.at,
+  ...sortOf(about),
+  isVerified: places.some(({ verifiedAt }) => verifiedAt !== null),
+})

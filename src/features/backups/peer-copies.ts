@@ -1,0 +1,127 @@
+/** Keeps a copy of each backup on every server. A server offers its new backups, and the others fetch them. */
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorText } from '../../core/base/error-text.ts'
+import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
+import { ByteRateLimit } from '../../host/downloads/byte-rate-limit.ts'
+import { needSpace } from '../../host/downloads/store.ts'
+import type { Streams } from '../../host/net/p2p/streams/streams.ts'
+import { asBackupError, type BackupError } from './backup-errors.ts'
+import { type CheckedBackup, checkBackup } from './backup-file.ts'
+import { type BackupPlaces, isServer } from './backup-places.ts'
+import type { BackupCluster, BackupOptions } from './backups.ts'
+import type { DefaultSchedule } from './default-schedule.ts'
+import { applyRetention } from './external-copies.ts'
+import { backupsOfCluster, beyondRetention, withListTimeout } from './list-backups.ts'
+import { type BackupPeer, serveBackups } from './peers.ts'
+
+export class PeerCopies {
+  /** The backups that this server could not copy, by name. */
+  readonly lacking = new Map<string, BackupError>()
+  readonly #options: BackupOptions
+  readonly #places: BackupPlaces
+  readonly #defaultSchedule: DefaultSchedule
+  readonly #stopped: AbortSignal
+  #caughtUpAt = Number.NEGATIVE_INFINITY
+
+  constructor(
+    options: BackupOptions,
+    places: BackupPlaces,
+    defaultSchedule: DefaultSchedule,
+    stopped: AbortSignal,
+  ) {
+    this.#options = options
+    this.#places = places
+    this.#defaultSchedule = defaultSchedule
+    this.#stopped = stopped
+  }
+
+  /** In monotonic milliseconds; minus infinity before the first time. */
+  get caughtUpAt(): number {
+    return this.#caughtUpAt
+  }
+
+  serve(streams: Streams): Promise<void> {
+    return serveBackups(streams, {
+      shelf: this.#places.shelf,
+      pace: new ByteRateLimit(this.#options.bytesPerSecond),
+      mayHave: (peer) => {
+        const cluster = this.#options.cluster()
+        return cluster !== null && isServer(cluster) && isServer(cluster, peer)
+      },
+      look: () => this.catchUp(),
+      isDaily: () => this.#defaultSchedule.isDaily,
+    })
+  }
+
+  /** Asks the living servers to copy a new backup. A failure is only logged. */
+  async offer(cluster: BackupCluster, name: string): Promise<void> {
+    const alive = new Set(cluster.servers.filter((server) => server.alive).map(({ id }) => id))
+    const asked = this.#places.peersOf(cluster).filter(({ id }) => alive.has(id))
+    await Promise.all(
+      asked.map((peer) =>
+        peer.offer(name).catch((error: unknown) => {
+          this.#options.log('warn', 'backup.not-copied', { name, to: peer.name, message: errorText(error) })
+        }),
+      ),
+    )
+  }
+
+  /** Copies from other servers what retention keeps. */
+  catchUp(): Promise<void> {
+    return this.#places.jobs.run(async () => {
+      const { settings, log } = this.#options
+      const { shelf } = this.#places
+      const cluster = this.#options.cluster()
+      if (cluster === null || !isServer(cluster)) return
+      const peers = this.#places.peersOf(cluster)
+      await this.#learnSchedule(peers)
+      this.lacking.clear()
+      const lists = await Promise.all(
+        peers.map(async (peer) => ({ peer, kept: await withListTimeout(peer.list()).catch(() => []) })),
+      )
+      const all = [...(await shelf.list()), ...lists.flatMap(({ kept }) => kept)]
+      const gone = beyondRetention(backupsOfCluster(cluster.id, all), settings.keep)
+      for (const { peer, kept } of lists) {
+        for (const backup of kept) {
+          const isWanted = backup.about.cluster === cluster.id && !gone.includes(backup.id)
+          if (isWanted && !this.#stopped.aborted && !existsSync(shelf.path(backup.about.name)))
+            await this.#copy(peer, backup)
+        }
+      }
+      await applyRetention(shelf, cluster, settings.keep, log)
+      this.#caughtUpAt = performance.now()
+    })
+  }
+
+  /** A server without a schedule of its own makes daily backups if another does so by default. */
+  async #learnSchedule(peers: readonly BackupPeer[]): Promise<void> {
+    if (!this.#options.settings.usesDefault || this.#defaultSchedule.isDaily) return
+    const answers = await Promise.all(peers.map((peer) => withListTimeout(peer.isDaily()).catch(() => false)))
+    if (answers.includes(true)) await this.#defaultSchedule.becomeDaily()
+  }
+
+  async #copy(peer: BackupPeer, backup: CheckedBackup): Promise<void> {
+    const { log } = this.#options
+    const { shelf, work } = this.#places
+    const { name } = backup.about
+    const part = join(work, `${name}.copy`)
+    try {
+      await makeDirectoryDurably(work)
+      // The disk holds the download and its copy in the folder at once.
+      await needSpace(work, 2 * backup.bytes, name)
+      await peer.fetch(name, part)
+      const checked = await checkBackup(part, name)
+      if (checked.id !== backup.id) throw new Error(`${peer.name} sent a different backup`)
+      await shelf.put(checked, part)
+      log('info', 'backup.copied', { name, from: peer.name })
+      this.lacking.delete(name)
+    } catch (error) {
+      log('warn', 'backup.not-copied', { name, from: peer.name, message: errorText(error) })
+      this.lacking.set(name, asBackupError(error))
+    } finally {
+      await rm(part, { force: true })
+    }
+  }
+}

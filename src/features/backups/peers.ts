@@ -1,0 +1,179 @@
+/**
+ * Servers exchange backups like other files. Agents get none: they know the token, and must not learn the
+ * servers' secrets (rule 9).
+ */
+import { open, stat } from 'node:fs/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import * as z from 'zod'
+import type { NodeId } from '../../core/base/ids.ts'
+import { digestSchema } from '../../core/base/record.ts'
+import { ByteRateLimit } from '../../host/downloads/byte-rate-limit.ts'
+import { type FileResponse, getFile } from '../../host/downloads/get-file.ts'
+import { type ServedFile, serveFiles, wholeFile } from '../../host/downloads/serve-files.ts'
+import type { Streams } from '../../host/net/p2p/streams/streams.ts'
+import { BACKUP_NAME, backupHeaderSchema } from './backup-file.ts'
+import type { BackupFolder, BackupSource, StoredBackup } from './destination.ts'
+
+const PROTOCOL = '/muster/backups/2'
+const LIST = '*'
+/** Asks whether daily backups are the default. */
+const DAILY = '+'
+const LIST_BYTES_MAX = 256 * 1024
+const LIST_MAX = 128
+/** For an answer, and each further chunk. */
+const ANSWER_MS = 30_000
+/** For a peer that first copies the backup. */
+const LOOK_MS = 120_000
+/** A server sends to few at a time. */
+const BUSY_MS = 1_000
+
+const keptSchema = z.object({
+  id: digestSchema,
+  about: backupHeaderSchema,
+  bytes: z.number().int().min(0),
+  verifiedAt: z.number().int().nullable(),
+})
+
+interface Ports {
+  readonly shelf: BackupFolder
+  readonly pace: ByteRateLimit
+  mayHave(peer: NodeId): boolean
+  /** Copies what only other servers have. */
+  look(): Promise<void>
+  isDaily(): boolean
+}
+
+export async function serveBackups(
+  streams: Streams,
+  { shelf, pace, mayHave, look, isDaily }: Ports,
+): Promise<void> {
+  const find = async (name: string): Promise<ServedFile | null> => {
+    if (!BACKUP_NAME.test(name)) return null
+    const path = shelf.path(name)
+    const file = await stat(path).catch(() => null)
+    return file === null ? null : wholeFile(path, file.size)
+  }
+  const list = async (): Promise<ServedFile> => {
+    const all = (await shelf.list()).sort((a, b) => b.about.at - a.about.at)
+    const text = Buffer.from(JSON.stringify(all.slice(0, LIST_MAX)))
+    return wholeFile(text, text.length)
+  }
+  await serveFiles(streams, {
+    protocol: PROTOCOL,
+    pace,
+    mayHave,
+    onBreach: () => undefined,
+    look: async ({ file, from }) => {
+      if (file === DAILY) return answer(isDaily() ? wholeFile(Buffer.from('yes'), 3) : null)
+      let given = await (file === LIST ? list() : find(file))
+      // Who asks has just made it: copy it before answering.
+      if (given === null && from === null) {
+        await look()
+        given = await find(file)
+      }
+      return answer(given)
+    },
+  })
+}
+
+const answer = (given: ServedFile | null) => ({
+  given,
+  wants: false,
+  asks: false,
+  follows: false,
+  failed: false,
+  wrong: null,
+})
+
+export class BackupPeer implements BackupSource {
+  readonly id: NodeId
+  readonly name: string
+  readonly #streams: Streams
+
+  constructor(id: NodeId, name: string, streams: Streams) {
+    this.id = id
+    this.name = name
+    this.#streams = streams
+  }
+
+  async list(): Promise<StoredBackup[]> {
+    const chunks: Uint8Array[] = []
+    let bytes = 0
+    await this.#take(LIST, async (chunk) => {
+      bytes += chunk.length
+      if (bytes > LIST_BYTES_MAX) throw new Error('its list is too long')
+      chunks.push(chunk)
+    })
+    return z
+      .array(keptSchema)
+      .max(LIST_MAX)
+      .parse(JSON.parse(Buffer.concat(chunks).toString('utf8')))
+  }
+
+  async fetch(backup: string, path: string): Promise<void> {
+    const file = await open(path, 'w', 0o600)
+    try {
+      await this.#take(backup, (chunk) => file.appendFile(chunk))
+    } finally {
+      await file.close()
+    }
+  }
+
+  /** False for older releases. */
+  async isDaily(): Promise<boolean> {
+    return this.#take(DAILY, async () => undefined).then(
+      () => true,
+      () => false,
+    )
+  }
+
+  /** Makes it copy the backup. */
+  async offer(backup: string): Promise<void> {
+    const { isWhole } = await this.#ask(backup, null, LOOK_MS, AbortSignal.timeout(LOOK_MS))
+    if (!isWhole) throw new Error('it could not copy the backup')
+  }
+
+  async #take(file: string, store: (chunk: Uint8Array) => Promise<void>): Promise<void> {
+    const silence = new AbortController()
+    const timer = setTimeout(() => silence.abort(new Error('no answer')), ANSWER_MS)
+    try {
+      for (let tries = 0; tries < LOOK_MS / BUSY_MS; tries++) {
+        const { gives, isWhole, bytes, pieces } = await this.#ask(file, 0, ANSWER_MS, silence.signal)
+        if (!isWhole) throw new Error('it does not have that file')
+        timer.refresh()
+        if (!gives) {
+          await sleep(BUSY_MS)
+          continue
+        }
+        let left = bytes
+        for await (const chunk of pieces) {
+          left -= chunk.length
+          if (left < 0) throw new Error('it sends more than it announced')
+          await store(chunk)
+          timer.refresh()
+        }
+        return
+      }
+      throw new Error('it is too busy sending files to others')
+    } finally {
+      clearTimeout(timer)
+    }
+  }
+
+  async #ask(
+    file: string,
+    from: number | null,
+    answerMs: number,
+    signal: AbortSignal,
+  ): Promise<FileResponse> {
+    const to = { peer: this.id, protocol: PROTOCOL, answerMs }
+    try {
+      return await getFile(this.#streams, to, { file, from, others: 1 }, new ByteRateLimit(null), signal)
+    } catch (error) {
+      const isOther = error instanceof Error && error.name === 'UnsupportedProtocolError'
+      throw isOther
+        ? new Error('it runs another release of muster, and shares backups once both run the same one')
+        : error
+    }
+  }
+}

@@ -1,0 +1,150 @@
+/**
+ * One S3 bucket, by AWS' official client. Its bundle (scripts/bundle.ts) loads only where a bucket is set.
+ *
+ * By default the client searches the environment, ~/.aws, and the metadata address of clouds. So we pass
+ * every setting (`test/features/backups/aws-lookups.test.ts`).
+ */
+import { createHash } from 'node:crypto'
+import type { Agent as HttpAgent } from 'node:http'
+import type { Agent as HttpsAgent } from 'node:https'
+import { Readable } from 'node:stream'
+import { DeleteObjectCommand, GetObjectCommand, ListObjectsV2Command, S3Client } from '@aws-sdk/client-s3'
+import { Upload } from '@aws-sdk/lib-storage'
+import type { S3Keys } from '../../host/base/s3/s3-keys.ts'
+
+export interface BucketOptions {
+  readonly endpoint: string
+  readonly bucket: string
+  readonly isByHost: boolean
+  readonly region: string
+  readonly keys: S3Keys
+  /** Destroyed with the client. */
+  readonly agent: HttpAgent
+  readonly signal: AbortSignal
+}
+
+export interface BucketObject {
+  readonly key: string
+  readonly size: number
+  /** Last modified, milliseconds since 1970. */
+  readonly at: number
+  readonly tag: string
+}
+
+/** Methods throw what s3-errors.ts explains. */
+export interface BucketClient {
+  /** @returns null where the answer lists all buckets, not one */
+  list(prefix: string, after: string | null): Promise<{ objects: BucketObject[]; next: string | null } | null>
+  /** @param range `to` is inclusive */
+  read(key: string, range?: { readonly from: number; readonly to?: number }): Promise<Readable>
+  write(key: string, body: Readable | Uint8Array): Promise<void>
+  remove(key: string): Promise<void>
+  close(): void
+}
+
+const CONNECT_MS = 10_000
+const SILENCE_MS = 30_000
+/**
+ * Over TLS Node takes a write that is still going out for silence. A part of 5 MiB in one write would need a
+ * line of 1.4 Mbit/s to itself; a slice leaves in time even at 20 kbit/s.
+ */
+const SLICE_BYTES = 64 * 1024
+
+export function openBucket(options: BucketOptions): BucketClient {
+  const { bucket: Bucket, keys, signal: abortSignal } = options
+  const client = new S3Client({
+    endpoint: options.endpoint,
+    forcePathStyle: !options.isByHost,
+    region: options.region,
+    credentials: {
+      accessKeyId: keys.id,
+      secretAccessKey: keys.secret,
+      ...(keys.sessionToken === null ? {} : { sessionToken: keys.sessionToken }),
+    },
+    requestHandler: {
+      httpAgent: options.agent,
+      httpsAgent: options.agent as HttpsAgent,
+      connectionTimeout: CONNECT_MS,
+      socketTimeout: SILENCE_MS,
+    },
+    maxAttempts: 3,
+    retryMode: 'standard',
+    // Other providers refuse the newer checksums: see below.
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+    expectContinueHeader: false,
+    defaultsMode: 'standard',
+    authSchemePreference: [],
+    sigv4aSigningRegionSet: [],
+    disableS3ExpressSessionAuth: true,
+    useArnRegion: false,
+    useDualstackEndpoint: false,
+    useFipsEndpoint: false,
+    disableClockSkewCorrection: false,
+    userAgentAppId: 'muster',
+  })
+  // Object Lock needs a checksum of each body, and every provider knows this one.
+  client.middlewareStack.add(
+    (next) => (args) => {
+      const { request } = args as { request: { body?: unknown; headers: Record<string, string> } }
+      if (request.body instanceof Uint8Array)
+        request.headers['content-md5'] = createHash('md5').update(request.body).digest('base64')
+      return next(args)
+    },
+    { step: 'build', name: 'contentMd5' },
+  )
+  // This step comes after signing and within each attempt, both of which need the body whole.
+  client.middlewareStack.add(
+    (next) => (args) => {
+      const { request } = args as { request: { body?: unknown } }
+      if (!(request.body instanceof Uint8Array)) return next(args)
+      return next({ ...args, request: { ...request, body: Readable.from(slicesOf(request.body)) } })
+    },
+    { step: 'deserialize', priority: 'low', name: 'slices' },
+  )
+  return {
+    async list(Prefix, after) {
+      // The backups of volumes, further down, may be many thousands of objects.
+      const asked = {
+        Bucket,
+        Prefix,
+        Delimiter: '/',
+        ...(after === null ? {} : { ContinuationToken: after }),
+      }
+      const page = await client.send(new ListObjectsV2Command(asked), { abortSignal })
+      if (options.isByHost && page.IsTruncated === undefined) return null
+      const objects = (page.Contents ?? []).map(({ Key = '', Size = 0, LastModified, ETag = '' }) => ({
+        key: Key,
+        size: Size,
+        at: LastModified?.getTime() ?? 0,
+        tag: ETag,
+      }))
+      // Some servers send an empty token with the last page.
+      return { objects, next: (page.IsTruncated !== false && page.NextContinuationToken) || null }
+    },
+    async read(Key, range) {
+      const Range = range === undefined ? {} : { Range: `bytes=${range.from}-${range.to ?? ''}` }
+      const { Body } = await client.send(new GetObjectCommand({ Bucket, Key, ...Range }), { abortSignal })
+      return Body as Readable
+    },
+    async write(Key, Body) {
+      const abortController = new AbortController()
+      const end = (): void => abortController.abort()
+      abortSignal.addEventListener('abort', end)
+      try {
+        // Parts that go at once would starve each other on a slow line.
+        await new Upload({ client, abortController, queueSize: 1, params: { Bucket, Key, Body } }).done()
+      } finally {
+        abortSignal.removeEventListener('abort', end)
+      }
+    },
+    async remove(Key) {
+      await client.send(new DeleteObjectCommand({ Bucket, Key }), { abortSignal })
+    },
+    close: () => client.destroy(),
+  }
+}
+
+function* slicesOf(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += SLICE_BYTES) yield bytes.subarray(at, at + SLICE_BYTES)
+}

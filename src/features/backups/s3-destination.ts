@@ -1,0 +1,242 @@
+/** Backups in an S3 bucket of any provider. We contact no other address. */
+import { createReadStream, createWriteStream } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { pipeline } from 'node:stream/promises'
+import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import { type BucketAddress, possibleBuckets } from '../../host/base/s3/s3-address.ts'
+import { readKeys } from '../../host/base/s3/s3-keys.ts'
+import { agentTo, type OriginOptions } from '../../host/downloads/origin.ts'
+import { BackupError } from './backup-errors.ts'
+import { BACKUP_NAME, type CheckedBackup, checkBackup, HEADER_MAX, parseHeader } from './backup-file.ts'
+import {
+  BACKUP_EXTENSION,
+  type BackupDestination,
+  type StoredBackup,
+  VERIFIED_EXTENSION,
+} from './destination.ts'
+import type { BucketClient, BucketObject } from './s3-client.ts'
+import { isRefusal, statusOf, toBackupError } from './s3-errors.ts'
+
+export interface S3Options {
+  /** `https://HOST[:PORT]/BUCKET[/PREFIX]`, or as in s3-address.ts. */
+  readonly address: string
+  readonly region: string
+  readonly credentialsFile: string
+  readonly origin: OriginOptions
+  readonly signal: AbortSignal
+}
+
+/** Of a thousand objects each. With more, the prefix is not for backups alone. */
+const PAGES_MAX = 16
+
+export class S3Destination implements BackupDestination {
+  readonly #options: S3Options
+  readonly #readings: readonly BucketAddress[]
+  /** The likeliest until the first answer. */
+  #at: BucketAddress
+  #isFound = false
+  /** By key and ETag. */
+  readonly #heads = new Map<string, CheckedBackup>()
+
+  /** Sizes of objects that cannot be read now, such as archived ones. Never overwritten. */
+  readonly #unread = new Map<string, number>()
+
+  constructor(options: S3Options) {
+    this.#options = options
+    this.#readings = possibleBuckets(options.address)
+    const [likeliest] = this.#readings
+    if (likeliest === undefined) throw new RangeError(`${options.address} names no bucket`)
+    this.#at = likeliest
+  }
+
+  get name(): string {
+    return `s3://${this.#at.bucket}/${this.#at.prefix}`.replace(/\/$/, '')
+  }
+
+  /** Null where `s3://BUCKET/…/NAME` is in another bucket or prefix. */
+  async nameIn(address: string): Promise<string | null> {
+    await this.#in(async () => undefined)
+    const name = address.slice(this.name.length + 1).replace(/\.backup$/, '')
+    return address.startsWith(`${this.name}/`) && BACKUP_NAME.test(name) ? name : null
+  }
+
+  /** Tells restic which reading of the address is the right one, and whether this object is below the prefix. */
+  locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
+    return this.#in(async (bucket) => {
+      const found = await bucket.list(`${this.#at.prefix}${key}`, null)
+      return { ...this.#at, isThere: (found?.objects.length ?? 0) > 0 }
+    })
+  }
+
+  list(): Promise<StoredBackup[]> {
+    return this.#in(async (bucket) => {
+      const objects = await this.#objects(bucket)
+      const notes = new Map(objects.map(({ key, at }) => [key, at]))
+      const kept: StoredBackup[] = []
+      this.#unread.clear()
+      for (const object of objects) {
+        const name = object.key.slice(this.#at.prefix.length, -BACKUP_EXTENSION.length)
+        if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) continue
+        const seen = await this.#look(bucket, object)
+        const verifiedAt = notes.get(`${object.key}${VERIFIED_EXTENSION}`) ?? null
+        if (seen?.about.name === name) kept.push({ ...seen, verifiedAt })
+      }
+      return kept
+    })
+  }
+
+  fetch(name: string, path: string): Promise<void> {
+    return this.#in((bucket) => this.#fetch(bucket, name, path))
+  }
+
+  put(backup: CheckedBackup, path: string): Promise<void> {
+    return this.#in(async (bucket) => {
+      const { name } = backup.about
+      const unread = this.#unread.get(this.#keyOf(name))
+      if (unread === backup.bytes) return
+      if (unread !== undefined)
+        throw new BackupError(
+          `there is already an archived backup called ${name}`,
+          'give this one another name',
+        )
+      await bucket.write(this.#keyOf(name), createReadStream(path))
+      const back = `${path}.back`
+      try {
+        await this.#fetch(bucket, name, back)
+        const { id } = await checkBackup(back)
+        if (id !== backup.id) throw new Error('the copy there differs from the original')
+      } finally {
+        await rm(back, { force: true })
+      }
+      await bucket.write(`${this.#keyOf(name)}${VERIFIED_EXTENSION}`, new Uint8Array())
+    })
+  }
+
+  remove(name: string): Promise<void> {
+    return this.#in(async (bucket) => {
+      await bucket.remove(`${this.#keyOf(name)}${VERIFIED_EXTENSION}`)
+      await bucket.remove(this.#keyOf(name))
+    })
+  }
+
+  #keyOf(name: string): string {
+    return `${this.#at.prefix}${name}${BACKUP_EXTENSION}`
+  }
+
+  async #in<T>(job: (bucket: BucketClient) => Promise<T>): Promise<T> {
+    const { credentialsFile: keysFile } = this.#options
+    try {
+      if (!this.#isFound) await this.#find()
+      return await this.#with(this.#at, job)
+    } catch (error) {
+      throw toBackupError(error, {
+        host: new URL(this.#options.address).host,
+        bucket: this.#at.bucket,
+        keysFile,
+      })
+    }
+  }
+
+  /** Takes the first reading that is a bucket. */
+  async #find(): Promise<void> {
+    const refusals: unknown[] = []
+    for (const at of this.#readings) {
+      try {
+        const isBucket = await this.#with(at, async (bucket) => (await bucket.list(at.prefix, null)) !== null)
+        if (!isBucket) continue
+        this.#at = at
+        this.#isFound = true
+        return
+      } catch (error) {
+        // An endpoint that is down does not tell which reading is right.
+        if (refusals.length === 0 && !isRefusal(error)) throw error
+        refusals.push(error)
+      }
+    }
+    throw refusals[0] ?? new Error('there is no bucket')
+  }
+
+  async #with<T>(at: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
+    const { region, credentialsFile, origin, signal } = this.#options
+    const { openBucket } = await import('./s3-client.ts')
+    const url = new URL(at.endpoint)
+    if (at.isByHost) url.hostname = `${at.bucket}.${url.hostname}`
+    const agent = agentTo(url, origin, true)
+    const bucket = openBucket({
+      ...at,
+      region,
+      keys: readKeys(credentialsFile),
+      agent,
+      signal,
+    })
+    try {
+      return await job(bucket)
+    } finally {
+      bucket.close()
+    }
+  }
+
+  async #objects(bucket: BucketClient): Promise<BucketObject[]> {
+    const all: BucketObject[] = []
+    let after: string | null = null
+    for (let page = 0; page < PAGES_MAX; page++) {
+      const found = await bucket.list(this.#at.prefix, after)
+      if (found === null) throw new Error('it does not list its objects')
+      all.push(...found.objects)
+      after = found.next
+      if (after === null) return all
+    }
+    throw new Error('there are too many objects: give the backups a prefix of their own')
+  }
+
+  async #look(bucket: BucketClient, { key, size, tag }: BucketObject): Promise<CheckedBackup | null> {
+    const known = this.#heads.get(`${key} ${tag}`)
+    if (known !== undefined) return known
+    try {
+      const { id, about } = parseHeader(await firstBytes(bucket, key, size), key)
+      const seen = { id, about, bytes: size }
+      this.#heads.set(`${key} ${tag}`, seen)
+      return seen
+    } catch (error) {
+      if (!(error instanceof BackupError) && !isRefusal(error)) throw error
+      if (isRefusal(error) && statusOf(error) !== 404) this.#unread.set(key, size)
+      return null
+    }
+  }
+
+  async #fetch(bucket: BucketClient, name: string, path: string): Promise<void> {
+    await pipeline(bytesOf(bucket, this.#keyOf(name)), createWriteStream(path, { mode: 0o600 }))
+  }
+}
+
+async function firstBytes(bucket: BucketClient, key: string, size: number): Promise<Buffer> {
+  if (size === 0) return Buffer.alloc(0)
+  let bytes = Buffer.alloc(0)
+  for await (const chunk of await bucket.read(key, { from: 0, to: Math.min(size, HEADER_MAX) - 1 })) {
+    bytes = Buffer.concat([bytes, chunk as Buffer])
+    // Servers without range support send everything.
+    if (bytes.length >= HEADER_MAX) break
+  }
+  return bytes
+}
+
+/** As long as each connection makes progress. */
+const BREAKS_MAX = 10
+
+/** Resumes where a connection broke. */
+async function* bytesOf(bucket: BucketClient, key: string): AsyncGenerator<Buffer> {
+  let at = 0
+  for (let breaks = 0; ; breaks++) {
+    const begunAt = at
+    try {
+      for await (const chunk of await bucket.read(key, { from: at })) {
+        at += (chunk as Buffer).length
+        if (at > ARTEFACT_BYTES_MAX) throw new Error('it sends more data than a backup can contain')
+        yield chunk as Buffer
+      }
+      return
+    } catch (error) {
+      if (at === begunAt || at > ARTEFACT_BYTES_MAX || breaks === BREAKS_MAX || isRefusal(error)) throw error
+    }
+  }
+}

@@ -1,0 +1,80 @@
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { asError } from '../../host/base/as-error.ts'
+import { reasonOf } from '../../host/downloads/origin.ts'
+import { BackupError } from './backup-errors.ts'
+
+/** Of the official client. `instanceof` fails across bundles. */
+interface Refusal extends Error {
+  readonly Region?: string
+  readonly Endpoint?: string
+  readonly $metadata: { readonly httpStatusCode?: number }
+}
+
+export function statusOf(error: unknown): number | null {
+  return error instanceof Error && '$metadata' in error
+    ? ((error as Refusal).$metadata.httpStatusCode ?? null)
+    : null
+}
+
+/** Retrying is useless. */
+export const isRefusal = (error: unknown): boolean => {
+  const status = statusOf(error)
+  return status !== null && status >= 300 && status < 500 && status !== 408 && status !== 429
+}
+
+interface Asked {
+  readonly host: string
+  readonly bucket: string
+  readonly keysFile: string
+}
+
+/** See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
+function cureOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked): string | null {
+  switch (name) {
+    case 'InvalidAccessKeyId':
+      return `correct aws_access_key_id in ${keysFile}; temporary keys need their aws_session_token, too`
+    case 'SignatureDoesNotMatch':
+      return `correct aws_secret_access_key in ${keysFile}`
+    case 'ExpiredToken':
+    case 'InvalidToken':
+      return `renew the keys in ${keysFile}: temporary keys expire after some hours, and muster needs permanent ones`
+    case 'RequestTimeTooSkewed':
+      return 'set this machine’s clock: it is off by more than 15 minutes'
+    case 'AuthorizationHeaderMalformed':
+    case 'IllegalLocationConstraintException':
+      return `write the bucket’s region: backups.s3_region${Region === undefined ? '' : `: ${Region}`}`
+    case 'PermanentRedirect':
+      return `the bucket is in another region: write ${Endpoint ?? 'that region’s address'} in backups.s3`
+    case 'NoSuchBucket':
+      return `create the bucket ${bucket} there, or correct backups.s3: https://HOST/BUCKET/PREFIX`
+    case 'InvalidObjectState':
+      return 'the object is archived: restore it there first, and archive new backups later, because muster reads them back after the upload'
+    case 'AccessDenied':
+    case 'Forbidden':
+      return `let the keys of ${keysFile} list the bucket ${bucket}, and read, write and delete objects in it`
+    default:
+      return null
+  }
+}
+
+export function toBackupError(error: unknown, asked: Asked): BackupError {
+  if (error instanceof BackupError) return error
+  const status = statusOf(error)
+  if (status === null || !(error instanceof Error)) {
+    const reason = asError(error).name === 'TimeoutError' ? 'no answer' : reasonOf(asError(error))
+    const isUntrusted = /CERT|LEAF_SIGNATURE/.test(errorCode(error) ?? '')
+    return new BackupError(
+      `${asked.host}: ${reason}`,
+      isUntrusted
+        ? 'name the CA of its certificate in origin.ca_file'
+        : 'check that this machine can reach it',
+    )
+  }
+  const refusal = error as Refusal
+  const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
+  return new BackupError(
+    `${asked.host} answers with HTTP status ${status}, ${[...new Set(texts)].join(': ')}`,
+    cureOf(refusal, asked) ?? 'look up this error in the provider’s documentation',
+    { cause: error },
+  )
+}

@@ -1,0 +1,158 @@
+/** Makes a backup: takes a snapshot, encrypts it, and has it copied to the other places. */
+import { existsSync } from 'node:fs'
+import { rm, stat } from 'node:fs/promises'
+import { errorText } from '../../core/base/error-text.ts'
+import { makeDirectoryDurably } from '../../host/base/files/durable-file.ts'
+import { needSpace } from '../../host/downloads/store.ts'
+import { BackupError } from './backup-errors.ts'
+import { BACKUP_NAME, type CheckedBackup, sealBackup } from './backup-file.ts'
+import type { BackupPlaces } from './backup-places.ts'
+import type { BackupCluster, BackupOptions, SavedBackup } from './backups.ts'
+import type { Occasion } from './core/schedule.ts'
+import { applyRetention } from './external-copies.ts'
+import type { ListedBackup } from './list-backups.ts'
+import type { PeerCopies } from './peer-copies.ts'
+import { settingsToSave } from './saved-settings.ts'
+
+export class BackupSaver {
+  readonly #options: BackupOptions
+  readonly #places: BackupPlaces
+  readonly #peers: PeerCopies
+  readonly #onSaved: OnSaved
+  #saving = 0
+  /** The last rollout that got its backup. */
+  #backedUpFor: string | null = null
+
+  constructor(options: BackupOptions, places: BackupPlaces, peers: PeerCopies, onSaved: OnSaved) {
+    this.#options = options
+    this.#places = places
+    this.#peers = peers
+    this.#onSaved = onSaved
+  }
+
+  get isSaving(): boolean {
+    return this.#saving > 0
+  }
+
+  async save(name: string | null, isScheduled: boolean): Promise<SavedBackup> {
+    if (name !== null) {
+      if (!BACKUP_NAME.test(name)) throw noName(name)
+      const { backups } = await this.#places.list(this.#options.cluster())
+      if (backups.some(({ about }) => about.name === name)) throw nameTaken(name)
+    }
+    return this.#spread(this.#places.jobs.run(() => this.#make(name, isScheduled)))
+  }
+
+  async beforeChange(rollout: string): Promise<void> {
+    if (rollout === this.#backedUpFor) return
+    const made = this.#places.jobs.run(() => this.#make(nameFor('before-change'), true))
+    // The rollout does not wait for the copies.
+    void this.#spread(made).catch((error: unknown) =>
+      this.#options.log('warn', 'backup.failed', { message: errorText(error) }),
+    )
+    if (await made.catch(() => null)) this.#backedUpFor = rollout
+  }
+
+  async #make(given: string | null, isScheduled: boolean): Promise<CheckedBackup> {
+    const { distribution, content, log } = this.#options
+    const { shelf, work } = this.#places
+    const cluster = this.#places.cluster()
+    const [token] = this.#options.tokens()
+    if (token === null)
+      throw new BackupError('this node does not know the network’s token yet', 'try again in a moment')
+    const at = Date.now()
+    const name = given ?? `${cluster.network}-${timeText(at)}`
+    if (!BACKUP_NAME.test(name)) throw noName(name)
+    if (existsSync(shelf.path(name))) throw nameTaken(name)
+    await rm(work, { recursive: true, force: true })
+    await makeDirectoryDurably(work)
+    try {
+      const before = (await shelf.list()).map(({ about }) => about.bytes)
+      // The disk holds the snapshot and its backup at once.
+      await needSpace(work, 2 * Math.max(0, ...before), name)
+      const taken = await distribution.save(work)
+      // Read after the snapshot: a restore must not apply older manifests than its data has seen.
+      const { id: genesis, network, self, kind, kubernetes } = this.#places.cluster()
+      const saved = kubernetes && (await settingsToSave(kind, kubernetes, content.find))
+      const about = { name, at, cluster: genesis, network, node: self.name, kind, isScheduled }
+      const { version, status } = taken
+      const { size: bytes } = await stat(taken.path)
+      await needSpace(work, bytes, name)
+      await sealBackup(
+        { ...taken, settings: saved },
+        { ...about, version, status, bytes },
+        token,
+        shelf.path(name),
+        cluster.level,
+      )
+      const checked = await shelf.verify(name)
+      log('info', 'backup.saved', { name, bytes: checked.bytes })
+      return checked
+    } finally {
+      await rm(work, { recursive: true, force: true })
+    }
+  }
+
+  /** Copies the backup once it is made, applies retention, and tells where it is. */
+  async #spread(made: Promise<CheckedBackup>): Promise<SavedBackup> {
+    const { settings, log } = this.#options
+    const places = this.#places
+    this.#saving += 1
+    try {
+      const checked = await made
+      const cluster = places.cluster()
+      await Promise.all([
+        this.#peers.offer(cluster, checked.about.name),
+        places.external.put(cluster, checked),
+      ])
+      void places.external.makeUp(cluster)
+      await places.jobs.run(() => applyRetention(places.shelf, cluster, settings.keep, log))
+      const { backups } = await places.list(cluster)
+      this.#onSaved(cluster, backups)
+      const own = { name: cluster.self.name, verifiedAt: Date.now() }
+      const found = backups.find(({ id }) => id === checked.id) ?? { ...checked, places: [own] }
+      return { ...found, missing: this.#missingAt(cluster, found) }
+    } finally {
+      this.#saving -= 1
+    }
+  }
+
+  #missingAt(cluster: BackupCluster, { about, places }: ListedBackup): SavedBackup['missing'] {
+    return [
+      ...cluster.servers
+        .filter(({ name, alive }) => alive && !places.some((place) => place.name === name))
+        .map(({ name }) => ({
+          name,
+          why: 'it has not copied the backup',
+          hint: `see \`muster logs ${name}\``,
+        })),
+      ...[...this.#places.external.lacking].flatMap(([{ name }, lacks]) => {
+        const fault = lacks.get(about.name)
+        return fault === undefined ? [] : [{ name, why: fault.message, hint: fault.hint }]
+      }),
+    ]
+  }
+}
+
+/** @param backups all that exist now, in any place */
+type OnSaved = (cluster: BackupCluster, backups: readonly ListedBackup[]) => void
+
+/** As in BACKUP_NAME. */
+const NAME_MAX = 96
+
+const noName = (name: string): BackupError =>
+  new BackupError(
+    name.length > NAME_MAX
+      ? `the name of a backup can have up to ${NAME_MAX} characters, but this one has ${name.length}`
+      : `${JSON.stringify(name)} is not a valid name for a backup`,
+    `use up to ${NAME_MAX} characters: a-z, 0-9, ., _ and -`,
+  )
+
+const nameTaken = (name: string): BackupError =>
+  new BackupError(`there is already a backup called ${name}`, 'choose another name')
+
+export const nameFor = (occasion: Occasion): string => `${occasion}-${timeText(Date.now())}`
+
+/** Writes a time in UTC, such as 20261220-073018. */
+const timeText = (at: number): string =>
+  new Date(at).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')

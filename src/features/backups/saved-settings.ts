@@ -1,0 +1,42 @@
+/** What a backup of Kubernetes knows of its cluster's settings. Later releases may add fields. */
+import { readFile } from 'node:fs/promises'
+import { promisify } from 'node:util'
+import { gzip } from 'node:zlib'
+import * as z from 'zod'
+import { FOUNDING_FLAGS, foundingValue } from '../../core/kubernetes/bootstrap-flags.ts'
+import { type KubernetesSettings, MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
+
+export const savedSettingsSchema = z.object({
+  manifests: z
+    .array(
+      z.object({
+        ...manifestListSchema.element.shape,
+        /** The file, in gzip. Null if the server that made the backup did not have it yet. */
+        packed: z.base64().nullable(),
+      }),
+    )
+    .max(MANIFESTS_MAX),
+  /** Flags that k3s takes only at founding, without dashes. One that is absent is not known. */
+  fixed: z.record(z.string().max(64), z.string().max(1_024)),
+  /** The servers' arguments; null if they are not known. */
+  args: z.array(z.string()).nullable(),
+})
+export type SavedSettings = z.infer<typeof savedSettingsSchema>
+
+export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
+  Object.fromEntries(FOUNDING_FLAGS.map((flag) => [flag, foundingValue(args, flag)]))
+
+/** @param find gives the path of a file by its checksum */
+export async function settingsToSave(
+  kind: string,
+  { manifests = [], server: { args } }: KubernetesSettings,
+  find: (sha256: string) => Promise<string | null>,
+): Promise<SavedSettings> {
+  const saved: SavedSettings['manifests'] = []
+  for (const manifest of manifests) {
+    const path = await find(manifest.sha256)
+    const packed = path === null ? null : await promisify(gzip)(await readFile(path))
+    saved.push({ ...manifest, packed: packed?.toString('base64') ?? null })
+  }
+  return { manifests: saved, fixed: kind === 'k3s' ? fixedFlagsOf(args) : {}, args }
+}

@@ -1,0 +1,70 @@
+/** Writes a container image as an OCI archive, with the registry's own manifests. */
+import { createHash } from 'node:crypto'
+import { createWriteStream } from 'node:fs'
+import { pipeline } from 'node:stream/promises'
+import { packTar, type TarSource } from 'modern-tar/fs'
+import {
+  chooseManifest,
+  type OciDescriptor,
+  type OciDocument,
+  parseConfig,
+  parseDocument,
+} from '../../../host/os/images/oci.ts'
+import type { ImageBlobs } from '../../../host/os/images/registry/blobs.ts'
+
+/** The same image always gives the same file. */
+const SAME = { mtime: new Date(0), mode: 0o644 }
+
+export async function archiveContainer(
+  blobs: ImageBlobs,
+  architectures: readonly string[],
+  path: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const bytes = await blobs.root()
+  const root: OciDescriptor = { digest: digestOf(bytes), size: bytes.length }
+  const entries = new Map<string, TarSource>()
+  const put = (digest: string, source: { content: Uint8Array } | { source: string }): void => {
+    const target = `blobs/sha256/${digest.slice('sha256:'.length)}`
+    const entry: TarSource =
+      'content' in source
+        ? { type: 'content', target, ...SAME, ...source }
+        : { type: 'file', target, ...SAME, ...source }
+    entries.set(target, entry)
+  }
+  put(root.digest, { content: bytes })
+  const document = parseDocument(bytes, blobs.name)
+  const manifests: Extract<OciDocument, { kind: 'manifest' }>['manifest'][] = []
+  if (document.kind === 'manifest') manifests.push(document.manifest)
+  else {
+    for (const architecture of architectures) {
+      const chosen = chooseManifest(document.manifests, blobs.name, architecture)
+      const content = await blobs.document(chosen)
+      put(chosen.digest, { content })
+      const inner = parseDocument(content, blobs.name)
+      if (inner.kind === 'manifest') manifests.push(inner.manifest)
+    }
+  }
+  for (const { config, layers } of manifests) {
+    const content = await blobs.document(config)
+    if (document.kind === 'manifest') {
+      const platform = parseConfig(content, `the configuration of ${blobs.name}`)
+      for (const architecture of architectures)
+        chooseManifest([{ ...config, platform }], blobs.name, architecture)
+    }
+    put(config.digest, { content })
+    for (const layer of layers) {
+      signal.throwIfAborted()
+      put(layer.digest, { source: await blobs.file(layer) })
+    }
+  }
+  const index = { schemaVersion: 2, manifests: [root] }
+  const sources: TarSource[] = [
+    { type: 'content', target: 'oci-layout', content: '{"imageLayoutVersion":"1.0.0"}', ...SAME },
+    { type: 'content', target: 'index.json', content: JSON.stringify(index), ...SAME },
+    ...[...entries.values()].toSorted((a, b) => (a.target < b.target ? -1 : 1)),
+  ]
+  await pipeline(packTar(sources, { concurrency: 1 }), createWriteStream(path), { signal })
+}
+
+const digestOf = (bytes: Uint8Array): string => `sha256:${createHash('sha256').update(bytes).digest('hex')}`

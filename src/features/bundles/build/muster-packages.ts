@@ -1,0 +1,105 @@
+/**
+ * Adds muster itself to a bundle: this release's packages beside the configuration or, for this computer's
+ * architecture, what is installed here.
+ */
+import { createWriteStream, existsSync } from 'node:fs'
+import { glob } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { createGzip } from 'node:zlib'
+import { packTar, type TarSource } from 'modern-tar/fs'
+import { ownArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
+import type { BundlePart } from './parts.ts'
+
+/** Go's words, and those in our tarballs' names. */
+const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
+
+/** What a package installs (scripts/build.ts). */
+export const INSTALLED = [
+  'bin/{muster,agent-provider-muster}',
+  'lib/muster/**',
+  'lib/systemd/system/muster{,-rendezvous,-user-data}.service',
+  'lib/systemd/system/cloud-init.target.d/muster.conf',
+  'lib/systemd/system-preset/00-muster.preset',
+  'share/{muster,doc/muster}/**',
+  'share/man/man1/muster{,-*}.1.gz',
+  'share/bash-completion/completions/muster',
+  'share/zsh/*/_muster',
+  'share/fish/vendor_completions.d/muster.fish',
+]
+
+export interface PackageSearch {
+  readonly version: string
+  readonly architectures: readonly string[]
+  readonly folders: readonly string[]
+  readonly program: string
+}
+
+export function musterParts({ version, architectures, folders, program }: PackageSearch): {
+  readonly parts: readonly BundlePart[]
+  readonly remarks: readonly string[]
+} {
+  const parts: BundlePart[] = []
+  const remarks: string[] = []
+  for (const arch of architectures) {
+    const processor = PROCESSORS[arch]
+    if (processor === undefined) continue
+    const tarball = `muster-${version}-linux-${processor}.tar.gz`
+    const part = (file: string, from: BundlePart['from']): BundlePart => ({
+      what: 'muster',
+      name: file,
+      arch,
+      source: null,
+      file,
+      from,
+    })
+    const found = [tarball, `muster_${version}_${arch}.deb`].flatMap((file) => {
+      const path = folders.map((folder) => join(folder, file)).find((each) => existsSync(each))
+      return path === undefined ? [] : [part(file, { kind: 'path', path })]
+    })
+    parts.push(...found)
+    if (found.length > 0) continue
+    const prefix = arch === ownArchitecture() ? prefixOf(program) : null
+    if (prefix === null) {
+      remarks.push(
+        `muster itself is missing for ${arch}: put ${tarball} beside the configuration, or name its folder with --from`,
+      )
+      continue
+    }
+    parts.push(part(tarball, { kind: 'installed', prefix }))
+    if (!existsSync(join(prefix, 'lib/muster/carried')))
+      remarks.push(
+        `the bundle gets muster as it is installed here, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
+      )
+  }
+  return { parts, remarks }
+}
+
+export function prefixOf(program: string): string | null {
+  const prefix = dirname(dirname(dirname(program)))
+  const isPackaged =
+    program === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))
+  return isPackaged ? prefix : null
+}
+
+export async function packInstalled(
+  prefix: string,
+  name: string,
+  path: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const sources: TarSource[] = []
+  for await (const entry of glob(INSTALLED, { cwd: prefix, withFileTypes: true })) {
+    // No directories: unpacking would change owner and mode of /usr/local/bin and others.
+    if (!entry.isFile()) continue
+    const source = join(entry.parentPath, entry.name)
+    const target = join(name, source.slice(prefix.length + 1))
+    // Root will run these, whoever unpacked them here.
+    sources.push({ type: 'file', source, target, uid: 0, gid: 0 })
+  }
+  sources.sort((a, b) => (a.target < b.target ? -1 : 1))
+  // It is mostly Node, where higher levels save little.
+  await pipeline(packTar(sources, { concurrency: 1 }), createGzip({ level: 3 }), createWriteStream(path), {
+    signal,
+  })
+}

@@ -1,0 +1,200 @@
+/** What goes into a bundle: the configuration's files, and operating systems that a person names. */
+import { posix } from 'node:path'
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import { imageOf } from '../../../core/plan/os.ts'
+import type { EtcdArchives } from '../../../host/distribution/etcd/release.ts'
+import { redactedUrl } from '../../../host/downloads/origin.ts'
+import { platformArchitecture } from '../../../host/os/images/oci.ts'
+import { type ImageReference, parseReference } from '../../../host/os/images/registry/reference.ts'
+import type { BundledFile } from '../manifest.ts'
+
+export interface BundlePart extends Pick<BundledFile, 'what' | 'name' | 'arch' | 'architectures' | 'source'> {
+  readonly file: string
+  readonly from: PartSource
+}
+
+export type PartSource =
+  /** `names`: what it may be called beside the configuration. */
+  | {
+      readonly kind: 'known'
+      readonly sha256: string
+      readonly url: string | null
+      readonly names: readonly string[]
+    }
+  | { readonly kind: 'path'; readonly path: string }
+  | { readonly kind: 'installed'; readonly prefix: string }
+  | {
+      readonly kind: 'registry'
+      readonly reference: ImageReference
+      readonly architectures: readonly string[]
+    }
+
+export interface PlannedBundle {
+  readonly parts: readonly BundlePart[]
+  /** What the configuration does not name. */
+  readonly remarks: readonly string[]
+}
+
+/** @param architectures empty: all in the configuration */
+export function partsOf(
+  { distribution: kind, k3s }: ClusterSettings,
+  etcd: EtcdArchives,
+  architectures: readonly string[],
+): PlannedBundle {
+  if (kind === 'etcd') return etcdParts(etcd, architectures)
+  if (k3s === null) return { parts: [], remarks: [] }
+  const { version, images, kubevip, manifests = [] } = k3s
+  const programs = programsFor(k3s.artefacts, architectures)
+  const remarks = [
+    ...unnamed(kind, k3s.artefacts, architectures),
+    ...(k3s.artefacts.length > 0
+      ? []
+      : [
+          `${kind} itself is missing: ${kind === 'k3s' ? 'add --k3s, ' : ''}name it in distribution.version and download, or put it on each machine`,
+        ]),
+    ...(images.length > 0
+      ? []
+      : [
+          `container images are missing: without a registry, pods start only if distribution.images names the image archive of the ${kind} release`,
+        ]),
+    ...(kubevip === null || images.length === 0
+      ? []
+      : [
+          `one of the archives must contain ${kubevip.image}:${kubevip.version}, which provides ${kubevip.eip}`,
+        ]),
+  ]
+  const parts = [
+    ...programs.map(({ arch, sha256, url }): BundlePart => {
+      const names = [...(url === null ? [] : [fileOf(url)]), kind, `${kind}-${arch}`]
+      return {
+        what: 'program',
+        name: `${kind} ${version ?? ''}`.trim(),
+        arch,
+        source: sourceOf(url),
+        file: `${kind}-${arch}`,
+        from: { kind: 'known', sha256, url, names },
+      }
+    }),
+    ...images.map(
+      ({ name, sha256, url }): BundlePart => ({
+        what: 'images',
+        name,
+        arch: null,
+        source: sourceOf(url),
+        file: name,
+        from: { kind: 'known', sha256, url, names: [name, ...(url === null ? [] : [fileOf(url)])] },
+      }),
+    ),
+    // Manifests without a URL are in the configuration, or beside it.
+    ...manifests.flatMap(({ name, sha256, url }): BundlePart[] =>
+      url === null
+        ? []
+        : [
+            {
+              what: 'manifest',
+              name,
+              arch: null,
+              source: sourceOf(url),
+              file: `${name}.yaml`,
+              from: { kind: 'known', sha256, url, names: [fileOf(url)] },
+            },
+          ],
+    ),
+  ]
+  return { parts, remarks }
+}
+
+function etcdParts(etcd: EtcdArchives, architectures: readonly string[]): PlannedBundle {
+  const remarks = [
+    ...unnamed('etcd', etcd, architectures),
+    ...(etcd.length > 0
+      ? []
+      : ['etcd itself is missing: name it in distribution.download, or install it on each machine']),
+  ]
+  const parts = programsFor(etcd, architectures).map(({ arch, sha256, url }): BundlePart => {
+    // A mirror may use one name for all architectures.
+    const file = `etcd-${arch}.tar.gz`
+    const named = url === null ? file : fileOf(url)
+    const version = /v\d+\.\d+\.\d+/.exec(named)?.[0] ?? ''
+    return {
+      what: 'program',
+      name: `etcd ${version}`.trim(),
+      arch,
+      source: sourceOf(url),
+      file,
+      from: { kind: 'known', sha256, url, names: [named] },
+    }
+  })
+  return { parts, remarks }
+}
+
+/** For container images. */
+export function architecturesOf({ k3s }: ClusterSettings, etcd: EtcdArchives): readonly string[] {
+  const named = (k3s?.artefacts ?? etcd).map(({ arch }) => arch)
+  return named.length > 0 ? named : [platformArchitecture()]
+}
+
+type Artefacts = KubernetesSettings['artefacts']
+
+const programsFor = (artefacts: Artefacts, architectures: readonly string[]): Artefacts =>
+  artefacts.filter(({ arch }) => architectures.length === 0 || architectures.includes(arch))
+
+const unnamed = (kind: string, artefacts: Artefacts, architectures: readonly string[]): string[] =>
+  architectures
+    .filter((arch) => artefacts.length > 0 && !artefacts.some((each) => each.arch === arch))
+    .map((arch) => `${kind} for ${arch} is missing: distribution.download does not name it`)
+
+/** Takes what `muster upgrade` takes, or a local path. */
+export function systemPart(word: string, architectures: readonly string[]): BundlePart | null {
+  const image = imageOf(word, null)
+  if (image !== null && image.source !== null) {
+    const { arch, digest: sha256, source } = image
+    if (source.startsWith('file:')) return null
+    const name = `${arch === null ? '' : `${arch}-`}${safe(fileOf(source))}`
+    return {
+      what: 'os',
+      name,
+      arch,
+      source: sourceOf(source),
+      file: name,
+      from: { kind: 'known', sha256, url: source, names: [fileOf(source)] },
+    }
+  }
+  const [, text] = /^(?:docker|oci):(?:\/\/)?(.+)$/.exec(word) ?? []
+  const reference = text === undefined ? null : parseReference(text)
+  if (reference !== null) {
+    const { repository, target, digest } = reference
+    const name = safe(`${posix.basename(repository)}-${digest === null ? target : digest.slice(7, 19)}.tar`)
+    return {
+      what: 'container',
+      name,
+      arch: null,
+      architectures: [...architectures],
+      source: word,
+      file: name,
+      from: { kind: 'registry', reference, architectures },
+    }
+  }
+  const [, kind, path = ''] = /^(?:(ocifile|file):)?([^:]+)$/.exec(word) ?? []
+  if (path === '') return null
+  const name = safe(posix.basename(path))
+  const what = kind === 'ocifile' ? 'container' : 'os'
+  return { what, name, arch: null, source: null, file: name, from: { kind: 'path', path } }
+}
+
+/** Whoever finds the USB stick can read it, and a signed URL opens the door. */
+const sourceOf = (url: string | null): string | null => (url === null ? null : redactedUrl(url))
+
+const fileOf = (url: string): string => {
+  const last = posix.basename(new URL(url).pathname)
+  try {
+    return decodeURIComponent(last)
+  } catch {
+    return last
+  }
+}
+
+/** Valid on any file system. */
+const safe = (name: string): string =>
+  name.replaceAll(/[^A-Za-z0-9._+-]/g, '_').replace(/^[^A-Za-z0-9]+/, '') || 'os'

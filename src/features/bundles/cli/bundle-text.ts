@@ -1,0 +1,70 @@
+import { plain } from '../../../cli/terminal/plain.ts'
+import { table } from '../../../cli/terminal/table.ts'
+import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { sizeText } from '../../backups/cli/backup-text.ts'
+import { type BundledFile, type BundleManifest, filesOf } from '../manifest.ts'
+
+const KINDS: Readonly<Record<BundledFile['what'], string>> = {
+  program: 'program',
+  images: 'container images',
+  manifest: 'manifests',
+  os: 'operating system',
+  container: 'operating system',
+  muster: 'muster itself',
+}
+
+export const bundleBytes = (bundle: BundleManifest): number =>
+  filesOf(bundle).reduce((sum, { size }) => sum + size, 0)
+
+export function bundleTable(bundle: BundleManifest): string[] {
+  const rows = filesOf(bundle).map(({ what, name, arch, size }) =>
+    [
+      KINDS[what],
+      arch === null || name.startsWith(`${arch}-`) ? name : `${name} for ${arch}`,
+      sizeText(size),
+    ].map(plain),
+  )
+  return table(['what', 'name', 'size'], rows)
+}
+
+export function upgradeCommands({ files }: BundleManifest): string[] {
+  const systems = files.filter(({ what }) => what === 'os' || what === 'container')
+  return releasesOf(systems).map((images) => `  muster upgrade ${wordsOf(images).map(shown).join(' ')}`)
+}
+
+/** On each machine (docs/updating-muster.md). */
+export const updateCommands = ({ muster = [] }: BundleManifest): string[] =>
+  muster.map(({ name, sha256 }) => {
+    const file = shown(name)
+    const install = name.endsWith('.deb')
+      ? `apt install ./${file}`
+      : `tar -C /usr/local --strip-components=1 -xzf ${file} && systemctl restart muster`
+    return `  muster bundle fetch ${file}@sha256:${sha256} && ${install}`
+  })
+
+const shown = (word: string): string => shellWord(plain(word))
+
+/** The first image of each architecture is one release, the second of each the next. */
+function releasesOf(systems: readonly BundledFile[]): BundledFile[][] {
+  const releases: BundledFile[][] = []
+  for (const file of systems) {
+    const release = releases.find(
+      (others) =>
+        isOfOneKind(file) && others.every((other) => isOfOneKind(other) && other.arch !== file.arch),
+    )
+    if (release === undefined) releases.push([file])
+    else release.push(file)
+  }
+  return releases
+}
+
+const isOfOneKind = ({ arch, source }: BundledFile): boolean => arch !== null && source !== null
+
+/** Several images need addresses, but nothing is downloaded: the machines know the checksums. */
+function wordsOf(images: readonly BundledFile[]): string[] {
+  const [first, ...more] = images
+  if (first === undefined) return []
+  if (more.length > 0) return images.map(({ arch, source, sha256 }) => `${arch}=${source}@sha256:${sha256}`)
+  const { name, architectures = [] } = first
+  return [`bundle:${name}`, ...(architectures.length > 0 ? ['--arch', ...architectures] : [])]
+}

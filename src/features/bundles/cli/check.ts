@@ -1,0 +1,39 @@
+import { createHash } from 'node:crypto'
+import type { Command } from 'commander'
+import { type Context, type JsonOption, withJson } from '../../../cli/framework/context.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../backups/cli/backup-text.ts'
+import { readBundle } from '../read.ts'
+import { bundleBytes, bundleTable } from './bundle-text.ts'
+
+const HELP = `
+Exit codes: 0 the bundle is intact, 1 it is not, 2 wrong usage. With --json {"ok": true, "bundle"}.
+
+Example:
+  muster bundle check /media/stick/shop-12-v1.33.10+k3s1.tar`
+
+export function addBundleCheck(bundle: Command, context: Context): void {
+  withJson(bundle.command('check'))
+    .argument('<file>', 'made by `muster bundle make`')
+    .summary('verify a bundle, and show what is in it')
+    .description('Verifies the checksum of everything in a bundle, and lists it. Needs no daemon.')
+    .addHelpText('after', HELP)
+    .action((file: string, options: JsonOption) => check(file, options, context))
+}
+
+async function check(path: string, { json }: JsonOption, context: Context): Promise<void> {
+  const bundle = await readBundle(path, {
+    begin: () => undefined,
+    take: async (_, pieces) => {
+      const hash = createHash('sha256')
+      for await (const piece of pieces) hash.update(piece)
+      return hash.digest('hex')
+    },
+  })
+  if (json) return context.printJson({ ok: true, bundle })
+  const { network, at } = bundle
+  context.print(bundleTable(bundle).join('\n'))
+  context.print(
+    `${context.terminal.good('ok')}: ${sizeText(bundleBytes(bundle))} for ${plain(network)}, made ${at.slice(0, 10)}`,
+  )
+}

@@ -1,0 +1,100 @@
+import { createReadStream, createWriteStream } from 'node:fs'
+import { rename, rm, stat } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import type { Command } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { errorCode } from '../../../core/base/error-text.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { sha256Of } from '../../../host/base/files/checksum.ts'
+
+const HELP = `
+This is how sites without internet update muster itself, on one machine after another: \`muster bundle load\` prints the
+whole command. On the machine that loaded the bundle, the name is enough.
+
+Exit codes: 0 fine, 1 no machine has it, or it cannot be written, 2 wrong usage, 3 no daemon answers. With --json {"file"}.
+
+Example:
+  sudo muster bundle fetch muster-0.3.0-linux-x64.tar.gz@sha256:9f86d081…`
+
+interface Options extends JsonOption, SocketOption {
+  readonly output?: string
+}
+
+export function addBundleFetch(bundle: Command, context: Context): void {
+  withSocket(withJson(bundle.command('fetch')))
+    .argument('<name>', 'a file in a bundle, with @sha256:DIGEST if another machine loaded it')
+    .summary('get a file from a bundle that any machine has loaded')
+    .description('Gets a file of a bundle from whichever machine has it, and saves it in this folder.')
+    .option('-o, --output <file>', 'the file to write (default: its name in the bundle, in this folder)')
+    .addHelpText('after', HELP)
+    .action((word: string, options: Options) => fetchFile(word, options, context))
+}
+
+async function fetchFile(word: string, options: Options, context: Context): Promise<void> {
+  const { name, sha256 = null } =
+    /^(?<name>[^/@]+)(?:@sha256:(?<sha256>[0-9a-f]{64}))?$/.exec(word)?.groups ?? {}
+  if (name === undefined) {
+    throw new UsageError(
+      `${JSON.stringify(word)} is not the name of a file in a bundle`,
+      'write NAME, or NAME@sha256:DIGEST as `muster bundle load` printed it',
+    )
+  }
+  const file = resolve(options.output ?? name)
+  const there = await checksumOf(file)
+  if (there === null) await download({ name, sha256 }, file, context, options)
+  // People repeat the whole line if the installation after this command failed.
+  else if (there !== sha256)
+    throw new VerbError(
+      'MUSTER_E_REFUSED',
+      `${file} already exists`,
+      'move it away, or name another file with --output',
+    )
+  if (options.json) context.printJson({ file })
+  else context.print(plain(file))
+}
+
+/** Null if there is no such file; empty if it cannot be read. */
+async function checksumOf(path: string): Promise<string | null> {
+  try {
+    return await sha256Of(path)
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return null
+    return ''
+  }
+}
+
+async function download(
+  wanted: Parameters<DaemonClient['bundleFile']>[0],
+  file: string,
+  { connect, io }: Context,
+  options: Options,
+): Promise<void> {
+  const answer = await connect(options).bundleFile(wanted)
+  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  const beside = `${file}.part`
+  const leaving = io.leaving()
+  try {
+    const { mode } = await stat(answer.path)
+    await pipeline(createReadStream(answer.path), createWriteStream(beside, { mode }), { signal: leaving })
+    await rename(beside, file)
+  } catch (error) {
+    await rm(beside, { force: true })
+    if (leaving.aborted)
+      throw new VerbError('MUSTER_E_REFUSED', 'interrupted: nothing was written', 'run the command again')
+    const why = error instanceof Error ? error.message : String(error)
+    throw new VerbError(
+      'MUSTER_E_REFUSED',
+      `cannot write ${file}: ${why}`,
+      'run it as root, in a folder with enough free space',
+    )
+  }
+}

@@ -1,0 +1,192 @@
+import { dirname, resolve } from 'node:path'
+import type { Command } from 'commander'
+import { type Context, collectValues, type JsonOption, withJson } from '../../../cli/framework/context.ts'
+import { EXIT, UsageError } from '../../../cli/framework/errors.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { ARCHES } from '../../../config/cluster/k3s.ts'
+import { inManual } from '../../../config/manual.ts'
+import { type NodeConfig, readConfig } from '../../../config.ts'
+import type { ClusterSettings } from '../../../core/base/settings.ts'
+import type { ReleaseArchitecture } from '../../../core/kubernetes/k3s-release.ts'
+import { withRelease } from '../../../tools/system/k3s-release.ts'
+import { sizeText } from '../../backups/cli/backup-text.ts'
+import { makeBundle } from '../build/make.ts'
+import { musterParts, type PackageSearch } from '../build/muster-packages.ts'
+import { architecturesOf, type BundlePart, partsOf, systemPart } from '../build/parts.ts'
+import type { BundleManifest } from '../manifest.ts'
+import { bundleBytes, bundleTable } from './bundle-text.ts'
+
+interface Options extends JsonOption {
+  readonly os?: readonly string[]
+  readonly k3s?: true
+  readonly arch?: readonly string[]
+  readonly from?: readonly string[]
+  readonly output?: string
+}
+
+const HELP = `
+Give it the configuration file of the machines. The bundle contains what that names: k3s or k0s (distribution.version and
+download), or a release of etcd (distribution.download), and archives of container images (distribution.images). It also
+contains muster itself: its packages, if they are beside the configuration or in a folder of --from, or else the muster that
+is installed here. If the configuration names no download, --k3s adds the official release that the machines would download:
+that of distribution.version, else the one that this muster was tested with.
+
+Add operating systems with --os, as for \`muster upgrade\`: ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file
+on this computer.
+
+The bundle is a tar archive; its first entry lists the others. Making it takes disk space of twice its size, and three
+times the size of what comes from docker://. If it is interrupted, run the same command again: it continues.
+
+Exit codes: 0 fine, 1 something is missing or the disk is full, 2 wrong usage or configuration. With --json {"file",
+"bundle", "remarks"}.
+
+Examples:
+  muster bundle make my-cluster.yaml
+  muster bundle make my-cluster.yaml --k3s --arch arm64
+  muster bundle make my-cluster.yaml --arch amd64 --os docker://registry.example.org/shop/os:v2
+  muster bundle make my-cluster.yaml --from ~/Downloads --output /media/stick/next.tar`
+
+export function addBundleMake(bundle: Command, context: Context): void {
+  withJson(bundle.command('make'))
+    .argument(
+      '[config...]',
+      'files to read (default: $MUSTER_CONFIG, else the places that `muster up` reads)',
+    )
+    .summary('download what a cluster needs into one file')
+    .description('Downloads everything that machines without internet need, into one file.')
+    .option('--k3s', 'include the official release of k3s, if the configuration names no download')
+    .option('--os <image>', 'also include this operating system; can be repeated', collectValues)
+    .option(
+      '--arch <arch>',
+      'only for this architecture, such as amd64; can be repeated (default: all in the configuration)',
+      collectValues,
+    )
+    .option(
+      '--from <folder>',
+      'look for files in this folder before downloading; can be repeated',
+      collectValues,
+    )
+    .option(
+      '-o, --output <file>',
+      'the file to write (default: named after network and version, in this folder)',
+    )
+    .addHelpText('after', HELP)
+    .action((files: string[], options: Options) => make(files, options, context))
+}
+
+async function make(files: readonly string[], options: Options, context: Context): Promise<void> {
+  const { io, remark, terminal, end } = context
+  const config = readConfig({ files, env: io.env, flags: {}, isForOthers: true })
+  const { network } = config.settings
+  const origin = { caFile: config.origin.caFile, env: config.origin.proxies.reveal() }
+  const architectures = architecturesIn(options)
+  const leaving = io.leaving()
+  if (options.k3s && config.settings.cluster.distribution !== 'k3s')
+    throw new UsageError(
+      `--k3s is for clusters of k3s, but distribution.kind is ${config.settings.cluster.distribution}`,
+      'leave it out, and name the release in distribution.download',
+    )
+  const cluster = options.k3s
+    ? await withRelease(config.settings.cluster, architectures, config.origin.k3s.reveal(), origin, leaving)
+    : config.settings.cluster
+  const folders = [
+    ...new Set([...(options.from ?? []), ...config.sources.map(dirname)].map((path) => resolve(path))),
+  ]
+  const { parts, remarks } = partsToBundle(cluster, config.etcd, options, {
+    version: context.version,
+    folders,
+    program: process.argv[1] ?? '',
+  })
+  for (const each of remarks) remark(each)
+  const distribution = { kind: cluster.distribution, version: cluster.k3s?.version ?? null }
+  const output = resolve(options.output ?? fileName(network, distribution))
+  const progress = progressOn(context)
+  const bundle = await makeBundle(
+    parts,
+    { network, distribution },
+    {
+      output,
+      folders,
+      origin,
+      registries: config.os.registries,
+      signal: leaving,
+      now: io.now,
+      onProgress: ({ name }, bytes, size) =>
+        progress(`${name}: ${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
+      onPart: ({ name, arch }, size) => {
+        progress('')
+        remark(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
+      },
+      onFault: (_, { message, hint }) => {
+        progress('')
+        remark(`${terminal.bad('missing:')} ${message}`)
+        remark(`  hint: ${hint}`)
+      },
+    },
+  ).catch((error: unknown) => {
+    if (leaving.aborted) return null
+    throw error
+  })
+  if (bundle === null) {
+    progress('')
+    remark('interrupted: run the same command again to continue')
+    return end(EXIT.failed)
+  }
+  if (options.json) return context.printJson({ file: output, bundle, remarks })
+  context.print(bundleTable(bundle).join('\n'))
+  context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
+  if (bundleBytes(bundle) > FAT_MAX)
+    remark('This file is too large for a stick with FAT32: format the stick with exFAT or ext4.')
+}
+
+/** FAT32 takes files up to 4 GiB, and new sticks have it. */
+const FAT_MAX = 4 * 1024 ** 3 - 1024 ** 2
+
+const architecturesIn = ({ arch = [] }: Options): ReleaseArchitecture[] =>
+  [...new Set(arch)].map((word) => {
+    const known = ARCHES.find((each) => each === word)
+    if (known !== undefined) return known
+    throw new UsageError(
+      `unknown architecture --arch ${JSON.stringify(word)}`,
+      `write ${ARCHES.join(', ')}: x86_64 is amd64, and aarch64 is arm64`,
+    )
+  })
+
+function partsToBundle(
+  cluster: ClusterSettings,
+  etcd: NodeConfig['etcd'],
+  { os = [], arch = [] }: Options,
+  search: Omit<PackageSearch, 'architectures'>,
+): { parts: BundlePart[]; remarks: readonly string[] } {
+  const kinds = arch.length > 0 ? arch : architecturesOf(cluster, etcd)
+  const named = partsOf(cluster, etcd, arch)
+  const muster = musterParts({ ...search, architectures: kinds })
+  const systems = os.map((word) => {
+    const part = systemPart(word, kinds)
+    if (part !== null) return part
+    throw new UsageError(
+      `--os ${JSON.stringify(word)} is not an image`,
+      'write ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or a file on this computer',
+    )
+  })
+  const all = [...named.parts, ...systems, ...muster.parts]
+  const twice = systems.find((part) => all.some((other) => other !== part && other.name === part.name))
+  if (twice !== undefined)
+    throw new UsageError(
+      `two files of the bundle would be called ${twice.name}`,
+      'rename one, or put it into another bundle',
+    )
+  if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...muster.remarks] }
+  throw new UsageError(
+    'there is nothing to put into a bundle: the configuration names no downloads, and you gave no --os',
+    `add --k3s, or set version, download and images below distribution, as ${inManual('config/offline.yaml')} does`,
+  )
+}
+
+const fileName = (network: string, { kind, version }: BundleManifest['distribution']): string =>
+  `${`${network}-${version ?? kind}`.replaceAll(/[^A-Za-z0-9._+-]/g, '_')}.tar`
+
+function progressOn({ io }: Context): (text: string) => void {
+  if (io.stderr.isTTY !== true) return () => undefined
+  return (text) => void io.stderr.write(`\r\x1b[K${plain(text)}`)
+}

@@ -1,0 +1,71 @@
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
+import type { EtcdArchives } from '../../host/distribution/etcd/release.ts'
+import type { BundledFile, BundleManifest } from './manifest.ts'
+
+export interface BundleTarget {
+  /** From the plan, else from the configuration. */
+  readonly settings: ClusterSettings
+  readonly etcd: EtcdArchives
+  readonly isFounded: boolean
+  /** In Go's words; null: there is no Kubernetes for it. */
+  readonly arch: string | null
+}
+
+export interface Incompatibility {
+  readonly message: string
+  readonly hint: string
+}
+
+/**
+ * A founded cluster may get files for later. Others would wait for ever for what their configuration names.
+ */
+export function findIncompatibility(
+  manifest: BundleManifest,
+  { settings, etcd, isFounded, arch }: BundleTarget,
+): Incompatibility | null {
+  const { distribution, files } = manifest
+  const programs = files.filter(({ what }) => what === 'program')
+  if (programs.length > 0 && distribution.kind !== settings.distribution)
+    return {
+      message: `it contains ${distribution.kind}, but this cluster runs ${settings.distribution}`,
+      hint: 'make a bundle from the configuration that the machines have',
+    }
+  if (programs.length > 0 && !programs.some((file) => file.arch === arch))
+    return {
+      message: `it contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
+      hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this one on a machine that it fits`,
+    }
+  if (isFounded || !files.some(isForDistribution)) return null
+  const wanted = settings.k3s === null ? releaseFor(etcd, arch) : wantedBy(settings.k3s, arch)
+  const missing = wanted.filter(({ sha256 }) => !has(files, sha256))
+  if (missing.length === 0) return null
+  const brought = distribution.version ?? distribution.kind
+  return {
+    message: `it lacks files that this machine’s configuration names (${missing.map(({ name }) => name).join(', ')}), and was made for ${brought}`,
+    hint: 'make a bundle from the configuration that the machines have, or give all machines the configuration from which this one was made',
+  }
+}
+
+const isForDistribution = ({ what }: BundledFile): boolean => what === 'program' || what === 'images'
+
+const has = (files: readonly BundledFile[], sha256: string): boolean =>
+  files.some((file) => file.sha256 === sha256)
+
+interface Wanted {
+  readonly name: string
+  readonly sha256: string
+}
+
+const releaseFor = (etcd: EtcdArchives, arch: string | null): Wanted[] =>
+  etcd.filter((each) => each.arch === arch).map(({ sha256 }) => ({ name: 'etcd', sha256 }))
+
+function wantedBy(settings: KubernetesSettings, arch: string | null): Wanted[] {
+  const { version, artefacts, images, manifests = [] } = settings
+  const programs = artefacts.filter((each) => each.arch === arch)
+  return [
+    ...programs.map(({ sha256 }) => ({ name: version ?? 'the program', sha256 })),
+    ...images,
+    ...manifests.filter(({ url }) => url !== null),
+  ]
+}

@@ -1,0 +1,77 @@
+/**
+ * Bundles bring files to sites without internet. Each is a plain tar archive, whose first entry, the
+ * manifest, has size and checksum of all others.
+ *
+ *     muster-bundle.json
+ *     program/k3s-amd64
+ *     images/k3s-airgap-images-amd64.tar.zst
+ *     os/os-v2.img
+ *     muster/muster-0.2.0-linux-x64.tar.gz
+ */
+import * as z from 'zod'
+import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import { outcomeOf } from '../../host/base/outcome.ts'
+
+export const MANIFEST = 'muster-bundle.json'
+/** Three programs, 16 image archives, 32 manifests, and some operating systems. */
+export const FILES_MAX = 96
+/** A tarball and a Debian package for each architecture. */
+const PACKAGES_MAX = 8
+
+const common = {
+  name: z.string().min(1).max(200),
+  /** In Go's words; null: all, or unknown. */
+  arch: z.string().max(32).nullable(),
+  /** Of a container image. */
+  architectures: z.array(z.string().min(1).max(32)).max(8).optional(),
+  /** The URL without secrets; null for a local file. */
+  source: z.string().max(1_024).nullable(),
+  sha256: z.string().regex(/^[0-9a-f]{64}$/),
+  size: z.number().int().min(0).max(ARTEFACT_BYTES_MAX),
+}
+
+const fileSchema = z.object({
+  path: z.string().regex(/^(?:program|images|manifest|os)\/[A-Za-z0-9][A-Za-z0-9._+-]{0,199}$/),
+  /** `container`: an archive to make an operating system from. */
+  what: z.enum(['program', 'images', 'manifest', 'os', 'container']),
+  ...common,
+})
+
+const packageSchema = z.object({
+  path: z.string().regex(/^muster\/[A-Za-z0-9][A-Za-z0-9._+~-]{0,199}$/),
+  what: z.literal('muster'),
+  ...common,
+})
+export type BundledFile = Readonly<z.infer<typeof fileSchema> | z.infer<typeof packageSchema>>
+
+export const manifestSchema = z.object({
+  apiVersion: z.literal('muster/v1'),
+  at: z.iso.datetime(),
+  network: z.string().max(200),
+  distribution: z.object({ kind: z.string().max(32), version: z.string().max(64).nullable() }),
+  files: z.array(fileSchema).max(FILES_MAX),
+  /** For machines that do not run muster yet. */
+  muster: z.array(packageSchema).max(PACKAGES_MAX).optional(),
+})
+export type BundleManifest = Readonly<z.infer<typeof manifestSchema>>
+
+export const filesOf = ({ files, muster = [] }: BundleManifest): readonly BundledFile[] => [
+  ...files,
+  ...muster,
+]
+
+export const bundleAnswerSchema = outcomeOf(z.object({ bundle: manifestSchema }))
+export type BundleAnswer = z.infer<typeof bundleAnswerSchema>
+
+export const fileWantedSchema = z.strictObject({
+  name: z.string().min(1).max(200),
+  /** Null: as in the last bundle here. */
+  sha256: z
+    .string()
+    .regex(/^[0-9a-f]{64}$/)
+    .nullable(),
+})
+export type FileWanted = z.infer<typeof fileWantedSchema>
+
+export const bundleFileAnswerSchema = outcomeOf(z.object({ path: z.string() }))
+export type BundleFileAnswer = z.infer<typeof bundleFileAnswerSchema>

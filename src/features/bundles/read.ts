@@ -1,0 +1,129 @@
+/** Reads a bundle as a stream, and verifies each file. */
+import { createReadStream } from 'node:fs'
+import { stat } from 'node:fs/promises'
+import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import { tarEntries } from '../../host/base/files/tar.ts'
+import { ContentError, checksumMismatch } from '../../host/downloads/errors.ts'
+import { type BundledFile, type BundleManifest, filesOf, MANIFEST, manifestSchema } from './manifest.ts'
+
+export interface BundleReader {
+  /** Called first. */
+  begin(manifest: BundleManifest): void | Promise<void>
+  /**
+   * @param pieces each is valid only until the next one
+   * @returns the actual SHA-256; the expected one if the file was here already and stayed unread
+   */
+  take(file: BundledFile, pieces: AsyncIterable<Uint8Array>): Promise<string>
+}
+
+const MANIFEST_BYTES_MAX = 1024 * 1024
+
+export async function readBundle(path: string, reader: BundleReader): Promise<BundleManifest> {
+  const { size, isFile } = await sizeOf(path)
+  if (!isFile) throw noBundle(path, 'it is not a file')
+  let manifest: BundleManifest | null = null
+  const seen = new Set<string>()
+  for await (const { name, size: length, pieces } of entriesOf(path)) {
+    if (manifest === null) {
+      if (name !== MANIFEST) throw noBundle(path, `it does not start with ${MANIFEST}`)
+      manifest = await manifestOf(path, pieces)
+      const bytes = filesOf(manifest).reduce((sum, file) => sum + file.size, 0)
+      // Fail now, not after minutes.
+      if (size < bytes) throw notWhole(path, `it has ${size} bytes, but its files alone need ${bytes}`)
+      await reader.begin(manifest)
+      continue
+    }
+    const file = filesOf(manifest).find((each) => each.path === name)
+    if (file === undefined || seen.has(name)) continue
+    // The reader has reserved only the announced size.
+    if (length !== file.size)
+      throw damaged(path, new Error(`${name} has ${length} bytes, but its list says ${file.size}`))
+    const found = await reader.take(file, pieces)
+    if (found !== file.sha256) throw checksumMismatch(file, path, found)
+    seen.add(name)
+  }
+  if (manifest === null) throw noBundle(path, 'it is empty')
+  const missing = filesOf(manifest).find((file) => !seen.has(file.path))
+  if (missing !== undefined) throw notWhole(path, `${missing.path} is not in it`)
+  return manifest
+}
+
+interface Entry {
+  readonly name: string
+  readonly size: number
+  readonly pieces: AsyncIterable<Uint8Array>
+}
+
+async function* entriesOf(path: string): AsyncGenerator<Entry> {
+  const entries = tarEntries(createReadStream(path, { highWaterMark: 1024 * 1024 }))
+  let isBegun = false
+  try {
+    for await (const { header, body } of entries) {
+      isBegun = true
+      yield { name: header.name.replace(/^\.\//, ''), size: header.size, pieces: piecesOf(path, body) }
+    }
+  } catch (error) {
+    throw isBegun ? damaged(path, error) : unreadable(path, error)
+  }
+}
+
+async function* piecesOf(path: string, body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  try {
+    yield* body
+  } catch (error) {
+    throw damaged(path, error)
+  }
+}
+
+async function manifestOf(path: string, pieces: AsyncIterable<Uint8Array>): Promise<BundleManifest> {
+  const all: Uint8Array[] = []
+  let length = 0
+  for await (const chunk of pieces) {
+    length += chunk.length
+    if (length > MANIFEST_BYTES_MAX) throw noBundle(path, `its ${MANIFEST} is too long`)
+    all.push(Uint8Array.from(chunk))
+  }
+  const parsed = manifestSchema.safeParse(jsonOrNull(Buffer.concat(all).toString('utf8')))
+  if (parsed.success) return parsed.data
+  const [issue] = parsed.error.issues
+  throw noBundle(path, `${MANIFEST} is not valid: ${issue?.path.join('.')} ${issue?.message}`)
+}
+
+async function sizeOf(path: string): Promise<{ readonly size: number; readonly isFile: boolean }> {
+  try {
+    const found = await stat(path)
+    return { size: found.size, isFile: found.isFile() }
+  } catch (error) {
+    throw unreadable(path, error)
+  }
+}
+
+const COPY_AGAIN = 'copy it again, then check the copy with `muster bundle check FILE`'
+
+const notWhole = (path: string, why: string): ContentError =>
+  new ContentError('MUSTER_E_CONTENT_FILE', `${path} is incomplete: ${why}`, COPY_AGAIN)
+
+const damaged = (path: string, error: unknown): Error => {
+  if (error instanceof ContentError) return error
+  return new ContentError('MUSTER_E_CONTENT_FILE', `${path} is damaged: ${errorText(error)}`, COPY_AGAIN, {
+    cause: error,
+  })
+}
+
+const noBundle = (path: string, why: string): ContentError =>
+  new ContentError(
+    'MUSTER_E_CONTENT_FILE',
+    `${path} is not a muster bundle: ${why}`,
+    'make one with `muster bundle make`, on a computer with internet',
+  )
+
+function unreadable(path: string, error: unknown): ContentError {
+  if (errorCode(error) === null) return noBundle(path, errorText(error))
+  return new ContentError(
+    'MUSTER_E_CONTENT_FILE',
+    `${path} cannot be read: ${errorText(error)}`,
+    'check the path, the permissions, and whether the USB stick is mounted',
+    { cause: error },
+  )
+}

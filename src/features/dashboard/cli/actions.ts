@@ -1,0 +1,188 @@
+/** The actions of `muster page`, which ask and check as their verbs do. */
+
+import { diffLines, effectLines, sendSettings } from '../../../cli/config/change-settings.ts'
+import { changesBetween } from '../../../cli/config/settings-diff.ts'
+import { type CommandOptions, confirmAndSend } from '../../../cli/framework/cluster-command.ts'
+import { type CommandSpec, departureEffects, warningOf } from '../../../cli/framework/command-spec.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { ACT_BREAK_DESCRIPTION, actBreakCommand } from '../../../cli/lock/lock.ts'
+import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
+import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
+import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
+import {
+  dryRun,
+  planUpgrade,
+  resolveTarget,
+  SNAPSHOT_HELP,
+  type UpgradeOptions,
+  upgradeOrderLines,
+  WINDOW_HELP,
+} from '../../../cli/rollout/upgrade.ts'
+import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import { saveBackup, savedText } from '../../backups/cli/save.ts'
+
+export interface PageAction {
+  readonly title: string
+  readonly description: string
+  /** What the question depends on. */
+  readonly fields: readonly ActionField[]
+  /** Set with the answer. */
+  readonly flags: Readonly<Record<string, string>>
+  readonly takesReason: boolean
+  prepare(given: URLSearchParams, options: CommandOptions, context: Context): Promise<PreparedAction>
+}
+
+export interface ActionField {
+  readonly name: string
+  readonly label: string
+  readonly kind: 'machine' | 'text' | 'flag'
+  readonly isOptional: boolean
+}
+
+export interface PreparedAction {
+  readonly question: readonly string[]
+  carryOut(options: CommandOptions): Promise<string>
+}
+
+const field = (name: string, label: string, kind: ActionField['kind'], isOptional = true): ActionField => ({
+  name,
+  label,
+  kind,
+  isOptional,
+})
+
+const actionOf = ({
+  summary,
+  description,
+  args,
+  flags,
+  question,
+  warning,
+  departure,
+  command,
+}: CommandSpec): PageAction => ({
+  title: summary,
+  description,
+  fields: Object.entries(args).map(([name, label]) => field(name, label, 'machine', false)),
+  flags,
+  takesReason: true,
+  async prepare(given, options, context) {
+    const words = Object.keys(args).map((name) => given.get(name) ?? '')
+    const chosen = new Set(Object.keys(flags).filter((flag) => given.has(flag)))
+    return {
+      question: [
+        question?.(...words) ?? (await warningOf(warning, words, options, context)) ?? [],
+        await departureEffects(departure, words, options, context),
+      ].flat(),
+      carryOut: (by) => confirmAndSend(command(words, chosen), null, by, context),
+    }
+  },
+})
+
+/** Whichever was rolled out last. */
+const rollback = (offer: PageAction): PageAction => ({
+  ...offer,
+  async prepare(given, options, context) {
+    const flags = new Set(Object.keys(offer.flags).filter((flag) => given.has(flag)))
+    const back = await settingsToRollBack(context.connect(options), flags)
+    if (back === null) return await offer.prepare(given, options, context)
+    const { current, wanted } = back
+    const effects = await effectLines(current, wanted, { ...options, ...ROLLBACK }, context)
+    return {
+      question: [...diffLines(changesBetween(current, wanted)), ...effects],
+      carryOut: (by) =>
+        sendSettings(
+          current,
+          wanted,
+          { ...by, ...ROLLBACK, ...(flags.has('accept-downtime') && { acceptDowntime: true }) },
+          context,
+        ),
+    }
+  },
+})
+
+const actBreak: PageAction = {
+  title: 'end an act whose holder does not come back',
+  description: ACT_BREAK_DESCRIPTION,
+  fields: [field('number', 'number of the act', 'text', false)],
+  flags: {},
+  takesReason: true,
+  async prepare(given, options, context) {
+    const { command, question } = actBreakCommand(
+      given.get('number') ?? undefined,
+      await context.connect(options).status(),
+    )
+    return { question: [question], carryOut: (by) => confirmAndSend(command, null, by, context) }
+  },
+}
+
+const snapshotSave: PageAction = {
+  title: 'back the datastore up now',
+  description: 'Makes a backup of the datastore.',
+  fields: [field('name', 'its name (default: the network’s name and the time)', 'text')],
+  flags: {},
+  takesReason: false,
+  prepare: async (given, _, context) => ({
+    question: [],
+    carryOut: async (options) => savedText(await saveBackup(given.get('name') || null, options, context)),
+  }),
+}
+
+const upgrade: PageAction = {
+  title: 'boot another image on every machine, one after another',
+  description:
+    'An image is ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS for the system’s own tool. `muster upgrade --help` has all forms.',
+  fields: [
+    field(
+      'image',
+      'image; for several architectures, several images with spaces between them',
+      'text',
+      false,
+    ),
+    field('named', 'a name for the version', 'text'),
+    field('canary', 'how many machines go first; then you check them, and resume', 'text'),
+    field('window', WINDOW_HELP, 'text'),
+    field('snapshot', SNAPSHOT_HELP, 'flag'),
+    field('accept-downtime', DOWNTIME_HELP, 'flag'),
+  ],
+  flags: {},
+  takesReason: true,
+  async prepare(given, options, context) {
+    const named = given.get('named')?.trim()
+    const window = given.get('window')?.trim()
+    const wanted: UpgradeOptions = {
+      ...options,
+      ...(named && { named }),
+      ...(window && { window }),
+      ...(given.has('snapshot') && { snapshot: true }),
+      ...(given.has('accept-downtime') && { acceptDowntime: true }),
+      canary: Number(given.get('canary') || DEFAULT_POLICY.canary),
+      maxUnavailable: DEFAULT_POLICY.maxUnavailable,
+      healthDeadline: '10m',
+    }
+    const words = (given.get('image') ?? '').split(/\s+/).filter((word) => word !== '')
+    const planned = await planUpgrade(words, wanted, context)
+    const message = await dryRun(planned, wanted, context)
+    return {
+      question: [...upgradeOrderLines(planned), message],
+      async carryOut(by) {
+        const target = await resolveTarget(planned, wanted, context)
+        return await confirmAndSend({ verb: 'upgrade', target, policy: planned.policy }, null, by, context)
+      },
+    }
+  },
+}
+
+const actionsOf = (group: string, offers: Readonly<Record<string, CommandSpec>>): [string, PageAction][] =>
+  Object.entries(offers).map(([verb, offer]) => [`${group} ${verb}`, actionOf(offer)])
+
+export const PAGE_ACTIONS: ReadonlyMap<string, PageAction> = new Map([
+  ...actionsOf('node', NODE_COMMANDS),
+  ...actionsOf('rollout', ROLLOUT_COMMANDS).map(([path, action]): [string, PageAction] => [
+    path,
+    path === 'rollout rollback' ? rollback(action) : action,
+  ]),
+  ['act break', actBreak],
+  ['snapshot save', snapshotSave],
+  ['upgrade', upgrade],
+])

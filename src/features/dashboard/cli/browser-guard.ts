@@ -1,0 +1,85 @@
+/**
+ * Only the browser that opened the printed address may use `muster page`.
+ *
+ * - The address has a secret that works once, for a cookie (SameSite=Strict).
+ * - Browsers send cookies to every port of a host. A random path keeps this one from other users' programs.
+ * - Any web site can point a name at 127.0.0.1 (DNS rebinding), so only loopback names are answered.
+ * - Actions need a POST from this origin, with a CSRF token that only these forms have.
+ */
+import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
+import { Hono, type MiddlewareHandler } from 'hono'
+import { bodyLimit } from 'hono/body-limit'
+import { getCookie, setCookie } from 'hono/cookie'
+import { csrf } from 'hono/csrf'
+import { html } from 'hono/html'
+import { contentSecurityPolicy } from '../content-security-policy.ts'
+import { addErrorPages, smallPage } from './layout.ts'
+
+export interface BrowserGuard {
+  readonly routes: Hono
+  /** Random; all routes are below it. */
+  readonly path: string
+  /** Against CSRF, in each form. */
+  readonly token: string
+  address(port: number): string
+}
+
+const COOKIE = 'muster'
+const NAMES = ['127.0.0.1', 'localhost', '[::1]']
+const BODY_MAX = 64 * 1024
+
+const random = (): string => randomBytes(24).toString('base64url')
+
+const isSame = (a: string, b: string): boolean =>
+  timingSafeEqual(createHash('sha256').update(a).digest(), createHash('sha256').update(b).digest())
+
+export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
+  let secret = random()
+  const [session, token, path] = [random(), random(), `/${random()}`]
+  const routes = new Hono()
+  const refuse = (title: string, hint: string) => smallPage(title, null, html`<p>${hint}</p>`)
+
+  addErrorPages(routes, path)
+  routes.use(headers)
+  routes.use(async (context, next) => {
+    if (NAMES.includes(new URL(context.req.url).hostname)) return await next()
+    return context.html(refuse('Wrong address', 'This page only answers at 127.0.0.1.'), 421)
+  })
+  routes.get('/open/:secret', (context) => {
+    if (!isSame(context.req.param('secret'), secret))
+      return context.html(refuse('This address was already used', 'The terminal shows a new one.'), 403)
+    secret = random()
+    setCookie(context, COOKIE, session, { path, httpOnly: true, sameSite: 'Strict' })
+    onOpened()
+    // A redirect would come from elsewhere, and a SameSite=Strict cookie would not be sent.
+    return context.html(
+      html`<!doctype html><meta http-equiv="refresh" content="0;url=${path}/"><a href="${path}/">Continue</a>`,
+    )
+  })
+  routes.use(async (context, next) => {
+    if (isSame(getCookie(context, COOKIE) ?? '', session)) return await next()
+    return context.html(refuse('Not open', 'Open the address that `muster page` shows in its terminal.'), 403)
+  })
+  routes.use(csrf())
+  routes.post('*', bodyLimit({ maxSize: BODY_MAX }), async (context, next) => {
+    // A clone, because the route reads the body as well.
+    const given = new URLSearchParams(await context.req.raw.clone().text()).get('token')
+    if (isSame(given ?? '', token)) return await next()
+    return context.html(refuse('Nothing was done', 'This page only takes commands from its own forms.'), 403)
+  })
+  return { routes, path, token, address: (port) => `http://127.0.0.1:${port}/open/${secret}` }
+}
+
+const headers: MiddlewareHandler = async (context, next) => {
+  await next()
+  for (const [name, value] of Object.entries(HEADERS)) context.res.headers.set(name, value)
+}
+
+const HEADERS = {
+  'cache-control': 'no-store',
+  'content-security-policy': contentSecurityPolicy('self'),
+  'cross-origin-opener-policy': 'same-origin',
+  'cross-origin-resource-policy': 'same-origin',
+  'referrer-policy': 'same-origin',
+  'x-content-type-options': 'nosniff',
+}

@@ -1,0 +1,31 @@
+/** The first page if there are several clusters. */
+import { html } from 'hono/html'
+import type { SiteSummary } from '../../../cli/sites/sites.ts'
+import { ageText } from '../../../host/api/status-text.ts'
+import type { Html } from '../render.ts'
+import { htmlDocument } from './layout.ts'
+
+export const CLUSTER_PATH = 'in'
+
+export const clustersPage = (seen: readonly SiteSummary[], base: string, now: Date): Html =>
+  htmlDocument(
+    'Clusters',
+    base,
+    html`<section><table><thead><tr><th>cluster</th><th>state</th><th>alive</th><th>rollout</th><th>worst problem</th></tr></thead>
+<tbody>${seen.map((site) => row(site, base, now))}</tbody></table></section>`,
+    15,
+  )
+
+function row(site: SiteSummary, base: string, now: Date): Html {
+  const { name, answers, state, alive, machines, rollout, problem, problems, seenAt, fault } = site
+  const tone =
+    !answers || state === 'degraded' || state === 'conflict' ? 'bad' : state === 'formed' ? 'good' : 'warn'
+  const silence = `${fault ?? ''}; seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
+  const worst =
+    problem === null ? '' : `${problem.message}${problems > 1 ? ` (and ${problems - 1} more)` : ''}`
+  return html`<tr><th scope="row"><a href="${base}/${CLUSTER_PATH}/${name}/">${name}</a></th>
+<td data-name="state"><span class="${tone}">${answers ? state : 'silent'}</span></td>
+<td data-name="alive">${answers ? `${alive} of ${machines}` : ''}</td>
+<td data-name="rollout">${rollout ?? ''}</td>
+<td data-name="problem">${answers ? worst : silence}</td></tr>`
+}

@@ -1,0 +1,153 @@
+/**
+ * One cluster in `muster page`. Results have addresses of their own, so that reloading one does not repeat
+ * the action.
+ *
+ *     GET  BASE/                  the cluster
+ *     GET  BASE/do/node-remove    the question of `muster node remove`, or a form for its arguments
+ *     POST BASE/do/node-remove    carries it out
+ *     GET  BASE/answers/ID        the result
+ */
+import { randomUUID } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Hono } from 'hono'
+import { html } from 'hono/html'
+import { type CommandOptions, WHY_MAX } from '../../../cli/framework/cluster-command.ts'
+import type { Context, SocketOption } from '../../../cli/framework/context.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import type { StatusNode } from '../../../core/status/status.ts'
+import { SCRIPT, STYLE } from '../assets.ts'
+import { type Html, renderPage } from '../render.ts'
+import { abortedBy } from './abort.ts'
+import { actionLinks, formPath } from './action-links.ts'
+import { type ActionField, PAGE_ACTIONS, type PageAction, type PreparedAction } from './actions.ts'
+import { addAssets, addErrorPages, errorHtml, smallPage } from './layout.ts'
+
+const ANSWERS_MAX = 64
+/** Most actions finish by then. */
+const AT_ONCE_MS = 2_000
+const ID = /^[0-9a-f-]{36}$/
+
+interface ActionResult {
+  title: string
+  /** Null while it runs. */
+  result: Html | null
+}
+/** By the form's ID: a double click does not act twice. */
+export type ActionResults = Map<string, ActionResult>
+
+export interface ClusterPage {
+  readonly base: string
+  readonly token: string
+  readonly context: Context
+  readonly options: SocketOption & Pick<CommandOptions, 'key'>
+  readonly answers: ActionResults
+  /** Ctrl-C. */
+  readonly leaving: AbortSignal
+}
+
+export function clusterRoutes({ base, token, options, answers, leaving, ...site }: ClusterPage): Hono {
+  const routes = new Hono()
+  const context = abortedBy(site.context, leaving)
+  const client = context.connect(options)
+  const frame = (title: string, body: Html, isUnderWay = false): Html =>
+    smallPage(title, base, body, isUnderWay)
+  addAssets(routes, base, STYLE, SCRIPT)
+
+  routes.get(`${base}/`, async (request) => {
+    const [status, history, health] = await Promise.all([client.status(), client.history(), client.health()])
+    return request.html(renderPage({ status, health, history }, context.io.now(), actionLinks(base)))
+  })
+
+  for (const [words, action] of PAGE_ACTIONS) {
+    const path = `${base}/${formPath(words)}`
+    routes.get(path, async (request) => {
+      const given = new URL(request.req.url).searchParams
+      const lacks = action.fields.some(({ name, isOptional }) => !isOptional && !given.get(name)?.trim())
+      if (lacks)
+        return request.html(
+          frame(action.title, entryForm(action, given, path, (await client.status()).nodes)),
+        )
+      const prepared = await action.prepare(given, options, context)
+      return request.html(frame(action.title, questionForm(action, prepared, given, path, token)))
+    })
+    routes.post(path, async (request) => {
+      const given = new URLSearchParams(await request.req.text())
+      const asked = given.get('answer') ?? ''
+      const id = ID.test(asked) ? asked : randomUUID()
+      if (!answers.has(id)) {
+        const answer: ActionResult = { title: action.title, result: null }
+        answers.set(id, answer)
+        for (const old of [...answers.keys()].slice(0, -ANSWERS_MAX)) answers.delete(old)
+        await Promise.race([carryOut(action, given, answer), sleep(AT_ONCE_MS)])
+      }
+      return request.redirect(`${base}/answers/${id}`, 303)
+    })
+  }
+
+  async function carryOut(action: PageAction, given: URLSearchParams, answer: ActionResult): Promise<void> {
+    const why = given.get('why')?.trim()
+    let prepared: PreparedAction | null = null
+    try {
+      prepared = await action.prepare(given, options, context)
+      const message = await prepared.carryOut({ ...options, ...(why && { why }) })
+      answer.result = html`<p role="status">${plain(message)}</p>`
+    } catch (error) {
+      if (prepared === null) answer.title = 'Nothing was done'
+      answer.result = errorHtml(error)
+    }
+  }
+
+  routes.get(`${base}/answers/:id`, (request) => {
+    const answer = answers.get(request.req.param('id'))
+    if (answer === undefined)
+      return request.html(frame('No such answer', html`<p>The history shows what was done.</p>`), 404)
+    if (answer.result !== null) return request.html(frame(answer.title, answer.result))
+    return request.html(frame(answer.title, html`<p role="status">In progress.</p>`, true))
+  })
+  addErrorPages(routes, base)
+  return routes
+}
+
+const entryForm = (
+  { description, fields }: PageAction,
+  given: URLSearchParams,
+  path: string,
+  nodes: readonly StatusNode[],
+): Html => html`<section><p>${description}</p>
+<form action="${path}">
+${fields.map((field) => inputOf(field, given.get(field.name)))}
+<datalist id="machines">${nodes.map(({ name, role }) => html`<option value="${name}">${role}</option>`)}</datalist>
+<button>Next</button></form></section>`
+
+function inputOf({ name, label, kind, isOptional }: ActionField, value: string | null): Html {
+  if (kind === 'flag') return checkbox(name, label, value !== null)
+  const list = kind === 'machine' ? html` list="machines"` : ''
+  const need = isOptional ? '' : html` required`
+  return html`<label>${name} <small>${label}</small><input name="${name}" value="${value ?? ''}" autocomplete="off"${list}${need}></label>`
+}
+
+const checkbox = (name: string, label: string, isChosen: boolean): Html =>
+  html`<label><input type="checkbox" name="${name}" value="on"${isChosen ? html` checked` : ''}> ${name} <small>${label}</small></label>`
+
+/** Has the optional arguments too, if there was no entry form before. */
+const questionForm = (
+  { description, fields, flags, takesReason }: PageAction,
+  { question }: PreparedAction,
+  given: URLSearchParams,
+  path: string,
+  token: string,
+): Html => {
+  const known = fields.some(({ isOptional }) => !isOptional) ? fields : []
+  const open = known.length === 0 ? fields : []
+  return html`<section><p>${description}</p>
+<dl>${known.flatMap(({ name }) => (given.get(name) ? [html`<dt><small>${name}</small></dt><dd>${given.get(name)}</dd>`] : []))}</dl>
+${question.length === 0 ? '' : html`<pre id="question">${question.join('\n')}</pre>`}
+<form method="post" action="${path}">
+<input type="hidden" name="token" value="${token}">
+<input type="hidden" name="answer" value="${randomUUID()}">
+${open.map((field) => inputOf(field, given.get(field.name)))}
+${known.flatMap(({ name }) => (given.get(name) ? [html`<input type="hidden" name="${name}" value="${given.get(name)}">`] : []))}
+${Object.entries(flags).map(([flag, label]) => checkbox(flag, label, given.has(flag)))}
+${takesReason ? html`<label>why <small>the reason, for the history</small><input name="why" maxlength="${WHY_MAX}" autocomplete="off"></label>` : ''}
+<button>Continue</button></form></section>`
+}

@@ -1,0 +1,125 @@
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import type { Command } from 'commander'
+import type { Hono } from 'hono'
+import {
+  type Context,
+  type KeyOption,
+  type SocketOption,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { readContexts } from '../../../cli/sites/contexts-file.ts'
+import { contextsPath } from '../../../cli/sites/contexts-path.ts'
+import { remoteClusterOf } from '../../../cli/sites/remote-cluster.ts'
+import { summarizeSites } from '../../../cli/sites/sites.ts'
+import { errorCode } from '../../../core/base/error-text.ts'
+import { closeGently, httpServer } from '../../../host/api/http.ts'
+import { STYLE } from '../assets.ts'
+import { type BrowserGuard, guardForOneBrowser } from './browser-guard.ts'
+import { CLUSTER_PATH, clustersPage } from './cluster-list.ts'
+import { type ActionResults, clusterRoutes } from './cluster-page.ts'
+import { showsClusterList } from './first-page.ts'
+import { addAssets } from './layout.ts'
+
+interface Options extends SocketOption, KeyOption {
+  readonly port?: string
+}
+
+const HELP = `
+It prints an address for a browser on this machine, which works in one browser. Each action asks first, as the command does,
+and takes a reason for the history. (The page that every member serves on port 7947 only shows the cluster.)
+
+If \`muster context list\` has several clusters and you name none, the first page lists them all. On a member it shows the
+member's own cluster, unless \`muster context use\` chose another.
+
+To use it from another machine, forward the port: ssh -t -L 8080:127.0.0.1:8080 HOST muster page --port 8080
+
+Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
+
+export function addPage(program: Command, context: Context): void {
+  withSocket(program.command('page'))
+    .summary('open the cluster in your browser, with buttons for actions')
+    .description(
+      'Serves a page for your browser that shows the cluster and has buttons for actions, until Ctrl-C.',
+    )
+    .option('--port <number>', 'TCP, on 127.0.0.1 (default: any free one)')
+    .option('--key <file>', "an operator's private key, to sign commands with")
+    .addHelpText('after', HELP)
+    .action((options: Options, verb: Command) => page(options, verb.optsWithGlobals(), context))
+}
+
+async function page(
+  options: Options,
+  { cluster }: { readonly cluster?: string },
+  context: Context,
+): Promise<void> {
+  const { io, print, remark } = context
+  const port = portOf(options)
+  const leaving = io.leaving()
+  const isNamed =
+    (cluster ?? options.socket ?? (io.env.MUSTER_CLUSTER || io.env.MUSTER_SOCKET || undefined)) !== undefined
+  const known = isNamed ? 0 : readContexts(contextsPath(io)).all.size
+  const isList = await showsClusterList(known, context.cluster(), () => context.connect(options))
+  // A missing daemon or an unusable key is reported before anybody opens a browser.
+  context.keyFor(options)
+  if (!isList) await context.connect(options).status()
+
+  const guard = guardForOneBrowser(() => remark(`for another browser: ${guard.address(opened)}`))
+  if (isList) addClusters(guard, options, leaving, context)
+  else {
+    const { path: base, token } = guard
+    const answers: ActionResults = new Map()
+    guard.routes.route('/', clusterRoutes({ base, token, context, options, answers, leaving }))
+  }
+  const server = httpServer(guard.routes)
+  server.listen({ host: '127.0.0.1', port })
+  try {
+    await once(server, 'listening')
+  } catch (error) {
+    const code = errorCode(error) ?? String(error)
+    throw new VerbError('MUSTER_E_REFUSED', `port ${port} cannot be used (${code})`, 'give another --port')
+  }
+  const opened = (server.address() as AddressInfo).port
+  print(guard.address(opened))
+  remark('open this address in a browser on this machine; Ctrl-C ends the page')
+  if (!leaving.aborted) await once(leaving, 'abort')
+  await closeGently(server)
+}
+
+function portOf({ port = '0' }: Options): number {
+  if (/^\d{1,5}$/.test(port) && Number(port) < 65_536) return Number(port)
+  throw new UsageError(`--port ${port} is not a port`, 'give a number up to 65535')
+}
+
+function addClusters(
+  { routes, path, token }: BrowserGuard,
+  options: Options,
+  leaving: AbortSignal,
+  context: Context,
+): void {
+  const file = contextsPath(context.io)
+  const answers: ActionResults = new Map()
+  /** Read anew for each request, because the file may change. */
+  const clusterOf = (name: string): Hono | null => {
+    const site = readContexts(file).all.get(name)
+    if (site === undefined) return null
+    const { client, key } = remoteClusterOf(name, site, file)
+    const own: Context = {
+      ...context,
+      connect: () => client,
+      keyFor: (given) => (given.key === undefined ? key : context.keyFor(given)),
+      cluster: () => name,
+    }
+    const base = `${path}/${CLUSTER_PATH}/${name}`
+    return clusterRoutes({ base, token, context: own, options, answers, leaving })
+  }
+  addAssets(routes, path, STYLE)
+  routes.get(`${path}/`, async (request) =>
+    request.html(clustersPage(await summarizeSites(file, leaving), path, context.io.now())),
+  )
+  routes.all(`${path}/${CLUSTER_PATH}/:name/*`, async (request) => {
+    const cluster = clusterOf(request.req.param('name'))
+    return cluster === null ? request.notFound() : await cluster.fetch(request.req.raw, request.env)
+  })
+}

@@ -1,0 +1,63 @@
+import type { Hono } from 'hono'
+import { html } from 'hono/html'
+import { HTTPException } from 'hono/http-exception'
+import { failureOf } from '../../../cli/framework/failure.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { Asset } from '../assets.ts'
+import type { Html } from '../render.ts'
+
+export const smallPage = (title: string, base: string | null, body: Html, isUnderWay = false): Html =>
+  htmlDocument(
+    title,
+    base,
+    html`${body}
+${base === null ? '' : html`<p><a href="${base}/">Back</a></p>`}`,
+    isUnderWay ? 2 : null,
+  )
+
+export const htmlDocument = (
+  title: string,
+  base: string | null,
+  body: Html,
+  refreshS: number | null,
+): Html => html`<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+${refreshS === null ? '' : html`<meta http-equiv="refresh" content="${refreshS}">`}
+<title>${title}</title>
+<link rel="icon" href="data:,">
+${base === null ? '' : html`<link rel="stylesheet" href="${base}/page.css">`}
+</head>
+<body>
+<main>
+<h1>${title}</h1>
+${body}
+</main>
+</body>
+</html>`
+
+export function addAssets(routes: Hono, base: string, ...assets: readonly Asset[]): void {
+  for (const { name, type, text } of assets)
+    routes.get(`${base}/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
+}
+
+export function addErrorPages(routes: Hono, base: string): void {
+  routes.notFound((request) => request.html(smallPage('There is no such page', base, html``), 404))
+  routes.onError((error, request) => {
+    // The guard has its own pages.
+    if (error instanceof HTTPException) return error.getResponse()
+    return request.html(smallPage('This page cannot be shown', base, errorHtml(error)), 502)
+  })
+}
+
+export function errorHtml(error: unknown): Html {
+  const known = failureOf(error)?.explanations
+  const all = known ?? [{ message: errorText(error), hint: '' }]
+  return html`<div role="alert">${all.map(
+    ({ message, hint }) => html`<p><strong class="bad">${plain(message)}</strong></p><p>${plain(hint)}</p>`,
+  )}</div>`
+}

@@ -1,0 +1,324 @@
+/** Renders the status page, complete without a script. `html` escapes what is inserted. */
+import { html } from 'hono/html'
+import { compareText } from '../../core/base/ids.ts'
+import { mapTexts, plainText } from '../../core/base/redact.ts'
+import { actWord, stageWord } from '../../core/plan/plan.ts'
+import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
+import {
+  type AppHealth,
+  type AppRemarks,
+  appsBy,
+  type ClusterHealth,
+  isBusy,
+  isDiskNearlyFull,
+  isDown,
+  isMemoryNearlyFull,
+  isUp,
+  type MachineHealth,
+  percent,
+  verdictOf,
+} from '../../core/status/health.ts'
+import {
+  countDone,
+  type HistoryEntry,
+  rolloutKind,
+  type StatusAct,
+  type StatusDocument,
+  type StatusNode,
+  type StatusProblem,
+  type StatusRollout,
+} from '../../core/status/status.ts'
+import {
+  ageText,
+  bySeverity,
+  datastoreHealth,
+  durationText,
+  factsOf,
+  pathText,
+  waitingText,
+} from '../../host/api/status-text.ts'
+import { networkDiagram } from './network-diagram.ts'
+
+export type Html = ReturnType<typeof html>
+
+const HISTORY_SHOWN = 8
+const HISTORY_MAX = 200
+
+/** For a page that belongs to one person (`muster page`). */
+export interface PageActions {
+  ofCluster(status: StatusDocument): Html
+  ofMachine(node: StatusNode, status: StatusDocument): Html
+  ofRollout(rollout: StatusRollout): Html
+  ofAct(act: StatusAct): Html
+  ofHint(hint: string): Html
+}
+
+const nothing = (): Html => html``
+const NO_ACTIONS: PageActions = {
+  ofCluster: nothing,
+  ofMachine: nothing,
+  ofRollout: nothing,
+  ofAct: nothing,
+  ofHint: nothing,
+}
+
+export interface PageContent {
+  readonly status: StatusDocument
+  readonly health: ClusterHealth | null
+  readonly history: readonly HistoryEntry[]
+  readonly onBug?: OnBug
+}
+
+/** @param own null on the public page, which names no apps */
+export function renderPage(
+  { onBug = rethrow, ...shown }: PageContent,
+  now: Date,
+  own: PageActions | null = null,
+): Html {
+  const { status, health, history } = mapTexts(shown, plainText)
+  const { cluster, self } = status
+  const actions = own ?? NO_ACTIONS
+  const mayName = own !== null
+  const section = (id: string, render: () => Html): Html => guarded(onBug, `page.${id}`, render, missing(id))
+  return html`<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>${cluster.network} (${cluster.state})</title>
+<link rel="icon" href="data:,">
+<link rel="stylesheet" href="page.css">
+<script src="page.js" defer></script>
+</head>
+<body>
+<p id="silence" role="status" hidden>${self.name} no longer answers. This is its last answer.</p>
+<main>
+${section('head', () => headOf(status, health, now, actions, mayName))}
+${section('problems', () => problemsOf(status, now, actions))}
+${section('work', () => workOf(status, now, actions))}
+${section('apps', () => appsOf(health, mayName))}
+${section('machines', () => machinesOf(status, health, actions))}
+${section('datastore', () => datastoreOf(status))}
+${section('history', () => historyOf(history))}
+</main>
+</body>
+</html>`
+}
+
+const missing = (id: string): Html =>
+  html`<section id="${id}"><p class="warn">A bug in muster keeps it from showing this part (${id}).</p></section>`
+
+function headOf(
+  status: StatusDocument,
+  health: ClusterHealth | null,
+  now: Date,
+  actions: PageActions,
+  mayName: boolean,
+): Html {
+  const { cluster, self, nodes } = status
+  const { tone, text } = verdictOf(status, health, mayName)
+  const leader = nodes.find(({ id }) => id === cluster.leader)
+  return html`<header id="head">
+<h1 class="name">${cluster.network} <span class="state ${TONES[cluster.state]}">${cluster.state}</span></h1>
+<p class="verdict ${tone}" role="status">${text.split(' ').map(whole)}</p>
+<ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
+<p><small>${leader === undefined ? html`<strong class="bad">No leader in sight.</strong>` : `${leader.name} is the leader.`}
+Seen from ${self.name}, which is ${stageWord(self.stage)}.</small></p>
+${actions.ofCluster(status)}</header>`
+}
+
+/** Keeps names such as `rack-3` on one line. */
+const whole = (word: string): Html => (word.includes('-') ? html`<span>${word}</span> ` : html`${word} `)
+
+const TONES: Readonly<Record<StatusDocument['cluster']['state'], string>> = {
+  discovering: 'warn',
+  founding: 'warn',
+  formed: 'good',
+  degraded: 'bad',
+  conflict: 'bad',
+}
+
+function problemsOf({ problems }: StatusDocument, now: Date, actions: PageActions): Html {
+  const isInfo = ({ severity }: StatusProblem): boolean => severity === 'info'
+  const shown = problems
+    .filter((problem) => !isInfo(problem))
+    .toSorted(bySeverity)
+    .map((problem) => problemOf(problem, now, actions))
+  const infos = problems.filter(isInfo).map((problem) => problemOf(problem, now, actions))
+  return html`${problemList(shown)}
+<section id="remarks" aria-label="Remarks"${infos.length === 0 ? html` hidden` : ''}>
+<details id="remarks-all"><summary>${infos.length === 1 ? 'A remark' : `${infos.length} remarks`}</summary><ul class="cards">${infos}</ul></details></section>`
+}
+
+const problemOf = (
+  { severity, message, hint, since, code }: StatusProblem,
+  now: Date,
+  actions: PageActions,
+): Html => html`<li class="${PROBLEM_TONES[severity]}">
+<p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
+${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
+
+/** Messages put commands into backticks, as for a terminal. */
+const withCode = (text: string): Html =>
+  html`${text.split(/`([^`]+)`/).map((piece, at) => (at % 2 === 0 ? piece : html`<code>${piece}</code>`))}`
+
+const problemList = (shown: readonly Html[]): Html =>
+  html`<section id="problems" aria-live="polite" aria-labelledby="problems-title"${shown.length === 0 ? html` hidden` : ''}>
+<h2 id="problems-title">Problems</h2>
+${shown.length === 0 ? html`<p>None.</p>` : html`<ul class="cards">${shown}</ul>`}</section>`
+
+const PROBLEM_TONES: Readonly<Record<StatusProblem['severity'], string>> = {
+  error: 'bad',
+  warning: 'warn',
+  info: 'plain',
+}
+
+function workOf({ act, rollout, beside, waitingFor }: StatusDocument, now: Date, actions: PageActions): Html {
+  const rollouts = [rollout, beside].filter((shown) => shown !== null)
+  const isQuiet = act === null && waitingFor.length === 0 && rollouts.every(({ state }) => state === 'done')
+  return html`<section id="work" aria-labelledby="work-title"${isQuiet ? html` hidden` : ''}>
+<h2 id="work-title">Under way</h2>
+${act === null ? '' : html`<p>${act.node}: ${actWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofAct(act)}`}
+${rollouts.map((shown) => rolloutOf(shown, actions))}
+<ul>${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
+}
+
+function rolloutOf(rollout: StatusRollout, actions: PageActions): Html {
+  const { done, all } = countDone(rollout)
+  const { target, command, state, reason, nodes } = rollout
+  const kind = rolloutKind(rollout)
+  const to = target ?? (kind === 'os' ? 'another system' : 'new settings')
+  const what = command === undefined ? `Rollout ${rollout.number} to ${to}` : `On every machine, ${command}`
+  return html`<div class="rollout">
+<p><label for="rollout-${kind}">${what}: ${state}, ${done} of ${all} machines done</label></p>
+<progress id="rollout-${kind}" max="${Math.max(all, 1)}" value="${done}"></progress>
+${reason === null ? '' : html`<p class="warn">${reason}</p>`}
+${actions.ofRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(
+    ({ name, state: how, detail }) =>
+      html`<li>${name}: ${how}${detail === null ? '' : withCode(`, ${detail}`)}</li>`,
+  )}</ul></details></div>`
+}
+
+const APPS_SHOWN = 60
+
+function appsOf(health: ClusterHealth | null, mayName: boolean): Html {
+  const apps = health && appsBy(health)
+  const isShown = apps !== null && apps.people.length + apps.kubernetes.length > 0
+  return html`<section id="apps" aria-labelledby="apps-title"${isShown ? '' : html` hidden`}>
+<h2 id="apps-title">Apps</h2>
+${apps === null ? '' : mayName ? named(apps) : counted(apps)}
+${health?.remarks === undefined ? '' : remarksOf(health.remarks, mayName)}</section>`
+}
+
+function remarksOf({ unanswered, risks }: AppRemarks, mayName: boolean): Html {
+  if (!mayName)
+    return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
+  const card = (tone: string, label: string) => (text: string) =>
+    html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
+  const cards = [...unanswered.map(card('warn', 'no answer')), ...risks.map(card('plain', 'at risk'))]
+  return cards.length === 0 ? html`` : html`<ul class="cards">${cards}</ul>`
+}
+
+type Apps = NonNullable<ReturnType<typeof appsBy>>
+
+/** The names of apps are for people with a key. */
+const counted = ({
+  people,
+  kubernetes,
+}: Apps): Html => html`<p>${upText(people)} up, and ${upText(kubernetes)} of Kubernetes’ own.
+<small><code>muster page</code> and <code>muster status</code> name them.</small></p>`
+
+const upText = (apps: readonly AppHealth[]): string => `${apps.filter(isUp).length} of ${apps.length}`
+
+function named({ people, kubernetes }: Apps): Html {
+  const isWell = kubernetes.every(isUp)
+  return html`${people.length === 0 ? html`<p>None yet.</p>` : appList(people)}
+${kubernetes.length === 0 ? '' : html`<details id="apps-kubernetes"${isWell ? '' : html` open`}><summary>Kubernetes’ own: ${upText(kubernetes)} up</summary>${appList(kubernetes)}</details>`}`
+}
+
+function appList(apps: readonly AppHealth[]): Html {
+  const order = apps.toSorted((a, b) => compareText(a.name, b.name) || compareText(a.namespace, b.namespace))
+  const well = order.filter(isUp)
+  return html`<ul class="cards">${order
+    .filter((app) => !isUp(app))
+    .map(
+      (app) => html`<li class="${isDown(app) ? 'bad' : 'warn'}"><strong>${app.name}</strong> ${countText(app)}
+<small>${app.namespace}</small>${app.why === null ? '' : html`<p>${app.why}</p>`}</li>`,
+    )}</ul>
+<ul class="apps">${well
+    .slice(0, APPS_SHOWN)
+    .map(
+      (app) =>
+        html`<li title="${app.namespace}"${app.wanted === 0 ? html` class="off"` : ''}>${app.name} <small>${countText(app)}</small></li>`,
+    )}</ul>
+${well.length > APPS_SHOWN ? html`<p><small>and ${well.length - APPS_SHOWN} more</small></p>` : ''}`
+}
+
+const countText = ({ ready, wanted }: AppHealth): string => (wanted === 0 ? 'off' : `${ready} of ${wanted}`)
+
+function machinesOf(status: StatusDocument, health: ClusterHealth | null, actions: PageActions): Html {
+  const hasVersions = status.nodes.some(({ os }) => os.version !== null)
+  const rows = status.nodes.map((node) => {
+    const own = (node.alive && health?.machines.find(({ id }) => id === node.id)) || null
+    return html`<tr>
+<th scope="row">${node.name} <small class="mark">${marksOf(status, node)}</small>${actions.ofMachine(node, status)}</th>
+<td data-name="state">${stateOf(node)}</td>
+${meters(own, node.alive)}
+<td data-name="address">${node.address ?? ''}</td>
+<td data-name="path">${pathText(node)}</td>${hasVersions ? html`<td data-name="system">${node.os.version ?? ''}</td>` : ''}</tr>`
+  })
+  return html`<section id="machines" aria-labelledby="machines-title">
+<h2 id="machines-title">Machines</h2>
+<table><thead><tr><th scope="col">name</th><th scope="col">state</th><th scope="col" title="the load average of a minute, per processor core">load</th><th scope="col">memory</th>
+<th scope="col">disk</th><th scope="col">address</th><th scope="col">path</th>${hasVersions ? html`<th scope="col">system</th>` : ''}</tr></thead>
+<tbody>${rows}</tbody></table>
+${networkDiagram(status)}</section>`
+}
+
+const marksOf = ({ cluster }: StatusDocument, { id, role }: StatusNode): string =>
+  id === cluster.leader ? `${role}, leader` : role
+
+const stateOf = (node: StatusNode): Html =>
+  node.alive
+    ? html`${node.stage === null ? 'alive' : stageWord(node.stage)}`
+    : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `silent for ${durationText(node.lastSeenMs)}`}</strong>`
+
+function meters(machine: MachineHealth | null, isAlive: boolean): Html {
+  if (machine === null)
+    return html`<td colspan="3" class="unknown">${isAlive ? html`<small>not known</small>` : ''}</td>`
+  const disk = machine.disks.toSorted((a, b) => b.used - a.used)[0]
+  return html`${meter('load', machine.load, isBusy(machine))}${meter('memory', machine.memory, isMemoryNearlyFull(machine))}${
+    disk === undefined ? html`<td></td>` : meter('disk', disk.used, isDiskNearlyFull(disk), disk.path)
+  }`
+}
+
+const meter = (name: string, share: number, isFull: boolean, of = ''): Html =>
+  html`<td data-name="${name}"><span class="meter"><progress class="${isFull ? 'bad' : 'good'}" max="100" value="${Math.min(100, Math.round(100 * share))}" aria-label="${name}"></progress>
+${isFull ? html`<strong class="bad">${percent(share)} ${of}</strong>` : percent(share)}</span></td>`
+
+function datastoreOf({ distribution }: StatusDocument): Html {
+  const { kind, version, members } = distribution
+  const { tone, text } = datastoreHealth(distribution)
+  return html`<section id="datastore" aria-labelledby="datastore-title"${kind === 'none' ? html` hidden` : ''}>
+<h2 id="datastore-title">Datastore</h2>
+<p>${kind} ${version ?? ''} <span class="state ${tone}">${text}</span></p>
+<ul>${members.map(
+    (member) =>
+      html`<li>${member.name}${member.voter ? '' : ', learner'}${member.healthy ? '' : html`, <strong class="bad">not healthy</strong>`}</li>`,
+  )}</ul></section>`
+}
+
+function historyOf(history: readonly HistoryEntry[]): Html {
+  const latest = history.slice(-HISTORY_MAX).toReversed()
+  const line = ({ at, text, by }: HistoryEntry): Html =>
+    html`<li>${at === null ? '' : html`<time datetime="${at}">${at.slice(0, 16).replace('T', ' ')}</time> `}${text}${
+      by === null ? '' : html` <small>${by.who} on ${by.where}${by.why === null ? '' : `: ${by.why}`}</small>`
+    }</li>`
+  const older = latest.slice(HISTORY_SHOWN)
+  return html`<section id="history" aria-labelledby="history-title">
+<h2 id="history-title">History</h2>
+<ol>${latest.slice(0, HISTORY_SHOWN).map(line)}</ol>
+${older.length === 0 ? '' : html`<details id="history-older"><summary>${older.length} earlier</summary><ol>${older.map(line)}</ol></details>`}
+</section>`
+}

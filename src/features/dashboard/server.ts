@@ -1,0 +1,180 @@
+/**
+ * Serves the status page and the other public routes (`openRoutes`), on configured addresses and this
+ * machine's mesh address while it has one. Failed listens are retried.
+ */
+
+import type { Server } from 'node:http'
+import { isIP } from 'node:net'
+import { getConnInfo } from '@hono/node-server/conninfo'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { type OnBug, rethrow } from '../../core/status/guard.ts'
+import { publicHistory, publicStatus } from '../../core/status/public-view.ts'
+import type { ErrorDocument } from '../../host/api/answer-schemas.ts'
+import { type OpenView, openRoutes, type RouteOptions } from '../../host/api/handlers.ts'
+import { closeGently, httpServer } from '../../host/api/http.ts'
+import { errorResponse, json, type RouteMiddleware, type Routes } from '../../host/api/routing.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
+import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
+import { SCRIPT, STYLE } from './assets.ts'
+import { contentSecurityPolicy } from './content-security-policy.ts'
+import { renderPage } from './render.ts'
+
+export interface PageSettings {
+  /** 0 disables the page. */
+  readonly port: number
+  readonly listen: readonly string[]
+}
+
+export interface PageOptions extends RouteOptions, PageSettings {
+  readonly log: WriteLog
+  readonly onBug?: OnBug
+}
+
+export interface PageServer {
+  follow(address: string | null): void
+  problems(): readonly HostProblem[]
+  close(): Promise<void>
+}
+
+type PageView = OpenView & Pick<RouteOptions['view'], 'health'>
+
+const RETRY_MS = 2_000
+/** Per client address. A browser sends at most two a second, after three at once. */
+const REQUESTS_PER_SECOND = 5
+const REQUESTS_BURST = 30
+const IDLE_MS = 30_000
+const WILDCARDS = ['0.0.0.0', '::']
+
+export function startPageServer(options: PageOptions): PageServer {
+  const { port, listen } = options
+  const view: PageView = {
+    status: () => publicStatus(options.view.status()),
+    history: () => publicHistory(options.view.history()),
+    metrics: () => options.view.metrics(),
+    health: () => options.view.health(),
+  }
+  const routes = openRoutes({ ...options, view }, byAddress, atMost(REQUESTS_PER_SECOND, REQUESTS_BURST))
+  addPage(routes, view, options.onBug)
+  const servers = new Map<string, Server>()
+  const faults = new Map<string, string>()
+  let meshAddress: string | null = null
+  let timer: NodeJS.Timeout | null = null
+  let isClosed = false
+
+  const wanted = (): string[] => {
+    if (port === 0 || isClosed) return []
+    const named = [...new Set(listen)]
+    // Covers the mesh address too.
+    return meshAddress === null ||
+      named.some((address) => WILDCARDS.includes(address)) ||
+      named.includes(meshAddress)
+      ? named
+      : [meshAddress, ...named]
+  }
+  const updateServers = (): void => {
+    const addresses = wanted()
+    for (const [address, server] of servers) {
+      if (addresses.includes(address)) continue
+      servers.delete(address)
+      faults.delete(address)
+      void closeGently(server)
+    }
+    for (const address of addresses) if (!servers.has(address)) open(address)
+  }
+  const open = (address: string): void => {
+    const server = httpServer(routes)
+    server.setTimeout(IDLE_MS)
+    servers.set(address, server)
+    server.once('listening', () => {
+      faults.delete(address)
+      options.log('info', 'page.opened', { address, port })
+    })
+    server.on('error', (error: NodeJS.ErrnoException) => {
+      if (servers.get(address) !== server) return
+      servers.delete(address)
+      server.close()
+      faults.set(address, error.code ?? error.message)
+      timer ??= setTimeout(() => {
+        timer = null
+        updateServers()
+      }, RETRY_MS).unref()
+    })
+    server.listen({ host: address, port, ipv6Only: address.includes(':') })
+  }
+
+  updateServers()
+  return {
+    follow(address) {
+      meshAddress = address
+      updateServers()
+    },
+    problems: () => [...faults].map(([address, code]) => listenProblem(address, port, code)),
+    async close() {
+      isClosed = true
+      if (timer !== null) clearTimeout(timer)
+      const open = [...servers.values()]
+      servers.clear()
+      await Promise.all(open.map(closeGently))
+    },
+  }
+}
+
+function addPage(routes: Routes, view: PageView, onBug = rethrow): void {
+  for (const { name, type, text } of [STYLE, SCRIPT]) {
+    routes.get(`/${name}`, (asked) => asked.body(text, 200, { 'content-type': type }))
+  }
+  routes.get('/', async (asked) => {
+    const health = await view.health().catch((error: unknown) => {
+      onBug('page.health', error)
+      return null
+    })
+    return asked.html(
+      renderPage({ status: view.status(), health, history: view.history(), onBug }, new Date()),
+      200,
+      {
+        'cache-control': 'no-store',
+        'content-security-policy': contentSecurityPolicy('none'),
+        'x-content-type-options': 'nosniff',
+      },
+    )
+  })
+}
+
+const listenProblem = (address: string, port: number, code: string): HostProblem => ({
+  code: 'page.address',
+  severity: 'warning',
+  message: `cannot serve the page at ${address}, port ${port}: ${code === 'EADDRINUSE' ? 'another program listens there' : code}`,
+  hint: 'set page.listen to an address of this machine, and page.port to a free port; port 0 switches the page off',
+})
+
+/**
+ * Prevents DNS rebinding: a web page could point a name of its own here and read the answers in a visitor's
+ * browser.
+ */
+const byAddress: RouteMiddleware = async ({ req }, next) => {
+  const { hostname } = new URL(req.url)
+  return hostname === 'localhost' || isIP(hostname.replace(/^\[(.*)\]$/, '$1')) !== 0
+    ? await next()
+    : errorResponse(421, named)
+}
+
+/** Before a request costs anything: every pod can reach this. */
+function atMost(perSecond: number, burst: number): RouteMiddleware {
+  const budgets = new KeyedRateLimits(perSecond, burst)
+  return async (asked, next) =>
+    budgets.take(getConnInfo(asked).remote.address ?? '', performance.now())
+      ? await next()
+      : json({ error: tooOften } satisfies ErrorDocument, 429, { 'retry-after': '1' })
+}
+
+const tooOften: ErrorDocument['error'] = {
+  code: 'MUSTER_E_API_TOO_OFTEN',
+  message: 'too many requests from this address',
+  hint: 'try again in a second',
+}
+
+const named: ErrorDocument['error'] = {
+  code: 'MUSTER_E_API_NAME',
+  message: 'open this page by the machine’s IP address, not by a name',
+  hint: '`muster status` shows the addresses',
+}

@@ -1,0 +1,74 @@
+/** Encrypts a passphrase to a keeper, and gets it back. A machine and a tang server differ only in how they are found. */
+import { hash } from 'node:crypto'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
+import { KEEPER_PORT } from '../../host/os/encrypted-layout/paths.ts'
+import { isTang, type Keeper } from './core/unlock-servers.ts'
+import { findKeeper } from './find-unlock-server.ts'
+import type { StoredBinding } from './luks.ts'
+import { inFolder, runTool } from './tools.ts'
+
+export const offerSchema = z.object({
+  key: z.string().regex(/^[\w.-]{1,128}$/),
+  /** tang's signed list of its public keys. */
+  advertisement: z.looseObject({ payload: z.string().max(4_096) }),
+})
+export type Offer = z.infer<typeof offerSchema>
+
+/** clevis seals the URL in, and DHCP changes addresses. So curl is told each time where this one leads. */
+const ANY_MACHINE = `http://keeper.invalid:${KEEPER_PORT}`
+/** By itself clevis waits for a silent server without end. */
+const CURL = 'connect-timeout = 5\nmax-time = 30\nmax-filesize = 65536\n'
+
+export class Clevis {
+  readonly #work: string
+  readonly #signal: AbortSignal
+
+  constructor(work: string, signal: AbortSignal) {
+    this.#work = work
+    this.#signal = signal
+  }
+
+  async offerOf({ id: url }: Keeper): Promise<Offer> {
+    const text = await this.#run('curl', ['--silent', '--show-error', '--fail', '--globoff', `${url}/adv`])
+    const { data: advertisement } = offerSchema.shape.advertisement.safeParse(jsonOrNull(text))
+    if (advertisement === undefined) throw new EncryptionError('it is no tang server')
+    return { key: hash('sha256', advertisement.payload), advertisement }
+  }
+
+  encrypt(passphrase: string, keeper: Keeper, { advertisement: adv }: Offer): Promise<string> {
+    const { id, thumbprint: thp } = keeper
+    const pin = { url: isTang(keeper) ? id : ANY_MACHINE, adv, thp }
+    return this.#run('clevis', ['encrypt', 'tang', JSON.stringify(pin)], passphrase)
+  }
+
+  async decrypt({ keeper, key, jwe }: Pick<StoredBinding, 'keeper' | 'key' | 'jwe'>): Promise<string> {
+    if (isTang(keeper)) return await this.#run('clevis', ['decrypt'], jwe)
+    let failure: unknown
+    for (const host of await this.find(key)) {
+      try {
+        return await this.#run('clevis', ['decrypt'], jwe, `connect-to = "::${host}:"\n`)
+      } catch (error) {
+        failure = error
+      }
+    }
+    throw failure
+  }
+
+  /** @throws unless a machine says that it has this key */
+  async find(key: string): Promise<string[]> {
+    const hosts = await findKeeper(key, this.#signal)
+    if (hosts.length === 0) throw new EncryptionError('it does not answer on this LAN')
+    return hosts
+  }
+
+  #run(program: string, args: readonly string[], input?: string, settings = ''): Promise<string> {
+    return inFolder(this.#work, async (folder) => {
+      await writeFile(join(folder, '.curlrc'), CURL + settings)
+      return await runTool(program, args, { input, env: { CURL_HOME: folder }, signal: this.#signal })
+    })
+  }
+}

@@ -1,0 +1,83 @@
+/**
+ * This machine's tang keys for the disks of others: a pair for each, so that deleting it shuts out that one alone. They
+ * lie in the clear, or no machine could be the first to start.
+ */
+import { randomBytes } from 'node:crypto'
+import { existsSync, readdirSync } from 'node:fs'
+import { copyFile, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
+import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
+import { type Offer, offerSchema } from './clevis.ts'
+import { inFolder, runTool } from './tools.ts'
+
+/** Files are called OWNER.RANDOM.PART.jwk. /usr/lib/muster/keeper looks for the last part, which is written last. */
+const PARTS = ['sign', 'exchange']
+
+const ownerOf = (file: string): string => file.replace(/\..*/, '')
+
+export class KeptKeys {
+  readonly #places: DiskPlaces
+  readonly #queue = new SerialQueue()
+
+  constructor(places: DiskPlaces) {
+    this.#places = places
+  }
+
+  owners(): string[] {
+    return [...new Set(this.#files().map(ownerOf))]
+  }
+
+  /** The same key each time: a new one would end the binding that the machine has, before it has the next. */
+  offerFor(owner: string): Promise<Offer> {
+    return this.#queue.run(async () => {
+      const key = (await this.#wholeKeyOf(owner)) ?? (await this.#make(owner))
+      return await inFolder(this.#places.run, async (folder) => {
+        for (const part of PARTS) await copyFile(this.#path(key, part), join(folder, `${part}.jwk`))
+        const said = await runTool('tangd', [folder], { input: 'GET /adv HTTP/1.1\r\n\r\n' })
+        return offerSchema.parse({ key, advertisement: jsonOrNull(said.slice(said.indexOf('{'))) })
+      })
+    })
+  }
+
+  forget(owner: string): Promise<void> {
+    return this.#queue.run(async () => {
+      for (const file of this.#files().filter((each) => ownerOf(each) === owner)) {
+        await runTool('shred', ['--iterations=1', join(this.#places.tang, file)])
+        await removeDurably(join(this.#places.tang, file))
+      }
+    })
+  }
+
+  async #wholeKeyOf(owner: string): Promise<string | null> {
+    for (const file of this.#files().filter((each) => ownerOf(each) === owner)) {
+      const key = file.split('.', 2).join('.')
+      const texts = await Promise.all(
+        PARTS.map((part) => readFile(this.#path(key, part), 'utf8').catch(() => '')),
+      )
+      if (texts.every((text) => jsonOrNull(text) !== null)) return key
+    }
+    return null
+  }
+
+  #make(owner: string): Promise<string> {
+    return inFolder(this.#places.run, async (folder) => {
+      const key = `${owner}.${randomBytes(8).toString('hex')}`
+      await runTool('tangd-keygen', [folder, ...PARTS])
+      // For tangd's own account. No other can enter the folders above.
+      for (const part of PARTS)
+        await writeDurably(this.#path(key, part), await readFile(join(folder, `${part}.jwk`)), 0o644)
+      return key
+    })
+  }
+
+  #files(): string[] {
+    return existsSync(this.#places.tang) ? readdirSync(this.#places.tang) : []
+  }
+
+  #path(key: string, part: string): string {
+    return join(this.#places.tang, `${key}.${part}.jwk`)
+  }
+}

@@ -1,0 +1,101 @@
+/** Opens an encrypted disk without the daemon: by a keeper, or by the recovery key. */
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../core/base/error-text.ts'
+import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
+import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
+import { recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
+import { Clevis } from './clevis.ts'
+import { isTang } from './core/unlock-servers.ts'
+import { lanAddresses } from './find-unlock-server.ts'
+import { Luks, RECOVERY_SLOT } from './luks.ts'
+import { runTool } from './tools.ts'
+
+const RETRY_MS = 2_000
+
+export const formatDisk = async ({ device, recovery, run }: DiskPlaces): Promise<void> =>
+  new Luks(device).format(await readFile(recovery, 'utf8'), join(run, 'passphrase'))
+
+/**
+ * Asks all keepers at once, again and again, so that a dead one holds up no other.
+ * @param name in /dev/mapper; null only tries @returns false if the signal came first
+ */
+export async function openByKeepers(
+  { device, run }: DiskPlaces,
+  name: string | null,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const luks = new Luks(device)
+  const { clearKey, bindings } = await luks.read()
+  const opened = new AbortController()
+  const ended = AbortSignal.any([signal, opened.signal])
+  const clevis = new Clevis(run, ended)
+  const ways = [
+    ...(clearKey ? [async () => luks.open(clearKey.slot, clearKey.passphrase, name)] : []),
+    ...bindings.map((binding) => async () => luks.open(binding.slot, await clevis.decrypt(binding), name)),
+  ]
+  const insist = async (way: () => Promise<void>): Promise<void> => {
+    do
+      await way().then(
+        () => opened.abort(),
+        () => sleep(RETRY_MS, null, { signal: ended }).catch(() => null),
+      )
+    while (!ended.aborted)
+  }
+  // Those that lost may take seconds to end.
+  await Promise.race(ways.length === 0 ? [null] : ways.map(insist))
+  return opened.signal.aborted
+}
+
+/** @param name as above @throws EncryptionError */
+export async function openByRecoveryKey(device: string, typed: string, name: string | null): Promise<void> {
+  const luks = new Luks(device)
+  const { recovery } = await luks.read()
+  if (recovery === undefined)
+    throw new EncryptionError(`muster has not encrypted ${device}`, 'name the partition "persistent"')
+  const { publicHalf, privateHalf } = recoveryPair(typed)
+  if (recoveryName(publicHalf) !== recovery.name)
+    throw new EncryptionError(
+      `that is the recovery key ${recoveryName(publicHalf)}, and this disk needs ${recovery.name}`,
+      'take the key of the image that this machine was installed from',
+    )
+  const passphrase = await runTool('jose', ['jwe', 'dec', '-k', '-', '-i', '-'], {
+    input: privateHalf + recovery.jwe,
+  })
+  await luks.open(RECOVERY_SLOT, passphrase, name)
+}
+
+/** Tries each binding once, as a boot would. */
+export async function checkDisk({ device, run }: DiskPlaces, signal: AbortSignal) {
+  const [luks, clevis] = [new Luks(device), new Clevis(run, signal)]
+  const { clearKey, bindings, recovery } = await luks.read()
+  const keepers = bindings.map(async (binding) => {
+    const { slot, keeper, key } = binding
+    try {
+      await luks.open(slot, await clevis.decrypt(binding), null)
+      const isRetired = isTang(keeper) && (await clevis.offerOf(keeper)).key !== key
+      return {
+        name: keeper.name,
+        fault: isRetired ? 'the disk is still bound to a key that this server has retired' : null,
+      }
+    } catch (error) {
+      return { name: keeper.name, fault: errorText(error) }
+    }
+  })
+  return {
+    isProtected: clearKey === undefined,
+    recoveryKey: recovery?.name ?? null,
+    keepers: await Promise.all(keepers),
+  }
+}
+
+/** For the screen of a machine that waits. */
+export async function waitingFacts({ device }: DiskPlaces) {
+  const { bindings, recovery } = await new Luks(device).read()
+  return {
+    keepers: [...new Set(bindings.map(({ keeper }) => keeper.name))],
+    recoveryKey: recovery?.name ?? '',
+    addresses: () => lanAddresses().map(({ address }) => address),
+  }
+}

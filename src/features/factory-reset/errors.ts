@@ -1,0 +1,13 @@
+import { HintedError } from '../../core/base/hinted-error.ts'
+
+export class NoResetError extends HintedError<'MUSTER_E_NO_RESET'> {
+  override readonly name = 'NoResetError'
+
+  constructor(message: string, hint: string) {
+    super('MUSTER_E_NO_RESET', message, hint)
+  }
+}
+
+/** What works on every system. */
+export const WITHOUT_ERASING =
+  '`muster node remove NAME` takes it out, and `muster reset` on the machine then makes it a new one, but deletes nothing'

@@ -1,0 +1,190 @@
+/**
+ * This machine's part in `muster node reset`.
+ *
+ *     prepared ──the plan says it has left, for this reset──▶ ordered ──reboot──▶ erased, and a new machine
+ *
+ * Nobody can ask a machine that has left, so the command prepares it first, with a random mark. The removal then has
+ * that mark. So no other removal erases anything (rule 8), and a voter is erased only when it is none.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { pinToken, type Token } from '../../core/base/token.ts'
+import { MARK_FORGOTTEN } from '../../core/membership/factory-reset.ts'
+import { resetMarkSchema } from '../../core/plan/plan.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { jsonOrNull } from '../../host/base/files/json.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
+import type { Shell } from '../../host/os/shell.ts'
+import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from '../../host/state/rejoin.ts'
+import { NoResetError } from './errors.ts'
+import { type ResetWay, resetWayOf } from './methods.ts'
+
+const LOOK_MS = 2_000
+/** After a failure. */
+const RETRY_MS = 60_000
+
+const noteSchema = z.object({
+  mark: resetMarkSchema,
+  /** The boot in which the erasing was ordered. */
+  orderedIn: z.string().nullable(),
+})
+type Note = z.infer<typeof noteSchema>
+
+export interface FactoryResetOptions {
+  readonly root: string
+  readonly stateDirectory: string
+  readonly shell: Shell
+  readonly bootId: string
+  status(): Pick<StatusDocument, 'self' | 'act' | 'turns'>
+  /** Null unless a person has removed this machine for a reset. */
+  resetMark(): string | null
+  /** As the cloud-config has it. */
+  readonly configured: Token
+  /** Null before the founding, or if this machine does not know the newest token. */
+  cluster(): { readonly id: string; readonly token: Token } | null
+  reboot(): Promise<void>
+  readonly log: WriteLog
+}
+
+export interface FactoryReset {
+  /**
+   * @param mark null only asks whether it would work
+   * @throws NoResetError
+   */
+  prepare(mark: string | null): Promise<ResetWay['kind']>
+  /** Does what is due. It runs by itself, too. */
+  look(): Promise<void>
+  problems(): HostProblem[]
+  stop(): Promise<void>
+}
+
+export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
+  const { root, bootId, log } = options
+  const notePath = join(options.stateDirectory, 'factory-reset')
+  let note = readNote(notePath)
+  let fault: string | null = null
+  let isRebooting = false
+  const queue = new SerialQueue()
+  const save = async (next: Note): Promise<void> => {
+    await writeDurably(notePath, JSON.stringify(next))
+    note = next
+  }
+  const rejoin = (): string | null => {
+    const cluster = options.cluster()
+    return cluster && rejoinText(options.configured, pinToken(cluster.token, cluster.id))
+  }
+
+  const way = wayOrNull(options)
+  let kept: string | null = null
+  const keepCluster = async (): Promise<void> => {
+    const text = rejoin()
+    if (text === null || text === kept) return
+    const path = join(root, CLUSTER_FILE)
+    if (textOf(path) !== text) await writeDurably(path, text)
+    kept = text
+  }
+
+  const withdraw = async (erasing: ResetWay): Promise<void> => {
+    await erasing.withdraw()
+    await removeDurably(join(root, REJOIN_FILE))
+  }
+
+  const isDue = (): boolean =>
+    note !== null && [note.mark, MARK_FORGOTTEN].includes(options.resetMark() ?? '')
+
+  const carryOut = async ({ mark, orderedIn }: Note): Promise<void> => {
+    if (isRebooting || !isDue()) return
+    if (orderedIn === null && options.resetMark() !== mark)
+      throw new Error('it was away so long that the cluster no longer knows whether it was removed for that')
+    const erasing = resetWayOf(options)
+    if (orderedIn !== null && orderedIn !== bootId) {
+      // Ordering it again would reboot for ever.
+      await withdraw(erasing)
+      throw new Error('the machine has booted since, and its data is still there')
+    }
+    // A machine that has left may have dropped the cluster's secrets, and the newest token with them.
+    const text = rejoin() ?? textOf(join(root, CLUSTER_FILE))
+    if (text !== null) await writeDurably(join(root, REJOIN_FILE), text)
+    await erasing.order()
+    await save({ mark, orderedIn: bootId })
+    log('warn', 'reset.ordered', { way: erasing.kind })
+    await options.reboot()
+    isRebooting = true
+  }
+
+  /** A reset of Kairos leaves a file behind, and so does one at the menu that lost power before its order. */
+  let isTidy = note !== null || way === null
+  const look = (): Promise<void> =>
+    queue.run(async () => {
+      try {
+        if (!isTidy && way !== null) await withdraw(way)
+        isTidy = true
+        if (note !== null) await carryOut(note)
+        if (way?.kind === 'muster') await keepCluster()
+        fault = null
+      } catch (error) {
+        if (fault !== errorText(error)) log('error', 'reset.failed', { message: errorText(error) })
+        fault = errorText(error)
+      }
+    })
+  const reconcile = async (): Promise<number> => {
+    await look()
+    return fault === null ? LOOK_MS : RETRY_MS
+  }
+  const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
+
+  return {
+    prepare: (mark) =>
+      queue.run(async () => {
+        const { kind } = resetWayOf(options)
+        const { self, act, turns } = options.status()
+        if ([act, ...turns].some((each) => each?.node === self.name))
+          throw new NoResetError(
+            'it is in the middle of another change',
+            'wait until `muster act list` does not show it',
+          )
+        if (mark === null) return kind
+        await keepCluster()
+        await save({ mark, orderedIn: null })
+        return kind
+      }),
+    look,
+    problems: () => (fault !== null && isDue() ? [failed(fault)] : []),
+    async stop() {
+      await loop?.stop()
+      await queue.idle()
+    },
+  }
+}
+
+const failed = (why: string): HostProblem => ({
+  code: 'reset.failed',
+  severity: 'error',
+  message: `this machine has left the cluster, but its factory reset failed: ${why}`,
+  hint: 'choose the reset in its boot menu, or install it again with `muster image serve --wipe`',
+})
+
+function wayOrNull(options: FactoryResetOptions): ResetWay | null {
+  try {
+    return resetWayOf(options)
+  } catch {
+    return null
+  }
+}
+
+function textOf(path: string): string | null {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    return null
+  }
+}
+
+const readNote = (path: string): Note | null =>
+  noteSchema.safeParse(jsonOrNull(textOf(path) ?? '')).data ?? null

@@ -1,0 +1,92 @@
+/** How a system erases its persistent partition at its next boot. */
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { KAIROS_PATHS } from '../../host/os/engines/kairos/layout.ts'
+import { runOrThrow, type Shell } from '../../host/os/shell.ts'
+import { NoResetError, WITHOUT_ERASING } from './errors.ts'
+
+export interface ResetWay {
+  readonly kind: 'muster' | 'kairos'
+  order(): Promise<void>
+  /** Removes what is left of an order, whether or not it was carried out. */
+  withdraw(): Promise<void>
+}
+
+interface Machine {
+  readonly root: string
+  readonly stateDirectory: string
+  readonly shell: Shell
+}
+
+/** The source of the initrd's script, which reads ORDER. */
+const SCRIPT = 'etc/initramfs-tools/scripts/reset'
+const ORDER = 'oem/factory-reset'
+export const KAIROS_ORDER = 'oem/95_muster_reset.yaml'
+/**
+ * kairos-agent refuses to reset a machine whose cloud-config has no administrator, unless it says so. It keeps
+ * GRUB's default entry, which is passive after a rollback; active may boot again once the reset has replaced it.
+ */
+export const KAIROS_ORDER_TEXT = `#cloud-config
+install:
+  nousers: true
+stages:
+  after-reset:
+    - if: '[ -e /oem/grubenv ]'
+      commands: [kairos-agent grubedit set saved_entry=cos]
+`
+const KAIROS_ENTRY = 'statereset'
+
+/** @throws NoResetError with what works instead */
+export function resetWayOf({ root, stateDirectory, shell }: Machine): ResetWay {
+  const at = (path: string): string => join(root, path)
+  if (existsSync(at('run/cos/recovery_mode')))
+    throw new NoResetError('it runs its recovery system', 'choose "factory reset" in its boot menu')
+  const isOwn = existsSync(at(SCRIPT))
+  if (!existsSync(at('run/cos')))
+    throw new NoResetError(
+      'its system keeps no partition for data alone, so it has no factory reset',
+      WITHOUT_ERASING,
+    )
+  if (!isOwn && !existsSync(at('etc/kairos-release')))
+    throw new NoResetError(
+      'its system has no factory reset',
+      `upgrade it to a system of \`muster image build\` first; or ${WITHOUT_ERASING}`,
+    )
+  if (!existsSync(at('oem')))
+    throw new NoResetError('it has no /oem, and would lose its cloud-config', WITHOUT_ERASING)
+  if (statSync(stateDirectory).dev !== statSync(at('usr/local')).dev)
+    throw new NoResetError(
+      `its identity is in ${stateDirectory}, which a reset does not erase`,
+      WITHOUT_ERASING,
+    )
+  if (isOwn) {
+    if (!existsSync(at('dev/disk/by-partlabel/persistent')))
+      throw new NoResetError('its disk has no partition named "persistent"', WITHOUT_ERASING)
+    return {
+      kind: 'muster',
+      order: () => writeDurably(at(ORDER), ''),
+      withdraw: () => removeDurably(at(ORDER)),
+    }
+  }
+  if (!hasKairosEntry(at(KAIROS_PATHS.state)))
+    throw new NoResetError(
+      'its boot menu was written by muster 0.1, and has no entry for the reset of Kairos',
+      `install it again with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
+    )
+  return {
+    kind: 'kairos',
+    async order() {
+      await writeDurably(at(KAIROS_ORDER), KAIROS_ORDER_TEXT)
+      await runOrThrow(shell, 'kairos-agent', ['bootentry', '--select', KAIROS_ENTRY])
+    },
+    withdraw: () => removeDurably(at(KAIROS_ORDER)),
+  }
+}
+
+/** kairos-agent selects the entry even if the disk's GRUB lacks it. Kairos' own GRUB, and its UKI, always have it. */
+function hasKairosEntry(state: string): boolean {
+  if (['grub', 'grub2'].some((folder) => existsSync(join(state, folder, 'grub.cfg')))) return true
+  const ours = join(state, 'grub.cfg')
+  return !existsSync(ours) || readFileSync(ours, 'utf8').includes(KAIROS_ENTRY)
+}

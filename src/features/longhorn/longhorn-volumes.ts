@@ -1,0 +1,62 @@
+/** Longhorn's volumes and their replicas, from its own objects. A cluster without Longhorn has none. */
+import * as z from 'zod'
+import { listObjects, metadataSchema, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+
+export interface LonghornVolume {
+  /** Of its PersistentVolume. */
+  readonly name: string
+  /** As `namespace/name`; without a claim, the volume's own name. */
+  readonly claim: string
+  /** Longhorn rebuilds replicas only then. */
+  readonly isInUse: boolean
+  readonly isHealthy: boolean
+  /** These three name the machines that have such a replica. */
+  readonly good: readonly string[]
+  readonly rebuilding: readonly string[]
+  readonly failed: readonly string[]
+}
+
+const LONGHORN = '/apis/longhorn.io/v1beta2'
+const text = z.string().default('')
+
+const volumeSchema = z.object({
+  metadata: metadataSchema,
+  spec: z.object({ nodeID: text }).prefault({}),
+  status: z
+    .object({
+      robustness: text,
+      kubernetesStatus: z
+        .object({ pvName: text, namespace: text, pvcName: text, lastPVCRefAt: text })
+        .prefault({}),
+    })
+    .prefault({}),
+})
+const replicaSchema = z.object({
+  metadata: z.object({ deletionTimestamp: z.string().nullish() }),
+  spec: z.object({ volumeName: text, nodeID: text, healthyAt: text, failedAt: text }),
+})
+type Replica = z.infer<typeof replicaSchema>['spec']
+
+export async function readLonghornVolumes(api: Requests): Promise<LonghornVolume[]> {
+  const volumes = await listObjects(api, `${LONGHORN}/volumes`, volumeSchema)
+  if (volumes.length === 0) return []
+  const placed = (await listObjects(api, `${LONGHORN}/replicas`, replicaSchema)).filter(
+    ({ metadata, spec }) => !metadata.deletionTimestamp && spec.nodeID !== '',
+  )
+  const replicas = Map.groupBy(placed, ({ spec }) => spec.volumeName)
+  return volumes.map(({ metadata, spec, status }) => {
+    const { pvName, namespace, pvcName, lastPVCRefAt } = status.kubernetesStatus
+    const machinesWith = (test: (replica: Replica) => boolean): string[] =>
+      replicas.get(metadata.name)?.flatMap((one) => (test(one.spec) ? one.spec.nodeID : [])) ?? []
+    return {
+      name: pvName || metadata.name,
+      // It goes on naming a claim that was deleted, with the time of that.
+      claim: pvcName === '' || lastPVCRefAt !== '' ? metadata.name : `${namespace}/${pvcName}`,
+      isInUse: spec.nodeID !== '',
+      isHealthy: status.robustness === 'healthy',
+      good: machinesWith(({ healthyAt, failedAt }) => healthyAt !== '' && failedAt === ''),
+      rebuilding: machinesWith(({ healthyAt, failedAt }) => healthyAt === '' && failedAt === ''),
+      failed: machinesWith(({ failedAt }) => failedAt !== ''),
+    }
+  })
+}

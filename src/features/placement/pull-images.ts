@@ -1,0 +1,65 @@
+/** Carries out what features/placement/core/image-pulls.ts decides. */
+import { errorText } from '../../core/base/error-text.ts'
+import type { MissingImage } from '../../core/status/apps/images.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
+import { pathOf, type Requests } from '../../host/distribution/kubernetes/objects.ts'
+import { itemsFrom, type Members } from '../../host/observe/health/ask-servers.ts'
+import { MACHINE } from '../../host/observe/health/health-poller.ts'
+import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
+
+export async function carryOutPull(
+  api: Requests,
+  action: PullAction,
+  options: Members & { readonly log: WriteLog },
+): Promise<void> {
+  const { log } = options
+  if (action.kind === 'end') {
+    const { uid, fault, machine, images } = action.pod
+    if (fault !== null)
+      log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: fault })
+    // It runs nothing, and must not wait for a machine that is off.
+    await api.request('DELETE', pathOf('/api/v1', 'pods', action.pod), {
+      gracePeriodSeconds: 0,
+      preconditions: { uid },
+    })
+  }
+  if (action.kind !== 'begin') return
+  const { pod, machine, image } = action.missing
+  const fields = { machine, image: image.name }
+  const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
+  const [health] = (await itemsFrom(options, machine, MACHINE)) ?? []
+  if (health === undefined) return failed('the machine does not say how full its disks are')
+  if (!hasRoomForImages(health)) return failed('a disk of the machine is too full')
+  await api
+    .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))
+    .then(
+      () => log('info', 'image.pulling', fields),
+      (error: unknown) => failed(errorText(error)),
+    )
+}
+
+/** It has what the Pod Security Standard `restricted` and a ResourceQuota ask for. */
+const pullPod = ({ pod, machine, image }: MissingImage): object => ({
+  apiVersion: 'v1',
+  kind: 'Pod',
+  metadata: { name: PULL_POD },
+  spec: {
+    nodeName: machine,
+    tolerations: [{ operator: 'Exists' }],
+    restartPolicy: 'Never',
+    activeDeadlineSeconds: PULL_MS / 1_000,
+    automountServiceAccountToken: false,
+    imagePullSecrets: pod.pullSecrets.map((name) => ({ name })),
+    securityContext: { runAsNonRoot: true, runAsUser: 65_534, seccompProfile: { type: 'RuntimeDefault' } },
+    containers: [
+      {
+        name: 'pull',
+        image: image.name,
+        imagePullPolicy: 'IfNotPresent',
+        command: ['/muster-only-pulls-this-image'],
+        resources: { requests: { cpu: '1m' }, limits: { cpu: '100m', memory: '32Mi' } },
+        securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } },
+      },
+    ],
+  },
+})

@@ -1,0 +1,251 @@
+/**
+ * The controller of the custom resource Rollout, by which kubectl and GitOps upgrade operating systems. It
+ * runs on the leader. reconcile.ts decides.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import { errorText } from '../../core/base/error-text.ts'
+import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { HistoryEntry } from '../../core/status/status.ts'
+import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
+import {
+  type LocalControlPlane,
+  leadsControlPlane,
+  parseKubeconfig,
+} from '../../host/distribution/control-plane.ts'
+import {
+  connectKubernetes,
+  type KubernetesApi,
+  KubernetesApiError,
+} from '../../host/distribution/kubernetes/api.ts'
+import type { CommandIssuer } from '../../host/state/core-driver.ts'
+import { orderedBy, type RolloutClusterState, reconcileRollout, type StepOutcomes } from './reconcile.ts'
+import { type RolloutResource, type RolloutStatus, resourceSchema } from './resource.ts'
+import {
+  API_VERSION,
+  DEFINITION,
+  DEFINITIONS_PATH,
+  REVISION_KEY,
+  ROLLOUTS_PATH,
+} from './resource-definition.ts'
+
+export interface RolloutControllerOptions extends LocalControlPlane {
+  history(): readonly HistoryEntry[]
+  order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
+  image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
+  readonly log: WriteLog
+}
+
+/** Poll interval. `kubectl get -w` lags by this. */
+const LOOK_MS = 2_000
+/** A new resource needs four: note the index, give the command, write the outcome, check once more. */
+const STEPS_MAX = 6
+/** Old Rollouts are a history, but each costs a check. */
+const RESOURCES_MAX = 1_000
+
+export function startRolloutController(options: RolloutControllerOptions): { stop(): Promise<void> } {
+  let last = ''
+  const loop = new ControllerLoop({
+    isCoalesced: true,
+    async reconcile(stopping) {
+      // Two leaders at once do no harm: see reconcile.ts.
+      if (leadsControlPlane(options)) {
+        await new Term(options, stopping).serve()
+        last = ''
+      }
+      return LOOK_MS
+    },
+    onError(error) {
+      const message = errorText(error)
+      if (message !== last) options.log('warn', 'rollouts.unserved', { message })
+      last = message
+      return LOOK_MS
+    },
+  })
+  return { stop: () => loop.stop() }
+}
+
+interface Work extends StepOutcomes {
+  readonly uid: string
+  readonly generation: number
+  readonly isMaking: boolean
+}
+
+class Term {
+  readonly #options: RolloutControllerOptions
+  readonly #stop = new AbortController()
+  readonly #signal: AbortSignal
+  readonly #resources = new Map<string, RolloutResource>()
+  readonly #work = new Map<string, Work>()
+  readonly #lastErrors = new Map<string, string>()
+
+  constructor(options: RolloutControllerOptions, stopping: AbortSignal) {
+    this.#options = options
+    this.#signal = AbortSignal.any([stopping, this.#stop.signal])
+  }
+
+  async serve(): Promise<void> {
+    const { server, credentials } = parseKubeconfig(await this.#options.kubeconfig())
+    const api = connectKubernetes(server, credentials)
+    try {
+      await define(api)
+      const watching = this.#watch(api)
+      await Promise.race([this.#lookAgainAndAgain(api), watching])
+    } finally {
+      this.#stop.abort()
+      api.close()
+    }
+  }
+
+  async #watch(api: KubernetesApi): Promise<void> {
+    for (; !this.#signal.aborted; await sleep(LOOK_MS, undefined, { signal: this.#signal })) {
+      const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
+      this.#resources.clear()
+      for (const item of items) this.#hear('ADDED', item)
+      for await (const { type, object } of api.watch(ROLLOUTS_PATH, metadata.resourceVersion, this.#signal))
+        this.#hear(type, object)
+    }
+  }
+
+  #hear(type: string, object: unknown): void {
+    const read = resourceSchema.safeParse(object)
+    if (!read.success) return
+    const { name } = read.data.metadata
+    if (type === 'DELETED') this.#resources.delete(name)
+    else if (this.#resources.has(name) || this.#resources.size < RESOURCES_MAX)
+      this.#resources.set(name, read.data)
+  }
+
+  async #lookAgainAndAgain(api: KubernetesApi): Promise<void> {
+    while (!this.#signal.aborted && leadsControlPlane(this.#options)) {
+      // Once for all: most of a thousand old resources need no more.
+      const seen = this.#look()
+      for (const name of [...this.#resources.keys()].sort()) await this.#settle(api, name, seen)
+      await sleep(LOOK_MS, undefined, { signal: this.#signal }).catch(() => undefined)
+    }
+  }
+
+  #look(): RolloutClusterState | null {
+    const index = this.#options.distribution()?.index
+    if (index === undefined) return null
+    const { rollout: shown, beside, problems } = this.#options.status()
+    // A rollout that a bug hides has not ended.
+    if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
+    // A rollout of a command hides that of the images.
+    const rollout = shown?.command === undefined ? shown : beside
+    return { index, rollout, history: this.#options.history(), at: new Date().toISOString() }
+  }
+
+  async #settle(api: KubernetesApi, name: string, first: RolloutClusterState | null): Promise<void> {
+    for (let steps = 0; steps < STEPS_MAX && !this.#signal.aborted; steps++) {
+      const resource = this.#resources.get(name)
+      const seen = steps === 0 ? first : this.#look()
+      if (resource === undefined || seen === null) return
+      const work = this.#workOn(resource)
+      const { status, next } = reconcileRollout(resource, seen, work)
+      const isWritten = isDeepStrictEqual(status, resource.status)
+      if (!isWritten && !(await this.#write(api, resource, status))) return
+      if (next?.kind === 'order') {
+        const { command, once, why } = next
+        const by = { who: orderedBy(resource), why, operator: null, once }
+        const answer = await this.#options.order(command, by)
+        this.#options.log('info', 'rollouts.ordered', { name, verb: command.verb, ok: answer.ok })
+        this.#work.set(name, { ...work, answer })
+        if (!answer.ok && answer.later) return
+      } else if (next?.kind === 'image') {
+        if (!work.isMaking) this.#make(name, work, next.wanted)
+        return
+      } else if (isWritten) return
+    }
+  }
+
+  #workOn({ metadata: { name, uid, generation } }: RolloutResource): Work {
+    const known = this.#work.get(name)
+    if (known?.uid === uid && known.generation === generation) return known
+    const work: Work = { uid, generation, image: null, answer: null, isMaking: false }
+    this.#work.set(name, work)
+    return work
+  }
+
+  #make(name: string, work: Work, wanted: ImageRequest): void {
+    this.#work.set(name, { ...work, isMaking: true })
+    const make = async (): Promise<ImageAnswer> => {
+      try {
+        return await this.#options.image(wanted, this.#signal)
+      } catch (error) {
+        return { ok: false, message: errorText(error), hint: 'see the log' }
+      }
+    }
+    void make().then((image) => {
+      const now = this.#work.get(name)
+      if (now?.uid === work.uid && now.generation === work.generation)
+        this.#work.set(name, { ...now, image, isMaking: false })
+    })
+  }
+
+  #complain(name: string, error: unknown): void {
+    const message = errorText(error)
+    if (this.#lastErrors.get(name) === message) return
+    this.#lastErrors.set(name, message)
+    this.#options.log('warn', 'rollouts.unwritten', { name, message })
+  }
+
+  /** @returns false where the resource has changed: the watch will tell */
+  async #write(api: KubernetesApi, resource: RolloutResource, status: RolloutStatus): Promise<boolean> {
+    const { name, resourceVersion } = resource.metadata
+    const body = {
+      apiVersion: API_VERSION,
+      kind: 'Rollout',
+      metadata: { name, resourceVersion },
+      spec: resource.spec,
+      status,
+    }
+    try {
+      const path = `${ROLLOUTS_PATH}/${encodeURIComponent(name)}/status`
+      this.#hear('MODIFIED', JSON.parse(await api.request('PUT', path, body)))
+      return true
+    } catch (error) {
+      const code = error instanceof KubernetesApiError ? (error.status ?? 500) : 500
+      if (code >= 500) throw error
+      // One refused status must not block the other resources.
+      if (code !== 409 && code !== 404) this.#complain(name, error)
+      return false
+    }
+  }
+}
+
+const listSchema = z.object({
+  metadata: z.object({ resourceVersion: z.string() }),
+  items: z.array(z.unknown()),
+})
+
+const revisionSchema = z.object({
+  metadata: z.object({
+    resourceVersion: z.string(),
+    annotations: z.record(z.string(), z.string()).default({}),
+  }),
+})
+
+/** The API server takes a moment to serve a new kind. */
+const ESTABLISHED_MS = 1_000
+
+async function define(api: KubernetesApi): Promise<void> {
+  const { name, annotations } = DEFINITION.metadata
+  const path = `${DEFINITIONS_PATH}/${name}`
+  let text: string
+  try {
+    text = await api.request('GET', path)
+  } catch (error) {
+    if (!(error instanceof KubernetesApiError) || error.status !== 404) throw error
+    await api.request('POST', DEFINITIONS_PATH, DEFINITION)
+    await sleep(ESTABLISHED_MS)
+    return
+  }
+  const { metadata } = revisionSchema.parse(JSON.parse(text))
+  if (Number(metadata.annotations[REVISION_KEY] ?? 0) >= Number(annotations[REVISION_KEY])) return
+  const { resourceVersion } = metadata
+  await api.request('PUT', path, { ...DEFINITION, metadata: { ...DEFINITION.metadata, resourceVersion } })
+}

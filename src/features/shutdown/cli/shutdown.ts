@@ -1,0 +1,130 @@
+/** `muster shutdown`: powers off the whole cluster, and tells how far that is for as long as its server is on. */
+import type { Command as Verb } from 'commander'
+import {
+  type CommandOptions,
+  reasonAndKeyOf,
+  whoAmI,
+  withYesOption,
+} from '../../../cli/framework/cluster-command.ts'
+import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
+import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { hasReached, SHUTDOWN_MAX_MS, SHUTDOWN_MIN_MS } from '../../../core/shutdown/order.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
+import { NoDaemonError } from '../../../host/api/errors.ts'
+import type { ShutdownProgress } from '../core/stages.ts'
+
+interface Options extends CommandOptions {
+  readonly timeout: string
+}
+
+const HELP = `
+It stops the apps, powers off the agents, makes a backup if there is time, and powers off the servers. It needs neither a
+leader nor a quorum. Once begun it cannot be called off, also not by Ctrl-C. Afterwards power the machines on in any
+order: the apps start by themselves. Run it on a server, or with --cluster and an operator's key.
+
+Exit codes: 0 all machines that were on are powering off, 1 some stay on, it was refused, or you said no, 2 wrong usage,
+3 no daemon answers. With --json {"ok", "stage", "remarks", "machines"}.
+
+Examples:
+  muster shutdown
+  muster shutdown --yes --timeout 2m --why "UPS battery low"
+  muster --cluster shop-12 shutdown`
+
+/** For a server that lost its power without closing the connection. */
+const LATE_MS = 5_000
+
+export function addShutdown(program: Verb, context: Context): void {
+  withYesOption(withSocket(withJson(program.command('shutdown'))))
+    .summary('power off the whole cluster, in order')
+    .description('Powers off all machines of the cluster, for a UPS or a move.')
+    .option('--timeout <duration>', 'by when all machines must be off, from 10s to 1h', '5m')
+    .option('--why <text>', 'the reason, for the status and the logs')
+    .addHelpText('after', HELP)
+    .action((options: Options) => shutDown(options, context))
+}
+
+async function shutDown(options: Options, context: Context): Promise<void> {
+  const timeoutMs = Math.round(parseDuration(options.timeout))
+  if (timeoutMs < SHUTDOWN_MIN_MS || timeoutMs > SHUTDOWN_MAX_MS)
+    throw new UsageError(
+      `--timeout ${options.timeout} is not from 10s to 1h`,
+      'give the time that the battery lasts',
+    )
+  const { why } = reasonAndKeyOf(options, context)
+  if (options.yes !== true) requireTerminalOrYes(context.io)
+  const client = context.connect(options)
+  if (options.yes !== true) await confirm(questionOf(await client.status(), options.timeout), context.io)
+
+  const printed = new Set<string>()
+  let last: ShutdownProgress | null = null
+  try {
+    const late = context.io.timeout(timeoutMs + LATE_MS)
+    for await (last of client.shutdown({ timeoutMs, who: whoAmI(), why }, late))
+      for (const line of options.json ? [] : linesOf(last)) {
+        if (!printed.has(line)) context.print(plain(line))
+        printed.add(line)
+      }
+  } catch (error) {
+    if (last === null || !(error instanceof NoDaemonError)) throw error
+  }
+  if (last === null || !hasReached(last.stage, 'servers'))
+    throw new VerbError(
+      'MUSTER_E_NOT_REACHED',
+      'the server stopped answering before the shutdown was through',
+      'machines that have the order go on by themselves; to be sure, run the command again on another server',
+    )
+  const staying = stayingLines(last)
+  if (options.json) context.printJson({ ok: staying.length === 0, ...last })
+  else context.print([...staying, ...silentLines(last), POWER_ON].map(plain).join('\n'))
+  if (staying.length > 0) context.end(1)
+}
+
+const POWER_ON = 'to start the cluster again, power its machines on in any order'
+
+function questionOf({ cluster, nodes, act, turns }: StatusDocument, timeout: string): string {
+  const members = nodes.filter(({ role }) => role !== 'pending')
+  const silent = members.flatMap(({ name, alive }) => (alive ? [] : name))
+  const busy = [act, ...turns].flatMap((turn) => turn?.node ?? [])
+  return [
+    `This stops all apps of ${cluster.network}, and powers off ${joinNames(members.map(({ name }) => name))} within ${timeout}.`,
+    'muster cannot power them on again: somebody has to, or the power has to go and come back.',
+    ...(silent.length > 0 ? [`Silent now, and so perhaps left on: ${joinNames(silent)}.`] : []),
+    ...(busy.length > 0 ? [`A change is under way on ${joinNames(busy)}, and is cut short.`] : []),
+  ].join('\n')
+}
+
+/** All that has happened so far. */
+function linesOf({ stage, remarks, machines }: ShutdownProgress): string[] {
+  const powering = (role: string): string[] => {
+    const names = machines.flatMap((machine) =>
+      machine.role === role && ['going', 'off'].includes(machine.state) ? machine.name : [],
+    )
+    return names.length === 0 ? [] : [`powering off the ${role}s: ${joinNames(names)}`]
+  }
+  return [
+    'shutting down; this goes on even if you leave',
+    ...(remarks.apps === null ? [] : [remarks.apps]),
+    ...(hasReached(stage, 'agents') ? powering('agent') : []),
+    ...(remarks.backup === null ? [] : [remarks.backup]),
+    ...(stage === 'off' ? powering('server') : []),
+  ]
+}
+
+const stayingLines = ({ machines }: ShutdownProgress): string[] =>
+  machines.flatMap(({ name, state, why }) => {
+    const reasons: Partial<Record<typeof state, string | null>> = {
+      older: 'it runs an older muster',
+      on: 'it did not take the order in time',
+      stays: why,
+    }
+    return state in reasons ? `${name} stays on (${reasons[state]}): power it off yourself` : []
+  })
+
+const silentLines = ({ machines }: ShutdownProgress): string[] =>
+  machines.flatMap(({ name, state }) =>
+    state === 'silent' ? `${name} did not answer: if it is on, power it off yourself` : [],
+  )

@@ -1,0 +1,48 @@
+/** Undoes what a shutdown did to Kubernetes. Every server looks, also one that missed the shutdown. */
+
+import { hasKubernetes } from '../../core/status/status.ts'
+import { markedNodes, SHUT_DOWN, startApps } from './apps.ts'
+import { mayStartApps } from './core/return.ts'
+import { isServing, otherMembers } from './going-down.ts'
+import type { ShutdownMachine } from './machine.ts'
+
+export class ComingBack {
+  readonly #machine: ShutdownMachine
+  /** Since when this server sees the shutdown's cordons. */
+  #markedSince: number | null = null
+
+  constructor(machine: ShutdownMachine) {
+    this.#machine = machine
+  }
+
+  get areAppsStopped(): boolean {
+    return this.#markedSince !== null
+  }
+
+  /** A machine that reboots at once finds the others still up. A server that does not answer may just have gone. */
+  async isShutdownOver(ending: AbortSignal): Promise<boolean> {
+    const servers = otherMembers(this.#machine).filter(({ role, alive }) => role === 'server' && alive)
+    const reports = await Promise.all(servers.map(({ id }) => this.#machine.call(id, null, ending)))
+    return reports.every((report) => report?.stage === null)
+  }
+
+  /** @param ending is aborted if a new shutdown begins */
+  async startAppsIfDue(ending: AbortSignal): Promise<void> {
+    const { status, withApi, uptime, log } = this.#machine
+    if (!hasKubernetes(status()) || !isServing(status())) {
+      this.#markedSince = null
+      return
+    }
+    await withApi(async (api) => {
+      const marked = await markedNodes(api)
+      this.#markedSince = marked.length === 0 ? null : (this.#markedSince ?? uptime().now)
+      if (this.#markedSince === null) return
+      const awaited = marked.flatMap(({ name, annotations }) => (annotations[SHUT_DOWN] === 'on' ? name : []))
+      if (!mayStartApps(awaited, status(), uptime().now - this.#markedSince)) return
+      if (!(await this.isShutdownOver(ending)) || ending.aborted) return
+      await startApps(api, marked)
+      this.#markedSince = null
+      log('info', 'shutdown.apps-started', { nodes: marked.length })
+    })
+  }
+}

@@ -1,0 +1,150 @@
+/**
+ * How far a shutdown is. It has no leader: each server decides from what the others answer, and takes over a later
+ * stage from any of them. A stage ends when its work is done, or its share of the time is over.
+ *
+ *     announce ─▶ apps ─▶ agents ─▶ backup ─▶ servers ─▶ off
+ */
+import * as z from 'zod'
+import type { Inferred } from '../../../core/base/inferred.ts'
+import { majorityOf } from '../../../core/plan/quorum.ts'
+import {
+  hasReached,
+  REMARK_MAX,
+  remarksSchema,
+  type ShutdownRecord,
+  type ShutdownStage,
+  stageSchema,
+} from '../../../core/shutdown/order.ts'
+import type { StatusNode } from '../../../core/status/status.ts'
+
+/** Of the timeout. The last quarter is for the servers' operating systems. */
+const ENDS = { announce: 0.1, apps: 0.4, agents: 0.55, backup: 0.7, servers: 0.75, off: 1 } as const
+/** With less time left no backup begins. */
+const BACKUP_MIN_MS = 5_000
+
+export const endOfStage = ({ until, timeoutMs }: ShutdownRecord, stage: ShutdownStage): number =>
+  until - timeoutMs * (1 - ENDS[stage])
+
+/** A member's answer, with or without an order. */
+export const shutdownReportSchema = z.object({
+  boot: z.string().max(64),
+  now: z.number(),
+  /** Null unless it is going down. */
+  stage: stageSchema.nullable(),
+  /** It can stop the apps, and make a backup. */
+  isServing: z.boolean(),
+  /** Why it did not take the order, or did not power off. */
+  stays: z.string().max(REMARK_MAX).nullable(),
+})
+export type ShutdownReport = Inferred<typeof shutdownReportSchema>
+
+export interface ShutdownPeer extends Pick<StatusNode, 'id' | 'name' | 'role' | 'alive'> {
+  /** To the last question. */
+  readonly answer: 'awaited' | 'given' | 'none'
+  /** The last that it said. */
+  readonly said: Pick<ShutdownReport, 'stage' | 'isServing' | 'stays'> | null
+}
+
+export interface ShutdownView {
+  readonly self: Pick<StatusNode, 'id' | 'role'> & { readonly isServing: boolean }
+  readonly peers: readonly ShutdownPeer[]
+  readonly hasApps: boolean
+  readonly hasDatastore: boolean
+}
+
+/** Only a daemon of release 15 says `older`. @until 15 */
+export const peerStateSchema = z.enum(['on', 'going', 'off', 'silent', 'older', 'stays'])
+type PeerState = z.infer<typeof peerStateSchema>
+
+/** A busy machine may miss a question. It counts as gone only if the cluster does not hear it either. */
+export function stateOfPeer({ answer, said, alive }: ShutdownPeer): PeerState {
+  if (said?.stays != null) return 'stays'
+  const hasOrder = said?.stage != null
+  if (answer === 'none' && !alive) return hasOrder ? 'off' : 'silent'
+  return hasOrder ? 'going' : 'on'
+}
+
+const isAwaited = (peer: ShutdownPeer): boolean => ['on', 'going'].includes(stateOfPeer(peer))
+
+const otherServers = ({ peers }: ShutdownView): ShutdownPeer[] =>
+  peers.filter(({ role }) => role === 'server')
+
+/** A datastore that is only electing a leader is waited for. */
+function hasQuorum(view: ShutdownView): boolean {
+  const others = otherServers(view)
+  const up = others.filter((peer) => !['off', 'silent'].includes(stateOfPeer(peer)))
+  return up.length + 1 >= majorityOf(others.length + 1)
+}
+
+/** Whether this server stops the apps and makes the backup. Both may be done twice, or taken over halfway. */
+export const isWorker = (view: ShutdownView): boolean =>
+  view.self.isServing &&
+  !otherServers(view).some(
+    (peer) =>
+      peer.id < view.self.id &&
+      peer.answer === 'given' &&
+      stateOfPeer(peer) === 'going' &&
+      peer.said?.isServing === true,
+  )
+
+/**
+ * A server that took the stage over from another may not have heard from all yet. It would leave the apps of those
+ * machines running, and call the stage done.
+ */
+export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: number): boolean =>
+  isWorker(view) &&
+  (now >= endOfStage(record, 'announce') || view.peers.every((peer) => stateOfPeer(peer) !== 'on'))
+
+export function advance(record: ShutdownRecord, view: ShutdownView, now: number): ShutdownRecord {
+  const { stage, remarks } = record
+  if (stage === 'off') return record
+  if (view.self.role !== 'server')
+    return hasReached(stage, 'agents') || now >= endOfStage(record, 'apps')
+      ? { ...record, stage: 'off' }
+      : record
+  const next = (changes: Partial<ShutdownRecord>) => advance({ ...record, ...changes }, view, now)
+  const leftMs = endOfStage(record, stage) - now
+  const until = (isDone: (peer: ShutdownPeer) => boolean, then: ShutdownStage): ShutdownRecord =>
+    leftMs <= 0 || view.peers.filter(isAwaited).every(isDone) ? next({ stage: then }) : record
+  switch (stage) {
+    case 'announce':
+      return until((peer) => stateOfPeer(peer) === 'going', 'apps')
+    case 'apps': {
+      const apps = view.hasApps ? (remarks.apps ?? whyNoApps(view, leftMs)) : null
+      return view.hasApps && apps === null ? record : next({ stage: 'agents', remarks: { ...remarks, apps } })
+    }
+    case 'agents':
+      if (leftMs > 0 && view.peers.some((peer) => peer.role !== 'server' && isAwaited(peer))) return record
+      if (!view.hasDatastore || endOfStage(record, 'backup') - now >= BACKUP_MIN_MS)
+        return next({ stage: 'backup' })
+      return next({ stage: 'servers', remarks: { ...remarks, backup: 'no backup: there was no time' } })
+    case 'backup': {
+      const backup = view.hasDatastore ? (remarks.backup ?? whyNoBackup(view, leftMs)) : null
+      if (view.hasDatastore && backup === null) return record
+      return next({ stage: 'servers', remarks: { ...remarks, backup } })
+    }
+    case 'servers':
+      return until(({ said }) => said?.stage != null && hasReached(said.stage, 'servers'), 'off')
+  }
+}
+
+function whyNoApps(view: ShutdownView, leftMs: number): string | null {
+  if (!hasQuorum(view)) return 'the apps stop with their machines: too few servers are on'
+  return leftMs <= 0 ? 'not all apps stopped in time: the rest stop with their machines' : null
+}
+
+function whyNoBackup(view: ShutdownView, leftMs: number): string | null {
+  if (!hasQuorum(view)) return 'no backup: too few servers are on'
+  return leftMs <= 0 ? 'no backup was complete in time' : null
+}
+
+/** For the person who gave the order. */
+export const shutdownProgressSchema = z.object({
+  stage: stageSchema,
+  remarks: remarksSchema,
+  /** The server that tells this comes first. `why` is for one that `stays`. */
+  machines: z.array(
+    z.object({ name: z.string(), role: z.string(), state: peerStateSchema, why: z.string().nullable() }),
+  ),
+})
+export type ShutdownProgress = Inferred<typeof shutdownProgressSchema>

@@ -1,0 +1,164 @@
+/** Does the work of each stage of a shutdown (features/shutdown/core/stages.ts), until this machine is told to power off. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../core/base/error-text.ts'
+import type { Member } from '../../core/plan/genesis.ts'
+import { REMARK_MAX, type ShutdownRecord, stayingOn } from '../../core/shutdown/order.ts'
+import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
+import { stopApps } from './apps.ts'
+import { mayOrder } from './core/calls.ts'
+import {
+  advance,
+  isWorker,
+  mayStopApps,
+  type ShutdownProgress,
+  type ShutdownView,
+  stateOfPeer,
+} from './core/stages.ts'
+import type { ShutdownMachine } from './machine.ts'
+import { PeerCalls } from './peers.ts'
+
+/** The record, which other servers change meanwhile. */
+export interface RecordHolder {
+  current(): ShutdownRecord
+  change(record: ShutdownRecord): void
+  /** Resolves when the last change is on the disk, or will not be. */
+  kept(): Promise<void>
+  wake(): void
+}
+
+const APPS_LOOK_MS = 1_000
+/** A stalled disk must not keep the machine on. */
+const DISK_MS = 2_000
+const POWER_TRIES = 3
+const POWER_PAUSE_MS = 1_000
+
+export const isServing = (status: StatusDocument): boolean =>
+  status.self.role === 'server' && status.self.stage === 'ready' && status.distribution.healthy
+
+export function otherMembers(
+  machine: ShutdownMachine,
+  { nodes } = machine.status(),
+): (Member & { readonly alive: boolean })[] {
+  const alive = new Map(nodes.map((node) => [node.id, node.alive]))
+  const others = machine.plan()?.members.filter(({ id }) => id !== machine.id) ?? []
+  return others.map((member) => ({ ...member, alive: alive.get(member.id) === true }))
+}
+
+export class GoingDown {
+  readonly #machine: ShutdownMachine
+  readonly #record: RecordHolder
+  readonly #calls: PeerCalls
+  readonly #ending = new AbortController()
+  readonly #begun = new Set<string>()
+  #isTold = false
+
+  constructor(machine: ShutdownMachine, record: RecordHolder) {
+    this.#machine = machine
+    this.#record = record
+    const { call, uptime } = machine
+    this.#calls = new PeerCalls({ call, uptime, record: record.current, onNews: record.wake })
+  }
+
+  get calls(): Pick<PeerCalls, 'heardFrom' | 'callAgain'> {
+    return this.#calls
+  }
+
+  /** The operating system has taken the order to power off. */
+  get isTold(): boolean {
+    return this.#isTold
+  }
+
+  /** Never waits, so no work can hold up the next stage. */
+  step(): void {
+    const view = this.#view()
+    const { now } = this.#machine.uptime()
+    const record = advance(this.#record.current(), view, now)
+    this.#record.change(record)
+    const { stage } = record
+    if (stage === 'off') this.#once(stage, () => this.#powerOff())
+    else if (stage === 'apps' && mayStopApps(record, view, now)) this.#once(stage, () => this.#stopApps())
+    else if (stage === 'backup' && isWorker(view)) this.#once(stage, () => this.#backUp())
+  }
+
+  progress(): ShutdownProgress {
+    const { stage, remarks, failure } = this.#record.current()
+    const { name, role } = this.#machine.status().self
+    const others = this.#view().peers.map((peer) => ({
+      name: peer.name,
+      role: peer.role,
+      state: stateOfPeer(peer),
+      why: peer.said?.stays ?? null,
+    }))
+    const state = failure === null ? 'going' : 'stays'
+    return { stage, remarks, machines: [{ name, role, state, why: failure }, ...others] }
+  }
+
+  stop(): void {
+    this.#ending.abort()
+    this.#calls.stop()
+  }
+
+  #view(): ShutdownView {
+    const status = this.#machine.status()
+    const { id, plan } = this.#machine
+    const role = mayOrder(plan(), id) ? 'server' : 'agent'
+    const others = role === 'server' ? otherMembers(this.#machine, status) : []
+    return {
+      self: { id, role, isServing: isServing(status) },
+      peers: others.map((member) => ({ ...member, ...this.#calls.of(member.id) })),
+      hasApps: hasKubernetes(status),
+      hasDatastore: status.distribution.kind !== 'none',
+    }
+  }
+
+  #once(name: string, work: () => Promise<void>): void {
+    if (this.#begun.has(name)) return
+    this.#begun.add(name)
+    void work().finally(this.#record.wake)
+  }
+
+  #remark(about: 'apps' | 'backup', text: string): void {
+    const record = this.#record.current()
+    if (this.#ending.signal.aborted || record.remarks[about] !== null) return
+    this.#record.change({ ...record, remarks: { ...record.remarks, [about]: text.slice(0, REMARK_MAX) } })
+  }
+
+  async #stopApps(): Promise<void> {
+    const { withApi, log } = this.#machine
+    const asked = new Set<string>()
+    while (!this.#ending.signal.aborted && this.#record.current().stage === 'apps') {
+      const going = this.progress().machines.flatMap(({ name, state }) => (state === 'going' ? name : []))
+      try {
+        if ((await withApi((api) => stopApps(api, going, asked))) === 0)
+          return this.#remark(
+            'apps',
+            `the apps have stopped: ${asked.size} pod${asked.size === 1 ? '' : 's'}`,
+          )
+      } catch (error) {
+        log('warn', 'shutdown.apps-not-stopped', { message: errorText(error) })
+      }
+      await sleep(APPS_LOOK_MS)
+    }
+  }
+
+  async #backUp(): Promise<void> {
+    try {
+      this.#remark('backup', `the backup is ${await this.#machine.backUp()}`)
+    } catch (error) {
+      this.#remark('backup', `no backup: ${errorText(error)}`)
+    }
+  }
+
+  async #powerOff(): Promise<void> {
+    const { power, uptime } = this.#machine
+    await Promise.race([this.#record.kept(), sleep(DISK_MS)])
+    for (let tries = 1; !this.#ending.signal.aborted; tries += 1) {
+      const fault = await power.off(this.#record.current().until - uptime().now)
+      this.#isTold = fault === null
+      if (fault === null || this.#ending.signal.aborted) return
+      if (tries === POWER_TRIES)
+        return this.#record.change(stayingOn(this.#record.current(), fault, uptime().now))
+      await sleep(POWER_PAUSE_MS)
+    }
+  }
+}

@@ -1,0 +1,59 @@
+/** A server's calls to all other members while it shuts down (features/shutdown/core/calls.ts). */
+import type { NodeId } from '../../core/base/ids.ts'
+import type { ShutdownOrder, ShutdownRecord } from '../../core/shutdown/order.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import { afterCall, afterOrderFrom, type Callee, orderFor, UNCALLED } from './core/calls.ts'
+import type { ShutdownMachine } from './machine.ts'
+
+interface PeerCallsOptions extends Pick<ShutdownMachine, 'call' | 'uptime'> {
+  record(): ShutdownRecord
+  onNews(): void
+}
+
+export class PeerCalls {
+  readonly #options: PeerCallsOptions
+  readonly #callees = new Map<NodeId, Callee>()
+  /** One for each member, so that a dead one holds up no other. */
+  readonly #loops = new Map<NodeId, ControllerLoop>()
+
+  constructor(options: PeerCallsOptions) {
+    this.#options = options
+  }
+
+  /** Also begins to call the member if it is new. */
+  of(id: NodeId): Callee {
+    if (!this.#loops.has(id)) this.#loops.set(id, this.#call(id))
+    return this.#last(id)
+  }
+
+  heardFrom(id: NodeId, order: ShutdownOrder): void {
+    this.#callees.set(id, afterOrderFrom(this.#last(id), order))
+  }
+
+  /** The order has changed. */
+  callAgain(): void {
+    for (const loop of this.#loops.values()) loop.wake()
+  }
+
+  stop(): void {
+    for (const loop of this.#loops.values()) void loop.stop()
+  }
+
+  #last(id: NodeId): Callee {
+    return this.#callees.get(id) ?? UNCALLED
+  }
+
+  #call(id: NodeId): ControllerLoop {
+    const { call, record, uptime, onNews } = this.#options
+    const loop: ControllerLoop = new ControllerLoop({
+      reconcile: async () => {
+        const report = await call(id, orderFor(this.#last(id), record()), loop.stopped)
+        const { callee, againMs } = afterCall(this.#last(id), report, uptime().now)
+        this.#callees.set(id, callee)
+        onNews()
+        return againMs
+      },
+    })
+    return loop
+  }
+}

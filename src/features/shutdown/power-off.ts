@@ -1,0 +1,58 @@
+/** Powers this machine off. Its operating system stops Kubernetes, and what still runs in containers. */
+import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { runProgram } from '../../host/base/run-program.ts'
+import { serviceManager } from '../../host/distribution/service/service.ts'
+
+export interface PowerSwitch {
+  /** Resolves before the machine goes down. @returns why it does not; null if it does */
+  off(withinMs: number): Promise<string | null>
+  /** The machine stays on after all. */
+  undo(): Promise<void>
+}
+
+const COMMAND_MS = 20_000
+/** systemd's own default. A long timeout must not make it wait longer. */
+const STOP_MAX_S = 90
+
+/**
+ * systemd waits 90 s for each service that hangs, and as long again for the last processes, such as containerd's
+ * shims. These give half of the time to the first, and a third to the second. Disks are unmounted in any case.
+ */
+function timeLimits(withinMs: number): Readonly<Record<string, string>> {
+  const seconds = (share: number): number => Math.max(1, Math.floor((withinMs * share) / 1_000))
+  return {
+    'system/poweroff.target.d/muster.conf': `[Unit]\nJobTimeoutSec=${seconds(1 / 2)}\nJobTimeoutAction=poweroff-force\n`,
+    'system.conf.d/muster-shutdown.conf': `[Manager]\nDefaultTimeoutStopSec=${Math.min(STOP_MAX_S, seconds(1 / 3))}\n`,
+  }
+}
+
+export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
+  const run = async (program: string, ...args: string[]): Promise<string | null> => {
+    const { ok, why } = await runProgram(program, args, { env, timeoutMs: COMMAND_MS })
+    return ok ? null : why
+  }
+  const own = env.MUSTER_POWEROFF || null
+  if (own !== null || serviceManager(root) !== 'systemd')
+    return { off: () => run(own ?? 'poweroff'), undo: async () => undefined }
+
+  const pathOf = (name: string): string => join(root, 'run/systemd', name)
+  const limit = async (withinMs: number): Promise<void> => {
+    for (const [name, text] of Object.entries(timeLimits(withinMs))) {
+      await mkdir(dirname(pathOf(name)), { recursive: true })
+      await writeFile(pathOf(name), text)
+    }
+    await run('systemctl', 'daemon-reload')
+  }
+  return {
+    async off(withinMs) {
+      // Late is better than never.
+      await limit(withinMs).catch(() => undefined)
+      return await run('systemctl', 'poweroff', '--ignore-inhibitors')
+    },
+    async undo() {
+      for (const name of Object.keys(timeLimits(0))) await rm(pathOf(name), { force: true })
+      await run('systemctl', 'daemon-reload')
+    },
+  }
+}

@@ -1,0 +1,201 @@
+/** This machine's part in `muster shutdown`: it keeps the record (core/shutdown/order.ts), and acts on its phase. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { aborted, isDeepStrictEqual } from 'node:util'
+import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { memberOf } from '../../core/plan/plan.ts'
+import {
+  holdOf,
+  recordAt,
+  type ShutdownOrder,
+  type ShutdownRecord,
+  takeOrder,
+} from '../../core/shutdown/order.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import { SerialQueue } from '../../host/base/serial-queue.ts'
+import { ComingBack } from './coming-back.ts'
+import { answerToCall, mayOrder } from './core/calls.ts'
+import { areAllBack, shutdownProblems } from './core/return.ts'
+import type { ShutdownProgress, ShutdownReport } from './core/stages.ts'
+import { GoingDown, isServing, otherMembers } from './going-down.ts'
+import type { ShutdownMachine } from './machine.ts'
+
+export type ShutdownRequest = Pick<ShutdownOrder, 'who' | 'why' | 'timeoutMs'>
+
+const GOING_LOOK_MS = 250
+const RETURNING_LOOK_MS = 2_000
+/** For the cordons in a restored backup. */
+const IDLE_LOOK_MS = 60_000
+/** After a shutdown all apps start at once. */
+const APPS_START_MS = 5 * 60_000
+
+export class Shutdown {
+  readonly #machine: ShutdownMachine
+  readonly #back: ComingBack
+  readonly #loop: ControllerLoop
+  #record: ShutdownRecord | null
+  #going: GoingDown | null = null
+  readonly #writes = new SerialQueue()
+  /** The status contains this part's problems, which therefore cannot ask for it. */
+  #seen: StatusDocument | null = null
+  #heldAt = Number.NEGATIVE_INFINITY
+  /** Resolves at the record's next change: the machine may be off a moment later. */
+  #changed = Promise.withResolvers<void>()
+
+  constructor(machine: ShutdownMachine, record: ShutdownRecord | null) {
+    this.#machine = machine
+    this.#record = record
+    this.#back = new ComingBack(machine)
+    if (record?.phase === 'returning') this.#keep(record)
+    this.#loop = new ControllerLoop({
+      reconcile: (woken) => this.#pass(woken),
+      onError: (error) => {
+        machine.log('warn', 'shutdown.retry', { message: errorText(error) })
+        return this.#restMs()
+      },
+    })
+  }
+
+  /** A person's order, which goes on whether or not anybody reads its progress. */
+  begin(request: ShutdownRequest): CommandAnswer | AsyncIterable<ShutdownProgress> {
+    const { id } = this.#machine
+    const plan = this.#machine.plan()
+    if (plan === null || memberOf(plan, id) === undefined)
+      return no('this machine is not in a cluster', '`poweroff` switches off this machine alone')
+    if (!mayOrder(plan, id)) {
+      const servers = plan.members.flatMap(({ name, role }) => (role === 'server' ? name : []))
+      return no(
+        'only a server can shut the cluster down',
+        `run it on ${servers.join(' or ')}, or with --cluster and an operator’s key`,
+      )
+    }
+    const { boot, now } = this.#machine.uptime()
+    const until = now + request.timeoutMs
+    const remarks = { apps: null, backup: null }
+    this.#take({ ...request, ids: [crypto.randomUUID()], boot, until, stage: 'announce', remarks })
+    return this.#follow(this.#goingDown())
+  }
+
+  /** Another member's call. */
+  answer(order: ShutdownOrder | null, from: NodeId): ShutdownReport {
+    const { plan, status, uptime } = this.#machine
+    const isFromServer = mayOrder(plan(), from)
+    if (order !== null && isFromServer) {
+      this.#take(order)
+      this.#going?.calls.heardFrom(from, order)
+    }
+    return { ...uptime(), ...answerToCall(this.#record, order, isFromServer), isServing: isServing(status()) }
+  }
+
+  isQuiet(about: 'machines' | 'apps'): boolean {
+    if (holdOf(this.#record) !== null) return true
+    return about === 'apps' && this.#machine.uptime().now < this.#heldAt + APPS_START_MS
+  }
+
+  problems(): HostProblem[] {
+    return shutdownProblems(this.#record, this.#seen)
+  }
+
+  stop(): void {
+    this.#going?.stop()
+    void this.#loop.stop()
+  }
+
+  #take(order: ShutdownOrder): void {
+    const { id, uptime } = this.#machine
+    const alive = [id, ...otherMembers(this.#machine).flatMap((other) => (other.alive ? other.id : []))]
+    // A machine that stood still may hear a server before its own loop wakes up.
+    this.#age()
+    const record = takeOrder(this.#record, order, uptime(), alive)
+    if (record !== null) this.#change(record)
+    // The answer then tells of the next stage already.
+    if (record?.phase === 'going') this.#goingDown().step()
+  }
+
+  #age(): void {
+    if (this.#record !== null) this.#change(recordAt(this.#record, this.#machine.uptime()))
+  }
+
+  async *#follow(going: GoingDown): AsyncGenerator<ShutdownProgress> {
+    let last: ShutdownProgress | null = null
+    for (;;) {
+      const isOver = going.isTold || going !== this.#going || this.#loop.stopped.aborted
+      const progress = going.progress()
+      if (!isDeepStrictEqual(progress, last)) yield progress
+      if (isOver) return
+      last = progress
+      await Promise.race([sleep(GOING_LOOK_MS), this.#changed.promise])
+    }
+  }
+
+  #change(record: ShutdownRecord): void {
+    const before = this.#record
+    if (isDeepStrictEqual(record, before)) return
+    const { log, onHold, power } = this.#machine
+    this.#record = record
+    this.#keep(record)
+    this.#changed.resolve()
+    this.#changed = Promise.withResolvers()
+    this.#going?.calls.callAgain()
+    this.#loop.wake()
+    const { phase, stage, who, why, remarks, failure } = record
+    if (phase === 'going' && before?.phase !== 'going') log('info', 'shutdown.begun', { who, why })
+    if (phase === 'going' && stage !== before?.stage) log('info', 'shutdown.stage', { stage, ...remarks })
+    if (phase === before?.phase) return
+    onHold(holdOf(record))
+    if (phase === 'over') log('info', 'shutdown.over', {})
+    if (before?.phase !== 'going') return
+    log('error', 'shutdown.failed', { message: failure })
+    this.#going?.stop()
+    this.#going = null
+    void power.undo().catch(() => undefined)
+  }
+
+  /** A disk that refuses is reported elsewhere, and must not keep the machine on. */
+  #keep(record: ShutdownRecord): void {
+    this.#writes
+      .run(() => (record === this.#record ? this.#machine.keep(record) : undefined))
+      .catch(() => undefined)
+  }
+
+  #goingDown(): GoingDown {
+    this.#going ??= new GoingDown(this.#machine, {
+      current: () => {
+        if (this.#record === null) throw new Error('there is no shutdown')
+        return this.#record
+      },
+      change: (record) => this.#change(record),
+      kept: () => this.#writes.idle(),
+      wake: () => this.#loop.wake(),
+    })
+    return this.#going
+  }
+
+  async #pass(woken: AbortSignal): Promise<number> {
+    const { status, uptime } = this.#machine
+    this.#age()
+    const record = this.#record
+    if (record?.phase === 'going') {
+      this.#goingDown().step()
+      return GOING_LOOK_MS
+    }
+    if (record?.phase === 'returning' || this.#back.areAppsStopped) this.#heldAt = uptime().now
+    // An API that hangs must not delay a new order.
+    await Promise.race([this.#back.startAppsIfDue(woken), aborted(woken, woken)])
+    if (record?.phase !== 'returning') return this.#restMs()
+    this.#seen = status()
+    const isOver =
+      !this.#back.areAppsStopped && areAllBack(record, this.#seen) && (await this.#back.isShutdownOver(woken))
+    if (isOver && !woken.aborted) this.#change({ ...record, phase: 'over' })
+    return RETURNING_LOOK_MS
+  }
+
+  #restMs(): number {
+    const hold = holdOf(this.#record)
+    if (hold === 'going') return GOING_LOOK_MS
+    return hold === 'returning' || this.#back.areAppsStopped ? RETURNING_LOOK_MS : IDLE_LOOK_MS
+  }
+}

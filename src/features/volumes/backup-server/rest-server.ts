@@ -1,0 +1,187 @@
+/**
+ * Lends one repository to one run of restic on another machine, by restic's REST protocol. The address has a secret,
+ * and is gone afterwards. The borrower can delete and overwrite nothing. rest-server does much the same, but Debian 12
+ * lacks it, and it would keep the snapshot of a run that failed.
+ */
+import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
+import { once } from 'node:events'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { readdir, stat } from 'node:fs/promises'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { dirname, join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { makeDirectoryDurably, moveDurably } from '../../../host/base/files/durable-file.ts'
+import type { Repository } from '../restic.ts'
+import { NoRoom, requireRoom } from '../room.ts'
+import { removeTree } from '../tools.ts'
+
+export interface Terms {
+  /** This machine's address in the mesh. */
+  readonly host: string
+  readonly mayAppend: boolean
+  readonly signal: AbortSignal
+  onBytes(sum: number): void
+}
+
+const PATH = /^\/(?:config|(data|index|keys|locks|snapshots)\/([0-9a-f]{64})?)$/
+const LIST_TYPE = 'application/vnd.x.restic.rest.v2'
+/** restic opens five. */
+const CONNECTIONS_MAX = 32
+
+/** @returns what the job gave, and the ID of the snapshot that it wrote. That is stored only if the job succeeds */
+export async function lend<T>(
+  repository: Repository,
+  terms: Terms,
+  job: (lent: Repository, signal: AbortSignal) => Promise<T>,
+): Promise<{ given: T; snapshot: string | null }> {
+  const loan = new Loan(repository.address, terms)
+  const failed = new AbortController()
+  // A file may take long on a slow line.
+  const server = createServer({ requestTimeout: 0 }, (request, response) => {
+    loan.answer(request, response).then(
+      (status) => status === null || response.writeHead(status).end(),
+      (error: unknown) => {
+        // restic would try again for a quarter of an hour.
+        if (error instanceof NoRoom) failed.abort(error)
+        response.destroy()
+      },
+    )
+  })
+  server.maxConnections = CONNECTIONS_MAX
+  if (terms.mayAppend) await makeDirectoryDurably(loan.parts)
+  try {
+    await once(server.listen(0, terms.host), 'listening')
+    const host = terms.host.includes(':') ? `[${terms.host}]` : terms.host
+    const address = `rest:http://muster:${loan.secret}@${host}:${(server.address() as AddressInfo).port}/`
+    const given = await job(
+      { address, password: repository.password },
+      AbortSignal.any([terms.signal, failed.signal]),
+    )
+    return { given, snapshot: await loan.commit() }
+  } finally {
+    server.close().closeAllConnections()
+    if (terms.mayAppend) await removeTree(loan.parts)
+  }
+}
+
+const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest()
+
+class Loan {
+  readonly secret = randomBytes(24).toString('hex')
+  readonly parts: string
+  readonly #directory: string
+  readonly #terms: Terms
+  #snapshot: { readonly id: string; readonly part: string } | null = null
+  #bytes = 0
+  /** Of files that are on their way, and may not have taken their room yet. */
+  #promisedBytes = 0
+
+  constructor(directory: string, terms: Terms) {
+    this.#directory = directory
+    this.#terms = terms
+    this.parts = join(directory, 'parts')
+  }
+
+  /** @returns the status to answer with, or null if it has answered */
+  async answer(request: IncomingMessage, response: ServerResponse): Promise<number | null> {
+    const { method, url = '', headers } = request
+    if (
+      !timingSafeEqual(sha256(headers.authorization ?? ''), sha256(`Basic ${btoa(`muster:${this.secret}`)}`))
+    )
+      return 401
+    const [known, type, id] = PATH.exec(url) ?? []
+    if (known === undefined) return 404
+    if (method === 'GET' || method === 'HEAD')
+      return type !== undefined && id === undefined
+        ? await this.#list(type, response)
+        : await this.#send(this.#pathOf(type ?? 'config', id ?? ''), request, response)
+    // The keeper does one thing at a time with a repository. So no lock is stored, and a dead run leaves none.
+    if (type === 'locks') return 200
+    if (
+      method !== 'POST' ||
+      !this.#terms.mayAppend ||
+      type === undefined ||
+      type === 'keys' ||
+      id === undefined
+    )
+      return 403
+    return await this.#take(type, id, request)
+  }
+
+  async commit(): Promise<string | null> {
+    if (this.#snapshot === null) return null
+    const { id, part } = this.#snapshot
+    await this.#store(part, this.#pathOf('snapshots', id))
+    return id
+  }
+
+  #pathOf(type: string, id: string): string {
+    return join(this.#directory, type, type === 'data' ? id.slice(0, 2) : '', id)
+  }
+
+  async #list(type: string, response: ServerResponse): Promise<null> {
+    const entries =
+      type === 'locks'
+        ? []
+        : await readdir(join(this.#directory, type), { recursive: true, withFileTypes: true })
+    const files: object[] = []
+    for (const { name, parentPath } of entries.filter((entry) => entry.isFile()))
+      files.push({ name, size: (await stat(join(parentPath, name))).size })
+    response.writeHead(200, { 'content-type': LIST_TYPE }).end(JSON.stringify(files))
+    return null
+  }
+
+  async #send(
+    path: string,
+    { method, headers }: IncomingMessage,
+    response: ServerResponse,
+  ): Promise<number | null> {
+    const file = await stat(path).catch(() => null)
+    if (file === null) return 404
+    const [range, from = '0', to] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
+    const [start, end] = [Number(from), Math.min(Number(to ?? file.size), file.size - 1)]
+    if (start > end) return 416
+    if (range !== undefined) response.setHeader('content-range', `bytes ${start}-${end}/${file.size}`)
+    response.writeHead(range === undefined ? 200 : 206, { 'content-length': end - start + 1 })
+    await pipeline(
+      method === 'HEAD' ? [] : createReadStream(path, { start, end, highWaterMark: 1024 ** 2 }),
+      response,
+    )
+    this.#count(end - start + 1)
+    return null
+  }
+
+  async #take(type: string, id: string, request: IncomingMessage): Promise<number> {
+    const bytes = Number(request.headers['content-length'])
+    if (!Number.isSafeInteger(bytes)) return 411
+    const part = join(this.parts, randomBytes(8).toString('hex'))
+    const hash = createHash('sha256')
+    this.#promisedBytes += bytes
+    try {
+      await requireRoom(this.#directory, this.#promisedBytes, 'backup')
+      await pipeline(
+        request.on('data', (chunk: Buffer) => hash.update(chunk)),
+        createWriteStream(part, { mode: 0o400, highWaterMark: 1024 ** 2 }),
+      )
+    } finally {
+      this.#promisedBytes -= bytes
+    }
+    // A file is named by its checksum, so one that exists can only be replaced by itself.
+    if (hash.digest('hex') !== id) return 400
+    if (type === 'snapshots') this.#snapshot = { id, part }
+    else await this.#store(part, this.#pathOf(type, id))
+    this.#count(bytes)
+    return 200
+  }
+
+  async #store(part: string, path: string): Promise<void> {
+    await makeDirectoryDurably(dirname(path))
+    await moveDurably(part, path)
+  }
+
+  #count(bytes: number): void {
+    this.#bytes += bytes
+    this.#terms.onBytes(this.#bytes)
+  }
+}

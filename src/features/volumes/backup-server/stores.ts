@@ -1,0 +1,99 @@
+/**
+ * Where a server keeps backups of volumes: on its disk, in the folder and in the bucket. Each has one repository for
+ * each claim, at `volumes/ID/NAMESPACE/NAME`. ID is that of the cluster's key, so clusters can share a bucket.
+ */
+import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { rename, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
+import { readKeys } from '../../../host/base/s3/s3-keys.ts'
+import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
+import type { Found } from '../core/snapshots.ts'
+import { VolumeError } from '../errors.ts'
+import { createRepository, type Repository, requireRestic } from '../restic.ts'
+import { requireRoom } from '../room.ts'
+import { type Pace, removeTree } from '../tools.ts'
+
+export interface Store {
+  readonly kind: Found['store']
+  /** For people. */
+  place(): string
+  /** Null if the claim has no repository here. @throws if the store cannot be reached */
+  find(key: string, claim: string): Promise<Repository | null>
+  findOrCreate(key: string, claim: string, pace: Pace): Promise<Repository>
+}
+
+const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
+/** A machine learns those of its own volumes only. People compute it with sha256sum (docs/volumes.md). */
+const passwordOf = (key: string, claim: string): string => sha256(`${claim}:${key}`)
+const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).slice(0, 8)}/${claim}`
+
+/** @param root must exist: below a missing mount we would fill the wrong disk */
+export function directoryStore(kind: 'server' | 'folder', root: string, place: () => string): Store {
+  const at = (key: string, claim: string): Repository => ({
+    address: join(root, pathOf(key, claim)),
+    password: passwordOf(key, claim),
+  })
+  const find: Store['find'] = async (key, claim) => {
+    // Not a synchronous call: a share may hang.
+    if ((await stat(root).catch(() => null)) === null)
+      throw new VolumeError(`${root} does not exist`, 'make that folder, or mount its disk')
+    return existsSync(at(key, claim).address) ? at(key, claim) : null
+  }
+  return {
+    kind,
+    place,
+    find,
+    async findOrCreate(key, claim, pace) {
+      const repository = at(key, claim)
+      if ((await find(key, claim)) !== null) return repository
+      await requireRestic(pace)
+      await requireRoom(root, 0, 'backup')
+      // restic can neither use nor make again one that is half made. No claim has such a name.
+      const part = `${repository.address}_`
+      await removeTree(part)
+      await makeDirectoryDurably(part)
+      await createRepository({ ...repository, address: part }, pace)
+      await rename(part, repository.address)
+      await syncDirectory(dirname(part))
+      return repository
+    },
+  }
+}
+
+export function bucketStore(options: S3Options): Store {
+  const destination = new S3Destination(options)
+  const { region, credentialsFile, origin } = options
+  const look = async (key: string, claim: string) => {
+    const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
+      `${pathOf(key, claim)}/config`,
+    )
+    // With keys in its variables, restic looks for them nowhere else, such as at a cloud's metadata address.
+    const { id, secret, sessionToken } = readKeys(credentialsFile)
+    const repository: Repository = {
+      address: `s3:${endpoint}/${bucket}/${prefix}${pathOf(key, claim)}`,
+      password: passwordOf(key, claim),
+      args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isByHost ? 'dns' : 'path'}`],
+      env: {
+        ...origin.env,
+        AWS_ACCESS_KEY_ID: id,
+        AWS_SECRET_ACCESS_KEY: secret,
+        AWS_SESSION_TOKEN: sessionToken ?? undefined,
+        // Go reads /etc/ssl/certs as well, while --cacert would replace the usual authorities.
+        SSL_CERT_FILE: origin.caFile ?? undefined,
+      },
+    }
+    return { repository, isThere }
+  }
+  return {
+    kind: 'bucket',
+    place: () => destination.name,
+    find: (key, claim) => look(key, claim).then(({ repository, isThere }) => (isThere ? repository : null)),
+    async findOrCreate(key, claim, pace) {
+      const { repository, isThere } = await look(key, claim)
+      if (!isThere) await createRepository(repository, pace)
+      return repository
+    },
+  }
+}

@@ -1,0 +1,88 @@
+import type { Command } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { plainly } from '../../../cli/terminal/plain.ts'
+import { table } from '../../../cli/terminal/table.ts'
+import { durationText } from '../../../host/api/status-text.ts'
+import { sizeText } from '../../backups/cli/backup-text.ts'
+import type { FoundBackups, ListedVolume, Listing } from '../core/listing.ts'
+import { accepted } from './follow.ts'
+import { CLAIM_HELP, KIND_TEXT, parseClaim, timeText } from './text.ts'
+
+const HELP = `
+A consistent copy is what a power cut would have left. A live one was made while the app wrote. The size is that at the
+backup. What muster does not save is named below the table.
+
+Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers. With --json {"ok", "volumes": […], "unsaved": […]},
+or for one claim {"ok", "backups": […], "silent": […]}.`
+
+export function addVolumeList(volume: Command, context: Context): void {
+  withSocket(withJson(volume.command('list')))
+    .argument('[claim]', `list the backups of this one: ${CLAIM_HELP}`)
+    .summary('list the volumes, or the backups of one')
+    .description('Lists each volume with its machine, its size, and the age of its newest backup.')
+    .addHelpText('after', HELP)
+    .action(async (word: string | undefined, options: JsonOption & SocketOption) => {
+      const client = context.connect(options)
+      const found =
+        word === undefined
+          ? accepted(await client.localVolumes({}))
+          : accepted(await client.volumeBackups({ claim: parseClaim(word) }))
+      if (options.json) return context.printJson(found)
+      const now = context.io.now().getTime()
+      context.print(
+        ('volumes' in found ? volumeLines(plainly(found), now) : backupLines(plainly(found), now)).join('\n'),
+      )
+    })
+}
+
+function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
+  const row = ({ claim, machine, isAlive, isScheduled, backup, places, order }: ListedVolume): string[] => [
+    claim,
+    isAlive ? machine : `${machine} (away)`,
+    backup === null ? '' : sizeText(backup.bytes),
+    `${backup === null ? 'none' : `${durationText(now - backup.at)} ago`}${isScheduled ? '' : ', switched off'}`,
+    backup === null ? '' : KIND_TEXT[backup.kind],
+    places.join(', '),
+    order?.progress ?? '',
+  ]
+  return [
+    ...(volumes.length === 0
+      ? ['no claim has a local volume']
+      : table(['volume', 'machine', 'size', 'backup', 'copy', 'on', 'now'], volumes.map(row))),
+    ...unsaved.map(({ name, why }) => `not saved: ${name}: ${why}`),
+    ...volumes.flatMap(({ problems }) =>
+      problems.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),
+    ),
+  ]
+}
+
+function backupLines({ backups, silent }: FoundBackups, now: number): string[] {
+  const alike = Map.groupBy(
+    backups.toSorted((a, b) => b.at - a.at),
+    ({ at, cluster }) => `${at} ${cluster}`,
+  )
+  const rows = [...alike.values()].flatMap((copies) =>
+    copies
+      .slice(0, 1)
+      .map(({ at, bytes, kind, machine }) => [
+        timeText(at),
+        durationText(now - at),
+        sizeText(bytes),
+        KIND_TEXT[kind],
+        machine,
+        [...new Set(copies.map(({ place }) => place))].join(', '),
+      ]),
+  )
+  return [
+    ...(rows.length === 0
+      ? ['no backup was found']
+      : table(['made', 'age', 'size', 'copy', 'from', 'on'], rows)),
+    ...silent.map(({ name, why }) => `those on ${name} are not known: ${why}`),
+  ]
+}

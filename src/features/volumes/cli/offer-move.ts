@@ -1,0 +1,25 @@
+import { nullIfUnanswered } from '../../../cli/framework/affected-volumes.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { askFirst, isYes } from '../../../cli/terminal/confirm.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { accepted, followOrder } from './follow.ts'
+
+/** Asks a person who is about to take a living machine away. A move that fails ends their command. */
+export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
+  const answer = await client.localVolumes({ brief: '1' }).catch(nullIfUnanswered)
+  const claims = answer?.ok
+    ? answer.volumes.flatMap((one) => (one.machine === machine && one.isAlive ? one.claim : []))
+    : []
+  if (
+    claims.length === 0 ||
+    !(await client.status()).nodes.some(({ name, alive }) => alive && name !== machine)
+  )
+    return
+  const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is down meanwhile. [y/N]`
+  if (!isYes(await askFirst(question, context.io))) return
+  for (const claim of claims) {
+    const { id } = accepted(await client.orderVolume({ kind: 'move', claim }))
+    context.remark((await followOrder(client, claim, id, context)).message)
+  }
+}

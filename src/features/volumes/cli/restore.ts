@@ -1,0 +1,116 @@
+/** `muster volume restore` and `move`. A move is a restore of a backup that is made once the app has stopped. */
+import type { Command } from 'commander'
+import { withYesOption } from '../../../cli/framework/cluster-command.ts'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { durationText } from '../../../host/api/status-text.ts'
+import { sizeText } from '../../backups/cli/backup-text.ts'
+import type { Planned, VolumeRequest } from '../core/listing.ts'
+import type { CopyKind } from '../core/snapshots.ts'
+import { accepted, followOrder } from './follow.ts'
+import { CLAIM_HELP, parseClaim, parseTime, timeText } from './text.ts'
+
+interface Options extends JsonOption, SocketOption {
+  readonly yes?: true
+  readonly on?: string
+  readonly to?: string
+  readonly at?: string
+  readonly live?: true
+}
+
+const HELP = `
+The present data is moved aside, and nothing is deleted. The servers go on if you end the command. After a power cut
+they finish or undo what was begun, and you can run it again.
+
+Exit codes: 0 done, 1 it failed, was refused, or you said no, 2 wrong usage, 3 no daemon answers. With --json
+{"ok": true, "message"}.
+
+Examples:`
+
+const verb = (volume: Command, name: string): Command =>
+  withYesOption(withSocket(withJson(volume.command(name)))).argument('<claim>', CLAIM_HELP)
+
+export function addVolumeRestore(volume: Command, context: Context): void {
+  verb(volume, 'restore')
+    .summary('bring a volume back from a backup')
+    .description('Restores a volume from its newest backup, and restarts its app.')
+    .option(
+      '--at <time>',
+      'take the newest backup up to this time, such as 2026-12-20T07:30Z, or of this age, such as 3h',
+    )
+    .option('--on <node>', 'the machine (default: its own if that is alive, else another)')
+    .option('--live', 'also take a live copy of a volume that did not fit the pause')
+    .addHelpText(
+      'after',
+      `${HELP}\n  muster volume restore default/till\n  muster volume restore default/till --at 3h --on rack-2`,
+    )
+    .action((word: string, options: Options) => transfer('restore', word, options, context))
+}
+
+export function addVolumeMove(volume: Command, context: Context): void {
+  verb(volume, 'move')
+    .summary('move a volume and its app to another machine')
+    .description('Stops the app, moves its volume with all data, and starts the app there.')
+    .option('--to <node>', 'the machine (default: one that has few volumes)')
+    .addHelpText('after', `${HELP}\n  muster volume move default/till --to rack-2`)
+    .action((word: string, options: Options) => transfer('move', word, options, context))
+}
+
+async function transfer(
+  kind: VolumeRequest['kind'],
+  word: string,
+  options: Options,
+  context: Context,
+): Promise<void> {
+  const { io } = context
+  const claim = parseClaim(word)
+  const at = options.at === undefined ? null : parseTime(options.at, io.now())
+  const request = { kind, claim, at, to: options.on ?? options.to ?? null, live: options.live === true }
+  const isAsked = options.yes !== true
+  if (isAsked) requireTerminalOrYes(io)
+  const client = context.connect(options)
+  let planned = accepted(await client.orderVolume({ ...request, dryRun: isAsked }))
+  const lines = planLines(claim, planned, io.now())
+  if (isAsked) {
+    await confirm(lines.join('\n'), io)
+    // A backup that was made while the person thought is not the one that they agreed to.
+    planned = accepted(
+      await client.orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
+    )
+  } else for (const line of lines) context.remark(line)
+  const { message } = await followOrder(client, claim, planned.id, context)
+  if (options.json) context.printJson({ ok: true, message })
+  else context.print(plain(message))
+}
+
+const LIVE = 'It is a live copy, made while the app wrote'
+const CAVEATS: Readonly<Record<CopyKind, readonly string[]>> = {
+  consistent: [],
+  dump: [`${LIVE}: load the dump that it contains.`],
+  live: [`${LIVE}.`],
+  unfit: [`${LIVE}: a database in it may be corrupt.`],
+}
+
+function planLines(claim: string, { from, to, backup, pods, warnings }: Planned, now: Date): string[] {
+  const what =
+    backup === null
+      ? [`${claim} moves from ${from} to ${to}. Its app is down while the data is copied.`]
+      : [
+          `The backup is ${durationText(now.getTime() - backup.at)} old: ${timeText(backup.at)}, ${sizeText(backup.bytes)}, on ${backup.place}.`,
+          ...CAVEATS[backup.kind],
+          `${claim} goes back to it, on ${to}. The app will lack what it wrote since; its present data is moved aside.`,
+        ]
+  return [
+    ...what,
+    ...(pods.length === 0 ? [] : [`These pods are replaced: ${joinNames(pods)}.`]),
+    ...warnings.map((warning) => `warning: ${warning}`),
+  ]
+}

@@ -1,0 +1,46 @@
+import type { Command } from 'commander'
+import {
+  type Context,
+  type JsonOption,
+  type SocketOption,
+  withJson,
+  withSocket,
+} from '../../../cli/framework/context.ts'
+import { VerbError } from '../../../cli/framework/errors.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../backups/cli/backup-text.ts'
+import { accepted, followOrder } from './follow.ts'
+import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
+
+const HELP = `
+Exit codes: 0 fine, 1 it failed, or the backup has a problem, 2 wrong usage, 3 no daemon answers. With --json
+{"ok": true, "volume"}.`
+
+export function addVolumeSave(volume: Command, context: Context): void {
+  withSocket(withJson(volume.command('save')))
+    .argument('<claim>', CLAIM_HELP)
+    .summary('back up a volume now')
+    .description('Makes a backup of a volume, as the schedule would.')
+    .addHelpText('after', HELP)
+    .action((word: string, options: JsonOption & SocketOption) => save(parseClaim(word), options, context))
+}
+
+async function save(claim: string, options: JsonOption & SocketOption, context: Context): Promise<void> {
+  const client = context.connect(options)
+  const { id } = accepted(await client.orderVolume({ kind: 'save', claim }))
+  const { message, volume } = await followOrder(client, claim, id, context)
+  const {
+    backup,
+    places,
+    problems: [problem],
+  } = volume
+  const paused = backup?.pausedMs ? `, paused for ${backup.pausedMs} ms` : ''
+  const saved =
+    backup === null
+      ? message
+      : `${message}: ${sizeText(backup.bytes)}, ${KIND_TEXT[backup.kind]}${paused}; on ${places.join(', ')}`
+  if (problem !== undefined)
+    throw new VerbError('MUSTER_E_REFUSED', `${saved}; but ${problem.message}`, problem.hint, { volume })
+  if (options.json) context.printJson({ ok: true, volume })
+  else context.print(plain(saved))
+}

@@ -1,0 +1,43 @@
+/** Claims, times and backups, as people write and read them. */
+
+import { UsageError } from '../../../cli/framework/errors.ts'
+import { durationMs } from '../../../core/base/duration.ts'
+import { claimSchema } from '../core/record.ts'
+import type { CopyKind } from '../core/snapshots.ts'
+
+export const CLAIM_HELP = 'NAMESPACE/NAME, or NAME in the namespace default'
+
+export function parseClaim(word: string): string {
+  const claim = word.includes('/') ? word : `default/${word}`
+  if (claimSchema.safeParse(claim).success) return claim
+  throw new UsageError(
+    `${JSON.stringify(word)} is not the name of a claim`,
+    'write NAMESPACE/NAME, as `muster volume list` shows it',
+  )
+}
+
+const TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)? ?(?:UTC|(Z|[+-]\d\d:?\d\d))?$/
+
+/** A day or a minute means its end, so that a backup made in it counts. Without a zone it is this computer's. */
+export function parseTime(text: string, now: Date): number {
+  const ago = durationMs(text.replace(/ ago$/, ''))
+  if (ago !== null) return now.getTime() - ago
+  const [, day, minute = '23:59', second = ':59', zone = text.endsWith('UTC') ? 'Z' : ''] =
+    TIME.exec(text) ?? []
+  const at = day === undefined ? Number.NaN : Date.parse(`${day}T${minute}${second}${zone}`)
+  // Date takes 30 February for a day in March.
+  if (!Number.isNaN(at) && timeText(Date.parse(`${day}`)).startsWith(`${day}`)) return at
+  throw new UsageError(
+    `${JSON.stringify(text)} is not a time`,
+    'write 2026-12-20T07:30Z, "2026-12-20 08:30" for local time, or an age such as 3h',
+  )
+}
+
+export const timeText = (at: number): string => new Date(at).toISOString().replace(/\.\d+/, '')
+
+export const KIND_TEXT: Readonly<Record<CopyKind, string>> = {
+  consistent: 'consistent',
+  dump: 'live, with a dump',
+  live: 'live',
+  unfit: 'live, may be corrupt',
+}

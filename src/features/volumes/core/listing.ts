@@ -1,0 +1,78 @@
+/** What `muster volume` asks and is told. Scripts depend on it: only add fields. Times are in milliseconds since 1970. */
+import * as z from 'zod'
+import type { Inferred } from '../../../core/base/inferred.ts'
+import { problemsOf } from './problems.ts'
+import {
+  claimSchema,
+  faultSchema,
+  isAlive,
+  type LocalVolume,
+  outcomeSchema,
+  recordSchema,
+  type Site,
+} from './record.ts'
+import { foundSchema } from './snapshots.ts'
+
+const listedSchema = z.object({
+  claim: z.string(),
+  machine: z.string(),
+  isAlive: z.boolean(),
+  path: z.string(),
+  /** False if an annotation or the cluster's setting says so. */
+  isScheduled: z.boolean(),
+  backup: recordSchema.shape.backup,
+  /** Where that backup is. */
+  places: z.array(z.string()),
+  problems: z.array(faultSchema.extend({ message: z.string() })),
+  order: z.object({ id: z.string(), progress: z.string() }).nullable(),
+  outcome: outcomeSchema.nullable(),
+})
+export type ListedVolume = Inferred<typeof listedSchema>
+
+const namedWhySchema = z.object({ name: z.string(), why: z.string() })
+export type NamedWhy = Inferred<typeof namedWhySchema>
+
+export const listingSchema = z.object({ volumes: z.array(listedSchema), unsaved: z.array(namedWhySchema) })
+export type Listing = Inferred<typeof listingSchema>
+
+export const backupsSchema = z.object({ backups: z.array(foundSchema), silent: z.array(namedWhySchema) })
+export type FoundBackups = Inferred<typeof backupsSchema>
+
+export const requestSchema = z.strictObject({
+  kind: z.enum(['save', 'restore', 'move']),
+  claim: claimSchema,
+  to: z.string().max(253).nullable().default(null),
+  at: z.number().nullable().default(null),
+  live: z.boolean().default(false),
+  /** It is only planned. */
+  dryRun: z.boolean().default(false),
+})
+export type VolumeRequest = Inferred<typeof requestSchema>
+
+export const plannedSchema = z.object({
+  /** Of the order, for following it in the listing. */
+  id: z.string(),
+  from: z.string(),
+  to: z.string(),
+  backup: foundSchema.nullable(),
+  /** These are stopped. */
+  pods: z.array(z.string()),
+  warnings: z.array(z.string()),
+})
+export type Planned = Inferred<typeof plannedSchema>
+
+export function listed(volume: LocalVolume, site: Site): ListedVolume {
+  const { claim, machine, path, policy, record } = volume
+  return {
+    claim,
+    machine,
+    isAlive: isAlive(site, machine),
+    path,
+    isScheduled: policy.method !== null && Boolean(site.everyMs),
+    backup: record?.backup ?? null,
+    places: record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? [],
+    problems: problemsOf(volume, site).map(({ message, hint }) => ({ message, hint })),
+    order: record?.order ? { id: record.order.id, progress: record.order.progress } : null,
+    outcome: record?.outcome ?? null,
+  }
+}

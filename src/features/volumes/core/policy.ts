@@ -1,0 +1,45 @@
+/** How a volume is saved, as the annotations of its claim say. */
+import * as z from 'zod'
+import { durationMs } from '../../../core/base/duration.ts'
+import type { Inferred } from '../../../core/base/inferred.ts'
+
+export const HOW = 'muster.dev/backup'
+export const PAUSE = 'muster.dev/backup-pause'
+export const COMMAND = 'muster.dev/backup-command'
+
+/** Clients wait this long without giving up, and a probe fails at most once. */
+const PAUSE_MS = 2_000
+const PAUSE_MAX_MS = 60_000
+
+export const methodSchema = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('paused'), pauseMs: z.number().min(1).max(PAUSE_MAX_MS) }),
+  z.object({ kind: z.literal('dump'), command: z.string() }),
+  z.object({ kind: z.literal('live') }),
+  /** For a move: no pod runs, so the volume is read where it is. */
+  z.object({ kind: z.literal('stopped') }),
+])
+export type Method = Inferred<typeof methodSchema>
+
+export interface Policy {
+  /** Null if the volume is not to be saved. */
+  readonly method: Method | null
+  /** An annotation that cannot be read. The default counts in its place, so that a typing error ends no backups. */
+  readonly mistake: string | null
+}
+
+export function policyOf(annotations: Readonly<Record<string, string>>): Policy {
+  const how = annotations[HOW]?.trim().toLowerCase() ?? 'paused'
+  const command = annotations[COMMAND]?.trim() ?? ''
+  if (how === 'none') return { method: null, mistake: null }
+  const mistake = how === 'paused' || how === 'live' ? null : `${HOW} must be paused, live or none`
+  if (command !== '') return { method: { kind: 'dump', command }, mistake }
+  if (how === 'live') return { method: { kind: 'live' }, mistake }
+  const written = annotations[PAUSE]
+  const pauseMs = written === undefined ? PAUSE_MS : (durationMs(written.trim()) ?? 0)
+  return pauseMs > 0 && pauseMs <= PAUSE_MAX_MS
+    ? { method: { kind: 'paused', pauseMs }, mistake }
+    : {
+        method: { kind: 'paused', pauseMs: PAUSE_MS },
+        mistake: `${PAUSE} must be a duration of up to 60s, such as 5s`,
+      }
+}

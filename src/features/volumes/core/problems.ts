@@ -1,0 +1,93 @@
+/** What a person should know about the backups of volumes. All are warnings at most: the cluster itself works. */
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { COMMAND, HOW, PAUSE } from './policy.ts'
+import { awaitsRecovery, type Fault, isAlive, type LocalVolume, machineCalled, type Site } from './record.ts'
+
+/** Beyond its interval, a backup has this long for its own run and some retries. */
+const GRACE_MS = 30 * 60_000
+/** More than a person reads. `muster volume list` has all. */
+const PROBLEMS_MAX = 32
+
+export function volumeProblems(volumes: readonly LocalVolume[], site: Site): HostProblem[] {
+  const all = volumes.flatMap((volume) => problemsOf(volume, site)).slice(0, PROBLEMS_MAX)
+  return site.everyMs === null && volumes.length > 0 ? [UNSCHEDULED, ...all] : all
+}
+
+const UNSCHEDULED: HostProblem = {
+  code: 'volume.unscheduled',
+  severity: 'info',
+  message: 'volumes have no regular backups: `volume_backups` is not set in this cluster',
+  hint: 'run `muster config set volume_backups 1h`, or set it to `never` to hide this message',
+}
+
+export function isLate({ record, policy }: LocalVolume, { everyMs, now }: Site): boolean {
+  if (record === null || policy.method === null || !everyMs) return false
+  return now - (record.backup?.at ?? record.since) > everyMs + GRACE_MS
+}
+
+export function problemsOf(volume: LocalVolume, site: Site): HostProblem[] {
+  const { claim, record, policy } = volume
+  const found: HostProblem[] = []
+  const warn = (code: HostProblem['code'], message: string, hint: string): void => {
+    found.push({ code, severity: 'warning', message, hint })
+  }
+  if (awaitsRecovery(volume, site)) {
+    const { message, hint } = (record?.order ? null : record?.fault) ?? UNDER_WAY
+    warn(`volume.not-restored.${claim}`, `the data of ${claim} is not back yet: ${message}`, hint)
+    return found
+  }
+  const annotate = `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
+  const save = `\`muster volume save ${claim}\``
+  if (policy.mistake !== null)
+    warn(
+      `volume.annotation.${claim}`,
+      `muster ignores an annotation of ${claim}: ${policy.mistake}`,
+      `correct it with \`${annotate} KEY=VALUE\``,
+    )
+  if (record === null || policy.method === null) return found
+  const { backup, fault, copies } = record
+  if (isLate(volume, site)) {
+    const why = absence(volume, site) ?? fault
+    warn(
+      `volume.late.${claim}`,
+      `the backup of ${claim} is overdue${why === null ? '' : `: ${why.message}`}`,
+      why?.hint ?? `${save} makes one now, or says what prevents it`,
+    )
+  } else if (fault !== null)
+    warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
+  if (backup?.misfit && policy.method.kind === 'paused')
+    warn(
+      `volume.unfit.${claim}`,
+      `${claim} got only a live copy, from which a database may not start: ${backup.misfit}`,
+      `make room on its disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`; or give it a ${COMMAND}, or ${HOW}=live if it has only plain files (docs/volumes.md)`,
+    )
+  const lacking = copies.find((copy) => copy.fault !== null)
+  if (lacking?.fault)
+    warn(
+      `volume.not-copied.${claim}`,
+      `${lacking.place} lacks the newest backup of ${claim}: ${lacking.fault.message}`,
+      `${lacking.fault.hint}; the next backup brings what is missing`,
+    )
+  const damaged = copies.find(({ damage }) => damage !== null)
+  if (damaged !== undefined)
+    warn(
+      `volume.damaged.${claim}`,
+      `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
+      `${save} reads them again; if that fails too, check the disk, move the repository aside (docs/volumes.md says where it is), and save once more`,
+    )
+  return found
+}
+
+const UNDER_WAY: Fault = {
+  message: 'muster is restoring it',
+  hint: '`muster volume list` shows how far it is',
+}
+
+/** Null if the volume's machine is alive. */
+export function absence({ machine, claim }: LocalVolume, site: Site): Fault | null {
+  if (isAlive(site, machine)) return null
+  return {
+    message: `it is on ${machine}, which is ${machineCalled(site, machine) === null ? 'not in the cluster' : 'silent'}`,
+    hint: `bring ${machine} back, or run \`muster volume restore ${claim}\``,
+  }
+}

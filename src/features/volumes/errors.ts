@@ -1,0 +1,21 @@
+import { errorText } from '../../core/base/error-text.ts'
+import { HintedError } from '../../core/base/hinted-error.ts'
+import type { Fault } from './core/record.ts'
+
+export class VolumeError extends HintedError {
+  override readonly name: string = 'VolumeError'
+
+  constructor(message: string, hint: string) {
+    super('MUSTER_E_VOLUME', message, hint)
+  }
+}
+
+/** No consistent copy of the volume can be made. */
+export class Misfit extends Error {
+  override readonly name = 'Misfit'
+}
+
+export const faultOf = (error: unknown): Fault => ({
+  message: errorText(error).slice(0, 1_000),
+  hint: error instanceof HintedError ? error.hint : 'see `muster status` and `muster logs`, and try again',
+})

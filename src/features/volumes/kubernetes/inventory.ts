@@ -1,0 +1,78 @@
+/** Reads which volumes there are, and which of them muster can save. */
+import * as z from 'zod'
+import { compareText } from '../../../core/base/ids.ts'
+import { metadataSchema, type Requests } from '../../../host/distribution/kubernetes/objects.ts'
+import { listAll } from '../../../host/observe/health/read-workloads.ts'
+import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
+import type { NamedWhy } from '../core/listing.ts'
+import { policyOf } from '../core/policy.ts'
+import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
+import { readRecords } from './records.ts'
+
+export interface Inventory {
+  readonly volumes: readonly LocalVolume[]
+  readonly unsaved: readonly NamedWhy[]
+  /** The names of volumes that are gone, and still have a record. */
+  readonly gone: readonly string[]
+}
+
+const detailsSchema = z.object({
+  metadata: metadataSchema,
+  spec: z.object({
+    volumeMode: z.string().optional(),
+    hostPath: z.object({}).optional(),
+    csi: z.object({ driver: z.string() }).optional(),
+  }),
+})
+
+export async function readInventory(api: Requests): Promise<Inventory> {
+  const records = new Map((await readRecords(api)).map((record) => [record.volume, record]))
+  const present = await listAll(api, '/api/v1/persistentvolumes', wholeObjectSchema)
+  // Until an order has ended, its volume counts as where it was.
+  const ordered = [...records.values()].flatMap(({ order }) => (order === null ? [] : [order.object]))
+  const objects = new Map(
+    [...present, ...ordered].map((object) => [detailsSchema.parse(object).metadata.name, object]),
+  )
+  const claims =
+    objects.size === 0
+      ? []
+      : await listAll(api, '/api/v1/persistentvolumeclaims', z.object({ metadata: metadataSchema }))
+  const annotations = new Map(
+    claims.map(({ metadata }) => [`${metadata.namespace}/${metadata.name}`, metadata.annotations]),
+  )
+  const volumes: LocalVolume[] = []
+  const unsaved: NamedWhy[] = []
+  for (const [name, object] of objects) {
+    const { claim, machine, path } = persistentVolumeSchema.parse(object)
+    const record = records.get(name)
+    const why = whyUnsaved(detailsSchema.parse(object))
+    if (claim === null || !(annotations.has(claim) || record?.order))
+      unsaved.push({ name, why: 'no claim uses it' })
+    else if (why !== null || machine === null || path === null)
+      unsaved.push({ name: claim, why: why ?? 'it is not a directory on one machine' })
+    else
+      volumes.push({
+        name,
+        claim,
+        machine,
+        path,
+        object,
+        policy: policyOf(annotations.get(claim) ?? {}),
+        record: record?.claim === claim ? record : null,
+      })
+  }
+  return {
+    volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)),
+    unsaved,
+    gone: [...records.keys()].filter((name) => !objects.has(name)),
+  }
+}
+
+function whyUnsaved({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {
+  if (spec.csi !== undefined) return `it belongs to the driver ${spec.csi.driver}`
+  if (spec.volumeMode === 'Block') return 'it is a block device'
+  // One that a person wrote may be any directory of the system, such as /var/log.
+  return spec.hostPath !== undefined && !('pv.kubernetes.io/provisioned-by' in metadata.annotations)
+    ? 'it is a hostPath'
+    : null
+}

@@ -1,0 +1,119 @@
+/** Each volume's record is a ConfigMap, and the cluster's key a Secret. Both are in kube-system, out of the apps' reach. */
+import { createHash, randomBytes } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import * as z from 'zod'
+import { makeDirectoryDurably, writeDurably } from '../../../host/base/files/durable-file.ts'
+import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { KubernetesApiError, secretPath } from '../../../host/distribution/kubernetes/api.ts'
+import {
+  listObjects,
+  metadataSchema,
+  patchObject,
+  type Requests,
+  readObject,
+} from '../../../host/distribution/kubernetes/objects.ts'
+import { type LocalVolume, recordSchema, type Site, type VolumeRecord } from '../core/record.ts'
+
+const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
+const LABEL = 'muster.dev/volume'
+const SECRET = 'muster-volume-backups'
+const TRIES_MAX = 9
+const BUSY_MS = 2_000
+
+/** A volume's own name may be as long as any name. */
+export const recordName = (volume: string): string =>
+  `muster-volume-${createHash('sha256').update(volume).digest('hex').slice(0, 16)}`
+const recordPath = (volume: string): string => `${CONFIG_MAPS}/${recordName(volume)}`
+
+const storedSchema = z
+  .object({ metadata: metadataSchema, data: z.object({ record: z.string() }).catch({ record: '' }) })
+  .transform(({ metadata, data }) => ({
+    metadata,
+    record: recordSchema.safeParse(jsonOrNull(data.record)).data ?? null,
+  }))
+
+export const isConflict = (error: unknown): boolean =>
+  error instanceof KubernetesApiError && error.status === 409
+
+export const readRecords = async (api: Requests): Promise<VolumeRecord[]> =>
+  (
+    await listObjects(
+      api,
+      `${CONFIG_MAPS}?labelSelector=${encodeURIComponent(`${LABEL}=record`)}`,
+      storedSchema,
+    )
+  ).flatMap(({ record }) => record ?? [])
+
+/** A backup or a restore keeps etcd's disk busy, and one slow answer must not undo an hour's work. */
+const isBusy = (error: unknown): boolean =>
+  error instanceof KubernetesApiError && (error.status ?? 500) >= 429
+
+/** @param change gets the newest record, or a blank one, and is called again if its write fails */
+export async function changeRecord(
+  { api, site }: { readonly api: Requests; site(): Site },
+  { name, claim }: LocalVolume,
+  change: (record: VolumeRecord) => Partial<VolumeRecord>,
+): Promise<VolumeRecord> {
+  for (let tries = 1; ; tries++) {
+    try {
+      const stored = await readObject(api, recordPath(name), storedSchema)
+      const before =
+        stored?.record?.claim === claim
+          ? stored.record
+          : recordSchema.parse({ volume: name, claim, cluster: site().cluster, since: Date.now() })
+      const record = recordSchema.parse({ ...before, ...change(before) })
+      const data = { record: JSON.stringify(record) }
+      const metadata = { name: recordName(name), labels: { [LABEL]: 'record' } }
+      if (stored !== null) await patchObject(api, recordPath(name), stored, { data })
+      else await api.request('POST', CONFIG_MAPS, { metadata, data })
+      return record
+    } catch (error) {
+      if (tries === TRIES_MAX || !(isConflict(error) || isBusy(error))) throw error
+      if (isBusy(error)) await sleep(BUSY_MS, null, { ref: false })
+    }
+  }
+}
+
+/** Only if its volume is gone, and no order has withdrawn that. */
+export async function dropRecord(api: Requests, volume: string): Promise<void> {
+  const stored = await readObject(api, recordPath(volume), storedSchema)
+  if (stored === null || stored.record?.order) return
+  if (
+    (await readObject(api, `/api/v1/persistentvolumes/${encodeURIComponent(volume)}`, z.object({}))) !== null
+  )
+    return
+  await api.request('DELETE', recordPath(volume), {
+    preconditions: { resourceVersion: stored.metadata.resourceVersion },
+  })
+}
+
+const secretSchema = z.object({ data: z.object({ key: z.base64().min(1) }) })
+
+/**
+ * Makes the key at its first use.
+ * @param file keeps a copy. The datastore may go back to a time before the key, and the backups must stay readable
+ */
+export async function clusterKey(api: Requests, file: string): Promise<string> {
+  const kept = await readFile(file, 'utf8').catch(() => null)
+  const read = () => readObject(api, secretPath('kube-system', SECRET), secretSchema)
+  let secret = await read()
+  if (secret === null) {
+    const made = {
+      metadata: { name: SECRET },
+      immutable: true,
+      data: { key: btoa(kept ?? randomBytes(32).toString('hex')) },
+    }
+    await api.request('POST', secretPath('kube-system'), made).catch((error: unknown) => {
+      if (!isConflict(error)) throw error
+    })
+    secret = secretSchema.parse(await read())
+  }
+  const key = atob(secret.data.key)
+  if (key !== kept) {
+    await makeDirectoryDurably(dirname(file))
+    await writeDurably(file, key)
+  }
+  return key
+}

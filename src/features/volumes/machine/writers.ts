@@ -1,0 +1,73 @@
+/** Finds the pods that can write to a volume. The kernel is asked, because what Kubernetes says may be a moment old. */
+import { existsSync } from 'node:fs'
+import { readdir, readFile } from 'node:fs/promises'
+import { join, relative } from 'node:path'
+import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
+
+/** The hierarchy that has the freezer, in cgroups v1 or v2. */
+export const freezerRoot = (): string =>
+  existsSync('/sys/fs/cgroup/freezer') ? '/sys/fs/cgroup/freezer' : '/sys/fs/cgroup'
+
+/** `kubepods/burstable/podUID`, or with systemd `kubepods.slice/…/kubepods-burstable-podUID.slice`. */
+const POD = /pod[0-9a-f_-]{32,36}(\.slice)?$/
+/** Enough for a kubelet with a `--cgroup-root` of two levels. */
+const DEPTH_MAX = 5
+
+/** Processes and groups end at any moment. */
+const textOf = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
+
+async function groupsIn(group: string): Promise<string[]> {
+  const entries = await readdir(group, { withFileTypes: true }).catch(() => [])
+  return entries.filter((entry) => entry.isDirectory()).map(({ name }) => join(group, name))
+}
+
+async function podsIn(group: string, depth: number): Promise<string[]> {
+  if (POD.test(group)) return [group]
+  const below = depth === DEPTH_MAX ? [] : await groupsIn(group)
+  return (await Promise.all(below.map((each) => podsIn(each, depth + 1)))).flat()
+}
+
+/** @returns the IDs of processes, in one list for each container */
+async function processesIn(group: string): Promise<string[][]> {
+  const own = (await textOf(join(group, 'cgroup.procs'))).split('\n').filter((pid) => pid !== '')
+  return [own, ...(await Promise.all((await groupsIn(group)).map(processesIn))).flat()]
+}
+
+async function mountsOfAny(pids: readonly string[]): Promise<Mount[]> {
+  for (const pid of pids) {
+    const text = await textOf(`/proc/${pid}/mountinfo`)
+    if (text !== '') return parseMountInfo(text)
+  }
+  return []
+}
+
+/**
+ * @param path has no symbolic links
+ * @returns the cgroups of the pods that have mounted it, or a part of it, for writing
+ */
+export async function writersOf(path: string, cgroups: string): Promise<string[]> {
+  const disk = mountOf(await mountsOfAny(['self']), path)
+  if (disk === null) throw new Error(`no file system has ${path}`)
+  const within = join(disk.root, relative(disk.point, path), '/')
+  const isOfVolume = ({ source, root, point, isReadOnly }: Mount): boolean =>
+    source === disk.source &&
+    !isReadOnly &&
+    join(root, '/').startsWith(within) &&
+    // Monitors and storage drivers see the kubelet's own mounts of all volumes.
+    !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
+  const writers: string[] = []
+  for (const pod of await podsIn(cgroups, 0)) {
+    const mounts = await Promise.all((await processesIn(pod)).map(mountsOfAny))
+    if (mounts.flat().some(isOfVolume)) writers.push(pod)
+  }
+  return writers
+}
+
+/** The inodes that these pods can write through memory, which need not change any time stamp. */
+export async function mappedInodes(pods: readonly string[]): Promise<Set<string>> {
+  const inodes = new Set<string>()
+  for (const pid of (await Promise.all(pods.map(processesIn))).flat(2))
+    for (const [, inode = ''] of (await textOf(`/proc/${pid}/maps`)).matchAll(/^\S+ .w.s \S+ \S+ (\d+)/gm))
+      inodes.add(inode)
+  return inodes
+}

@@ -1,0 +1,130 @@
+/**
+ * Reads S3 keys in any common form: two plain lines, what AWS' tools write (`~/.aws/credentials`, `aws
+ * configure export-credentials`, `aws iam create-access-key`), or the CSV of AWS' console.
+ */
+import { readFileSync, statSync } from 'node:fs'
+import { errorText } from '../../../core/base/error-text.ts'
+import { decodeText } from '../files/text-encoding.ts'
+
+export interface S3Keys {
+  readonly id: string
+  readonly secret: string
+  readonly sessionToken: string | null
+}
+
+const BYTES_MAX = 256 * 1024
+
+/** By names such as `accesskeyid`: each tool spells them differently. */
+type Values = ReadonlyMap<string, string>
+interface Profile {
+  readonly name: string | null
+  readonly values: Values
+}
+
+/** Read at each use: people rotate their keys. @throws Error with the reason, but no part of the file */
+export const readKeys = (path: string): S3Keys => chosen(profilesOf(path), path).keys
+
+/** Warns about usable keys. */
+export function keysRemark(path: string): string | null {
+  const all = profilesOf(path)
+  const { name, keys } = chosen(all, path)
+  const profiles = all.filter(({ values }) => keysOf(values) !== null)
+  if (keys.id.startsWith('ASIA') && keys.sessionToken === null)
+    return `${path} has a key that AWS accepts only with its aws_session_token, which is missing`
+  return profiles.length < 2 || name === null || name === 'default'
+    ? null
+    : `${path} has the keys of ${profiles.length} profiles, and muster uses the first: ${name}`
+}
+
+function profilesOf(path: string): Profile[] {
+  const { text } = decodeText(bytesOf(path))
+  if (text === null) throw new Error(`${path} is not a text file`)
+  return inJson(text) ?? inTable(text) ?? inLines(text)
+}
+
+function bytesOf(path: string): Buffer {
+  try {
+    const found = statSync(path)
+    if (found.isFile() && found.size <= BYTES_MAX) return readFileSync(path)
+  } catch (error) {
+    throw new Error(`the keys cannot be read: ${errorText(error)}`, { cause: error })
+  }
+  throw new Error(`${path} is not a file of keys`)
+}
+
+function keysOf(values: Values): S3Keys | null {
+  const [id, secret] = [values.get('accesskeyid'), values.get('secretaccesskey')]
+  if (id === undefined || secret === undefined) return null
+  return { id, secret, sessionToken: values.get('sessiontoken') ?? null }
+}
+
+function chosen(profiles: readonly Profile[], path: string): { name: string | null; keys: S3Keys } {
+  for (const { name, values } of profiles) {
+    const keys = keysOf(values)
+    if (keys !== null) return { name, keys }
+  }
+  const has = (pattern: RegExp): boolean =>
+    profiles.some(({ values }) => [...values.keys()].some((name) => pattern.test(name)))
+  if (has(/^(sso|rolearn|credentialprocess|loginsession)/))
+    throw new Error(`${path} says how to get keys, but contains none: muster needs an access key of its own`)
+  const lacking = has(/^accesskeyid$/) ? [] : ['aws_access_key_id']
+  if (!has(/^secretaccesskey$/)) lacking.push('aws_secret_access_key')
+  throw new Error(`${path} lacks ${lacking.join(' and ')}`)
+}
+
+const named = (name: string): string =>
+  name
+    .toLowerCase()
+    .replace(/[^a-z]/g, '')
+    .replace(/^aws/, '')
+
+/** `{"Credentials": {"AccessKeyId": …}}`, `{"AccessKey": …}`, or the keys alone. */
+function inJson(text: string): Profile[] | null {
+  if (!/^\s*\{/.test(text)) return null
+  try {
+    const whole = JSON.parse(text)
+    const values = Object.entries(whole.Credentials ?? whole.AccessKey ?? whole)
+    return [{ name: null, values: new Map(values.map(([name, value]) => [named(name), String(value)])) }]
+  } catch {
+    return null
+  }
+}
+
+/** `Access key ID,Secret access key`, and the keys below. Spreadsheets also save it with semicolons. */
+function inTable(text: string): Profile[] | null {
+  const lines = text.split('\n').filter((line) => line.trim() !== '')
+  for (const [i, header] of lines.entries()) {
+    const between = /[,;\t]/.exec(header)?.[0] ?? ','
+    const cells = (line = ''): string[] =>
+      line.split(between).map((cell) => cell.trim().replace(/^"(.*)"$/, '$1'))
+    const names = cells(header).map(named)
+    if (!names.includes('accesskeyid') || names.length < 2) continue
+    const row = cells(lines[i + 1]).flatMap((value, at) =>
+      value === '' ? [] : [[names[at] ?? '', value] as const],
+    )
+    return [{ name: null, values: new Map(row) }]
+  }
+  return null
+}
+
+/** `name = value`, `NAME: value`, `export NAME="value"`, and the forms of Windows' shells. */
+const LINE = /^\s*(?:(?:export|set -gx|set)\s+|\$env:)?([\w-]+)(?:\s*[=:]\s*|\s+)(.*)$/i
+
+function inLines(text: string): Profile[] {
+  const profiles: { name: string | null; values: Map<string, string> }[] = [{ name: null, values: new Map() }]
+  for (const line of text.split('\n')) {
+    const section = /^\s*\[\s*(?:profile\s+)?(.*?)\s*\]/.exec(line)?.[1]
+    if (section !== undefined) profiles.push({ name: section, values: new Map() })
+    const [, name = '', rawValue = ''] = section === undefined ? (LINE.exec(line) ?? []) : []
+    const value = unquoted(rawValue)
+    const { values } = profiles.at(-1) ?? { values: new Map() }
+    if (value !== '' && !values.has(named(name))) values.set(named(name), value)
+  }
+  return profiles
+}
+
+/** Without quotes, comment or semicolon. Keys have no spaces. */
+function unquoted(text: string): string {
+  const [, quoted] = /^\s*(?:"([^"]*)"|'([^']*)')/.exec(text)?.filter((part) => part !== undefined) ?? []
+  return quoted ?? /^\s*(\S+)\s*(?:[#;].*)?$/.exec(text)?.[1] ?? ''
+}

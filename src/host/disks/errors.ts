@@ -1,9 +1,0 @@
-import { HintedError } from '../../core/base/hinted-error.ts'
-
-export class EncryptionError extends HintedError<'MUSTER_E_ENCRYPTION'> {
-  override readonly name = 'EncryptionError'
-
-  constructor(message: string, hint = 'docs/encryption.md says what to check') {
-    super('MUSTER_E_ENCRYPTION', message, hint)
-  }
-}

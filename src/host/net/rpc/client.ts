@@ -1,0 +1,68 @@
+import type { NodeId } from '../../../core/base/ids.ts'
+import { startRequest, viaPeer } from '../p2p/streams/request-response.ts'
+import type { Streams } from '../p2p/streams/streams.ts'
+import { INQUIRY, InquiryError, type InquiryQuestion, replySchema } from './protocol.ts'
+
+export interface NamedMember {
+  readonly id: NodeId
+  readonly name: string
+}
+
+/** Resolves once the member has begun to answer. */
+export async function askMember(
+  streams: Pick<Streams, 'open'>,
+  { id, name }: NamedMember,
+  question: InquiryQuestion,
+  signal: AbortSignal,
+): Promise<AsyncGenerator<unknown, void, undefined>> {
+  const begun = startRequest(viaPeer(streams, id), INQUIRY, question, signal)
+  const { answer: first, conversation } = await begun.catch((error: Error) => {
+    throw error.name === 'UnexpectedEOFError' ? brokeOff(name) : isSilent(name)
+  })
+  const end = (): void => conversation.stream.abort(new Error('asked enough'))
+  if (first.k !== 'begin' || signal.aborted) {
+    end()
+    throw first.k === 'error' ? refusedBy(name, first) : brokeOff(name)
+  }
+  signal.addEventListener('abort', end)
+
+  async function* items(): AsyncGenerator<unknown, void, undefined> {
+    try {
+      for (;;) {
+        const reply = await conversation.receive(replySchema)
+        if (reply.k === 'item') yield reply.item
+        else if (reply.k === 'end') return
+        else if (reply.k === 'error') throw refusedBy(name, reply)
+      }
+    } catch (error) {
+      if (signal.aborted) return
+      throw error instanceof InquiryError ? error : brokeOff(name)
+    } finally {
+      signal.removeEventListener('abort', end)
+      end()
+    }
+  }
+  return items()
+}
+
+const isOlder = (name: string): InquiryError =>
+  new InquiryError(
+    'MUSTER_E_OLDER',
+    `${name} runs an older muster, which cannot answer this`,
+    `update muster on ${name}, or run the command there`,
+  )
+
+export const isSilent = (name: string): InquiryError =>
+  new InquiryError(
+    'MUSTER_E_SILENT',
+    `${name} does not answer`,
+    `\`muster status\` shows whether it is alive; or run the command on ${name}`,
+  )
+
+const brokeOff = (name: string): InquiryError =>
+  new InquiryError('MUSTER_E_BROKE_OFF', `${name} stopped in the middle of its answer`, 'try again')
+
+const refusedBy = (name: string, reply: { code: string; message: string; hint: string }): InquiryError =>
+  reply.code === 'MUSTER_E_OLDER'
+    ? isOlder(name)
+    : new InquiryError(reply.code, `${name}: ${reply.message}`, reply.hint)

@@ -1,0 +1,94 @@
+/**
+ * A machine's files for a support archive, for somebody who cannot log in there. Trusts no source: removes
+ * secrets from everything once more.
+ */
+import { readFileSync } from 'node:fs'
+import { arch, availableParallelism, freemem, release, totalmem, uptime } from 'node:os'
+import * as z from 'zod'
+import type { Notice } from '../../../core/status/cluster-events.ts'
+import type { HistoryEntry, StatusDocument } from '../../../core/status/status.ts'
+import type { Journal, JournalQuery } from '../journal/journal.ts'
+import type { LogLine } from '../journal/log-line.ts'
+import type { Redactor } from '../journal/redactor.ts'
+import type { CheckResult } from '../preflight/environment.ts'
+
+/** Some hours with a problem, in a few hundred kilobytes. */
+const LINES = 5_000
+/** Escaped, a character may take six bytes. */
+const PIECE_MAX = 8 * 1024
+
+/** One file's pieces are consecutive. */
+export const pieceSchema = z.object({
+  file: z.string().regex(/^[a-z0-9-]{1,32}\.(json|yaml|log)$/),
+  text: z.string().max(PIECE_MAX),
+})
+export type SupportFilePiece = z.infer<typeof pieceSchema>
+
+export interface SupportFilesOptions {
+  readonly version: string
+  readonly status: StatusDocument | null
+  readonly history: readonly HistoryEntry[]
+  readonly events: readonly Notice[]
+  readonly paths: () => object
+  readonly checks: () => Promise<readonly CheckResult[]>
+  readonly settings: () => Readonly<Record<string, string>>
+  readonly journal: Pick<Journal, 'read'>
+  readonly censor: Redactor
+}
+
+export async function* supportFiles(
+  parts: SupportFilesOptions,
+  signal: AbortSignal,
+): AsyncGenerator<SupportFilePiece> {
+  const { censor, journal, status } = parts
+  const json = (value: unknown): string => `${JSON.stringify(censor.redactAll(value), null, 2)}\n`
+  yield* inPieces('versions.json', json(versionsOf(parts)))
+  if (status !== null) yield* inPieces('status.json', json(status))
+  yield* inPieces('history.json', json(parts.history))
+  yield* inPieces('events.json', json(parts.events))
+  yield* inPieces('paths.json', json(parts.paths()))
+  yield* inPieces('checks.json', json(await parts.checks()))
+  for (const [name, text] of Object.entries(parts.settings())) yield* inPieces(name, censor.redact(text))
+  for (const part of ['muster', 'program'] as const) {
+    const wish: JournalQuery = { of: part, ageMs: null, lines: LINES, follow: false }
+    let text = ''
+    for await (const line of journal.read(wish, signal)) {
+      text += textOf(line)
+      if (text.length < PIECE_MAX) continue
+      yield* inPieces(`${part}.log`, text)
+      text = ''
+    }
+    yield* inPieces(`${part}.log`, text)
+  }
+}
+
+function* inPieces(file: string, text: string): Generator<SupportFilePiece> {
+  for (let at = 0; at < text.length; at += PIECE_MAX) yield { file, text: text.slice(at, at + PIECE_MAX) }
+}
+
+function textOf({ at, source, level, text, fields }: LogLine): string {
+  if (source !== 'muster') return `${text}\n`
+  return `${JSON.stringify({ at, level, event: text, ...fields })}\n`
+}
+
+const versionsOf = ({ version, status }: SupportFilesOptions): object => ({
+  muster: version,
+  node: process.version,
+  system: systemName(),
+  kernel: release(),
+  architecture: arch(),
+  processors: availableParallelism(),
+  memoryMiB: Math.round(totalmem() / 2 ** 20),
+  freeMemoryMiB: Math.round(freemem() / 2 ** 20),
+  upSeconds: Math.round(uptime()),
+  distribution: status?.distribution.kind ?? null,
+  distributionVersion: status?.distribution.version ?? null,
+})
+
+function systemName(): string | null {
+  try {
+    return /^PRETTY_NAME="?([^"\n]*)/m.exec(readFileSync('/etc/os-release', 'utf8'))?.[1] ?? null
+  } catch {
+    return null
+  }
+}

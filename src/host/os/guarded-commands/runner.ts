@@ -1,0 +1,191 @@
+/**
+ * Runs the plan's command in this machine's turn (`muster act run --all`). It outlives the daemon, which it
+ * may be updating, so output and exit code go to files, `ATTEMPT.log` and `ATTEMPT.code`. Without a code, a
+ * power cut interrupted it.
+ */
+import { closeSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { stripVTControlCharacters } from 'node:util'
+import { errorText } from '../../../core/base/error-text.ts'
+import { type ErrandOrder, shownCommand } from '../../../core/plan/command-rollout.ts'
+import type { CommandAnswer } from '../../../core/plan/commands.ts'
+import { OutputLog } from '../../base/log/output-log.ts'
+import type { ErrandBegin } from '../../state/core-driver.ts'
+import type { HealthChecks } from '../rollout-step/health-checks.ts'
+import { type GatedProcess, startGatedProcess } from './gated-process.ts'
+import { isProcessAlive } from './process-identity.ts'
+import { isShuttingDown } from './watch.ts'
+
+export interface ErrandRunner {
+  apply(order: ErrandOrder | null): void
+  /** Only a command that waits to start is stopped. */
+  stop(): void
+}
+
+export interface ErrandRunnerOptions {
+  readonly directory: string
+  readonly env: Readonly<Record<string, string | undefined>>
+  /** Only certain keys' signatures are accepted, and nobody signs commands. */
+  readonly takesSignedOnly: boolean
+  begin(errand: ErrandBegin): Promise<CommandAnswer>
+  onVerdict(attempt: number, fault: string | null): void
+  withoutSecrets(text: string): string
+  drain(over: AbortSignal): Promise<void>
+  /** Throws if the machine would not come back. `drain` does so, too. */
+  beforeReboot?(over: AbortSignal): Promise<void>
+  watchHealth(): HealthChecks
+  readonly pollMs?: number
+  readonly isGoingDown?: () => Promise<boolean>
+  readonly patienceMs?: number
+}
+
+const POLL_MS = 500
+const ASK_MS = 1_000
+/** Services start one after another. */
+const PATIENCE_MS = 10 * 60_000
+const WORDS_MAX = 300
+const SIGNALLED = 128
+
+/** A shutdown kills the command first, and this shell survives to note it. */
+const NOTE = `trap : TERM HUP
+"$@"
+code=$?
+echo "$code" >"$0.new" && mv "$0.new" "$0"
+exit "$code"`
+
+export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
+  const { directory, pollMs = POLL_MS, patienceMs = PATIENCE_MS, isGoingDown = isShuttingDown } = options
+  const stopped = new AbortController()
+  let turn: { readonly attempt: number; readonly over: AbortController } | null = null
+
+  const pathOf = (attempt: number, kind: 'log' | 'code' | 'command'): string =>
+    join(directory, `${attempt}.${kind}`)
+  const pause = (ms: number, signal: AbortSignal): Promise<void> =>
+    sleep(ms, undefined, { signal }).catch(() => undefined)
+
+  const run = async (order: ErrandOrder, over: AbortSignal): Promise<void> => {
+    const process = order.process ?? (await begin(order, over))
+    if (process !== null) await follow(order, process)
+  }
+
+  const begin = async (
+    { attempt, words, reboots, drains }: ErrandOrder,
+    over: AbortSignal,
+  ): Promise<string | null> => {
+    if (options.takesSignedOnly) {
+      options.onVerdict(attempt, 'os.keys is set on this machine, so it refuses such commands')
+      return null
+    }
+    rmSync(directory, { recursive: true, force: true })
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
+    if (drains) await options.drain(over)
+    else if (reboots) await options.beforeReboot?.(over)
+    const gated = await startGated(attempt, words)
+    if (gated === null) throw new Error('the shell that should run it exited at once')
+    while (!over.aborted) {
+      const { ok } = await options.begin({ attempt, process: gated.process, reboots })
+      if (ok) {
+        gated.open()
+        return gated.process
+      }
+      await pause(ASK_MS, over)
+    }
+    gated.shut()
+    return null
+  }
+
+  const startGated = async (attempt: number, words: readonly string[]): Promise<GatedProcess | null> => {
+    writeFileSync(pathOf(attempt, 'command'), shownCommand(words))
+    const output = new OutputLog(pathOf(attempt, 'log')).open()
+    try {
+      return await startGatedProcess(
+        ['/bin/sh', '-c', NOTE, pathOf(attempt, 'code'), ...words],
+        ['ignore', output, output],
+        // Keeps dpkg from asking questions that nobody can answer.
+        {
+          cwd: '/',
+          detached: true,
+          env: { HOME: '/root', ...options.env, DEBIAN_FRONTEND: 'noninteractive' },
+        },
+      )
+    } finally {
+      closeSync(output)
+    }
+  }
+
+  const follow = async (order: ErrandOrder, process: string): Promise<void> => {
+    const { attempt } = order
+    const log = new OutputLog(pathOf(attempt, 'log'))
+    while (!stopped.signal.aborted) {
+      // Check this first: a process that has ended has written its exit code.
+      const isGone = !isProcessAlive(process)
+      const code = codeOf(attempt)
+      if (code !== null || (isGone && !(await isGoingDown()))) {
+        const fault = faultOf(order, code, log) ?? (await failedCheckAfter())
+        if (!stopped.signal.aborted) options.onVerdict(attempt, fault)
+        return
+      }
+      log.rotate()
+      await pause(pollMs, stopped.signal)
+    }
+  }
+
+  const failedCheckAfter = async (): Promise<string | null> => {
+    const health = options.watchHealth()
+    const end = performance.now() + patienceMs
+    let failedCheck = health.failure()
+    while (failedCheck !== null && performance.now() < end && !stopped.signal.aborted) {
+      await pause(pollMs, stopped.signal)
+      failedCheck = health.failure()
+    }
+    await health.stop()
+    return failedCheck === null
+      ? null
+      : options.withoutSecrets(`after the command, a health check fails: ${failedCheck}`)
+  }
+
+  const codeOf = (attempt: number): number | null => {
+    try {
+      const code = Number.parseInt(readFileSync(pathOf(attempt, 'code'), 'utf8'), 10)
+      return Number.isNaN(code) ? null : code
+    } catch {
+      return null
+    }
+  }
+
+  const faultOf = (
+    { hasBooted, reboots }: ErrandOrder,
+    code: number | null,
+    log: OutputLog,
+  ): string | null => {
+    if (code === 0) return null
+    // A command that reboots the machine may be killed by that reboot.
+    if (hasBooted && (code === null ? reboots : code > SIGNALLED)) return null
+    const how =
+      code === null
+        ? 'the command did not finish: the machine lost power or crashed, or something killed the command'
+        : `the command exited with code ${code}`
+    const said = options.withoutSecrets(stripVTControlCharacters(log.lastWords())).replace(/\s+/g, ' ').trim()
+    return said === '' ? how : `${how}: ${said.length > WORDS_MAX ? '…' : ''}${said.slice(-WORDS_MAX)}`
+  }
+
+  return {
+    apply: (order) => {
+      if (order !== null && order.attempt === turn?.attempt) return
+      turn?.over.abort()
+      if (order === null) {
+        turn = null
+        return
+      }
+      const over = new AbortController()
+      turn = { attempt: order.attempt, over }
+      void run(order, AbortSignal.any([over.signal, stopped.signal])).catch((error: unknown) =>
+        stopped.signal.aborted
+          ? undefined
+          : options.onVerdict(order.attempt, `the command cannot be started: ${errorText(error)}`),
+      )
+    },
+    stop: () => stopped.abort(),
+  }
+}

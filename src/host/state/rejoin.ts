@@ -1,0 +1,55 @@
+/**
+ * What a machine keeps of its cluster through a factory reset: the newest token, pinned. The one in its cloud-config
+ * admits nobody after a rotation, and with `--expect 1` it would found a second cluster.
+ *
+ *     /oem/muster-cluster    kept up to date, because a reset from the boot menu runs without muster
+ *     /oem/muster-rejoin     the same, left by a reset for the new machine
+ *     STATE/rejoin           where that moves it, so that `muster reset` goes back to the configured token
+ */
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import * as z from 'zod'
+import { encodeToken, parseToken, type Token } from '../../core/base/token.ts'
+import { removeDurably, writeDurably } from '../base/files/durable-file.ts'
+
+export const CLUSTER_FILE = 'oem/muster-cluster'
+export const REJOIN_FILE = 'oem/muster-rejoin'
+const IN_STATE = 'rejoin'
+
+const rejoinSchema = z.object({
+  /** The hash of the configured token. If a person has written another one there since, that counts. */
+  insteadOf: z.string(),
+  token: z.string(),
+})
+
+const hashOf = (token: Token): string => createHash('sha256').update(encodeToken(token)).digest('hex')
+
+export const rejoinText = (configured: Token, pinned: Token): string =>
+  `${JSON.stringify({ insteadOf: hashOf(configured), token: encodeToken(pinned) })}\n`
+
+interface Machine {
+  readonly root: string
+  readonly stateDirectory: string
+  /** It has stored no state yet. */
+  readonly isNew: boolean
+}
+
+/** Null if the configured token counts. */
+export async function rejoinToken(
+  configured: Token,
+  { root, stateDirectory, isNew }: Machine,
+): Promise<Token | null> {
+  const [left, own] = [join(root, REJOIN_FILE), join(stateDirectory, IN_STATE)]
+  const given = isNew ? await readFile(left, 'utf8').catch(() => null) : null
+  if (given !== null) {
+    await writeDurably(own, given)
+    await removeDurably(left)
+  }
+  try {
+    const { insteadOf, token } = rejoinSchema.parse(JSON.parse(await readFile(own, 'utf8')))
+    return insteadOf === hashOf(configured) ? parseToken(token) : null
+  } catch {
+    return null
+  }
+}

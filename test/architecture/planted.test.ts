@@ -1,0 +1,226 @@
+import { describe, expect, it } from 'vitest'
+import { compatibilityFaults } from './compatibility.ts'
+import { floorFaults, importFaults } from './imports.ts'
+import { mentionFaults, pageFaults } from './mentions.ts'
+import { purityFaults } from './purity.ts'
+import { parseSource, type RuleFault, type SourceFile } from './source.ts'
+import { lockFaults, styleFaults } from './style.ts'
+
+/** In a file with this text, from its second line on. */
+const faultsOf = (rule: (source: SourceFile) => RuleFault[], path: string, text: string): RuleFault[] =>
+  rule(parseSource(path, `/** Planted. */\n${text}\n`))
+
+describe('an import against the arrows is found', () => {
+  it.for([
+    ['src/core/planted.ts', "import { readFileSync } from 'node:fs'", 'core must not import node:fs'],
+    ['src/core/planted.ts', "import 'execa'", 'core must not import execa'],
+    [
+      'src/core/planted.ts',
+      "import type { Log } from '../host/log.ts'",
+      'core must not import src/host/log.ts',
+    ],
+    [
+      'src/core/planted.ts',
+      "export { createLog } from '../host/log.ts'",
+      'core must not import src/host/log.ts',
+    ],
+    ['src/core/planted.ts', "export * from '../host/log.ts'", 'core must not import src/host/log.ts'],
+    ['src/core/planted.ts', "export const a = import('node:fs')", 'core must not import node:fs'],
+    ['src/core/a/planted.ts', "import '../../config.ts'", 'core must not import src/config.ts'],
+    ['src/host/os/planted.ts', "import '../../cli/command.ts'", 'host must not import src/cli/command.ts'],
+    ['src/host/net/planted.ts', "import '../../config.ts'", 'host must not import src/config.ts'],
+    ['src/host/os/planted.ts', "import '../../main.ts'", 'host must not import src/main.ts'],
+    ['src/host/os/planted.ts', "import '../../../sim/random.ts'", 'host must not import sim/random.ts'],
+    ['src/config/planted.ts', "import '../host/log.ts'", 'config must not import src/host/log.ts'],
+    [
+      'src/cli/planted.ts',
+      "import '../host/net/mesh/mesh.ts'",
+      'cli must not import src/host/net/mesh/mesh.ts',
+    ],
+    ['src/cli/planted.ts', "import '../host/driver.ts'", 'cli must not import src/host/driver.ts'],
+    ['src/main.ts', "import '../test/lab/lab.ts'", 'main must not import test/lab/lab.ts'],
+    ['sim/planted.ts', "import '../test/core/stories.ts'", 'sim must not import test/core/scenarios.ts'],
+    ['scripts/planted.ts', "import '../src/main.ts'", 'scripts must not import src/main.ts'],
+    ['src/host/os/planted.ts', 'export const a = (b: string) => import(b)', 'no tool can follow it'],
+    ['src/host/net/planted.ts', "import type { A } from '../os/a.ts'", 'which is a layer above it'],
+    ['src/host/base/planted.ts', "export const a = import('../state/a.ts')", 'which is a layer above it'],
+    ['src/host/planted/planted.ts', 'export const a = 1', 'none of the host’s layers'],
+    ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
+    ['src/planted/planted.ts', 'export const a = 1', 'in no room'],
+  ] as const)('%s: %s', ([path, text, message]) => {
+    const faults = faultsOf(importFaults, path, text)
+    expect(faults).toHaveLength(1)
+    expect(faults[0]?.message).toContain(message)
+  })
+
+  it('and one along them is none', () => {
+    const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
+    expect(faultsOf(importFaults, 'src/core/planted.ts', core)).toEqual([])
+    expect(faultsOf(importFaults, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
+    expect(faultsOf(importFaults, 'src/cli/planted.ts', "import '../host/api/client.ts'")).toEqual([])
+    expect(faultsOf(importFaults, 'src/host/daemon.ts', "import '../config.ts'")).toEqual([])
+  })
+})
+
+describe('a floor of the core that rests on one above it is found', () => {
+  it.for([
+    [
+      'src/core/consensus/planted.ts',
+      "import { isPermitted } from '../locks/permits.ts'",
+      'src/core/locks/permits.ts',
+    ],
+    ['src/core/base/planted.ts', "export { step } from '../node.ts'", 'src/core/node.ts'],
+    ['src/core/plan/changes/planted.ts', "import '../../gossip/gossip.ts'", 'src/core/gossip/gossip.ts'],
+    ['src/core/attic/planted.ts', 'export const a = 1', 'on no floor'],
+  ] as const)('%s: %s', ([path, text, message]) => {
+    expect(faultsOf(floorFaults, path, text).map((fault) => fault.message)).toEqual([
+      expect.stringContaining(message),
+    ])
+  })
+
+  it('and one that rests on those below, or takes a type, is none', () => {
+    const text = "import { a } from '../base/ids.ts'\nimport type { B } from '../node.ts'\nimport 'zod'"
+    expect(faultsOf(floorFaults, 'src/core/locks/planted.ts', text)).toEqual([])
+    expect(faultsOf(floorFaults, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
+    expect(faultsOf(floorFaults, 'src/host/planted.ts', "import '../core/node.ts'")).toEqual([])
+  })
+})
+
+describe('what makes two runs of the core differ is found', () => {
+  it.for([
+    ['export const a = Date.now()', 'Date.now reads the clock'],
+    ['export const a = new Date()', 'new Date() reads the clock'],
+    ['export const a = Date()', 'Date() reads the clock'],
+    ["export const a = Date.parse('2026-01-01')", 'Date.parse reads the clock or the time zone'],
+    ['export const a = new Date(0).getHours()', 'getHours depends on the time zone'],
+    ['export const a = Math.random()', 'Math.random() is a die'],
+    ["export const a = Math['random']()", 'Math.random() is a die'],
+    ['export const a = Math.exp(1)', 'Math.exp may differ'],
+    ["export const a = 'a'.localeCompare('b')", 'localeCompare depends'],
+    ['export const a = (1).toLocaleString()', 'toLocaleString depends'],
+    ['export const a = new Intl.Collator()', 'Intl: '],
+    ['export const a = async () => 1', 'async function'],
+    ['export const a = Promise.resolve(1)', 'Promise: '],
+    ['export const a = new WeakRef({})', 'WeakRef: '],
+    ["export const a = globalThis['process']", 'globalThis: '],
+    ['export let a = 1', 'outlives the step'],
+    ['let a = 1\nexport const b = () => a++', 'outlives the step'],
+    ['export const a = (b: object) => { for (const c in b) return c }', 'for…in'],
+    [
+      "import { randomBytes } from '@noble/hashes/utils.js'\nexport const a = randomBytes",
+      'randomBytes is not',
+    ],
+    [
+      "import { randomBytes as hash } from '@noble/hashes/utils.js'\nexport const a = hash",
+      'randomBytes is not',
+    ],
+  ] as const)('%s', ([text, message]) => {
+    const faults = faultsOf(purityFaults, 'src/core/planted.ts', text)
+    expect(faults.map((fault) => fault.message).join('\n')).toContain(message)
+    expect(faults[0]?.at).toBe('src/core/planted.ts:2')
+  })
+
+  it('and what does not is none', () => {
+    const text = `
+      export const a = (now: number) => new Date(now).toISOString()
+      export const b = Math.max(1, Math.floor(2.5))
+      export const c = Date.UTC(2026, 0)
+      export const d = ['b', 'a'].sort()
+      export function* e() { let f = 1; yield f++ }`
+    expect(faultsOf(purityFaults, 'src/core/planted.ts', text)).toEqual([])
+  })
+})
+
+describe('what the house does not want is found', () => {
+  it.for([
+    ['src/core/planted.ts', `// ${'TO' + 'DO'}: later`, 'unfinished'],
+    ['src/core/planted.ts', `// @ts-${'expect-error'}`, 'silences a checker'],
+    ['test/planted.test.ts', "it.skip('a', () => undefined)", 'it.skip: every test runs'],
+    ['test/planted.test.ts', "describe.only('a', () => undefined)", 'describe.only: every test runs'],
+    ['test/planted.test.ts', "it.skipIf(true)('a', () => undefined)", 'it.skipIf: every test runs'],
+    ['test/planted.test.ts', "test.todo('a')", 'test.todo: every test runs'],
+    ['test/planted.test.ts', 'expect(a).toMatchObject({ b: [{ c: /d/ }] })', 'a bare regular expression'],
+    ['test/planted.test.ts', 'expect.objectContaining({ b: new RegExp(c) })', 'a bare regular expression'],
+    ['src/host/planted.ts', "class A extends Error { name = 'B' }", 'A calls itself B'],
+  ] as const)('%s: %s', ([path, text, message]) => {
+    expect(faultsOf(styleFaults, path, text).map((fault) => fault.message)).toEqual([
+      expect.stringContaining(message),
+    ])
+  })
+
+  it('as is code for a release that is no neighbour any more', () => {
+    const found = (text: string): string[] =>
+      faultsOf((source) => compatibilityFaults(14, source), 'src/core/planted.ts', text).map(
+        ({ message }) => message,
+      )
+    expect(found('// It knows no such key. @until 13')).toEqual([
+      expect.stringContaining('serves release 13'),
+    ])
+    expect(found('/** @until later */')).toEqual([expect.stringContaining('names no release')])
+    expect(found('// It knows no such key. @until 14')).toEqual([])
+  })
+
+  it('as is an address or a missing checksum in the lock file', () => {
+    const lock = { packages: { '': {}, 'node_modules/a': { resolved: 'https://a.example/a.tgz' } } }
+    expect(lockFaults(JSON.stringify(lock))).toEqual([
+      'node_modules/a says where it comes from: https://a.example/a.tgz',
+      'node_modules/a has no checksum',
+    ])
+  })
+})
+
+describe('a reference to what is not there is found', () => {
+  const known = {
+    files: ['src/core/plan/os.ts', 'docs/protocol.md'],
+    headings: new Set(['docs/protocol.md#words']),
+    rules: new Set([1, 2]),
+    names: new Set(['countVotes']),
+  }
+
+  it.for([
+    ['// see LOST.md', 'no file of this repository is LOST.md'],
+    ['// decided in changes/os.ts', 'no file of this repository is changes/os.ts'],
+    ['/** One vote (rule 3). */', 'has no rule 3'],
+    ['/** Both (rules 1\n * and 4). */', 'has no rule 4'],
+  ] as const)('%s', ([text, message]) => {
+    const faults = faultsOf((source) => mentionFaults(known, source), 'src/core/planted.ts', text)
+    expect(faults.map((fault) => fault.message)).toEqual([expect.stringContaining(message)])
+    expect(faults[0]?.at).toBe('src/core/planted.ts:2')
+  })
+
+  it('in a page too, where a link may lead nowhere', () => {
+    const text = 'By rule 7, see [the plan](../src/core/plan/os.ts) and [more](lost.md#here).'
+    expect(pageFaults(known, { path: 'docs/planted.md', text })).toEqual([
+      'docs/planted.md links to docs/lost.md#here, which is not there',
+      'docs/planted.md: docs/protocol.md has no rule 7',
+    ])
+  })
+
+  it('in a page too, where it names a path or a function of the sources', () => {
+    const text =
+      '`src/core/plan/os.ts`, `plan/lost.ts`, `src/lost`, `/etc/muster`, `countVotes` and `whyDenied`'
+    expect(pageFaults(known, { path: 'docs/protocol.md', text })).toEqual([
+      'docs/protocol.md names plan/lost.ts, which is not there',
+      'docs/protocol.md names src/lost, which is not there',
+      'docs/protocol.md names whyDenied, which is not there',
+    ])
+  })
+
+  it('in a page too, where a heading has another name now', () => {
+    const text = '[Words](protocol.md#words) and [terms](protocol.md#terms)'
+    expect(pageFaults(known, { path: 'docs/planted.md', text })).toEqual([
+      'docs/planted.md links to docs/protocol.md#terms, which is not there',
+    ])
+  })
+
+  it('and one to what is there is none, nor to a page of another project', () => {
+    const text = '// plan/os.ts, ../docs/protocol.md, rules 1 and 2, k0s: docs/nllb.md, dist/muster.mjs'
+    expect(faultsOf((source) => mentionFaults(known, source), 'src/core/planted.ts', text)).toEqual([])
+  })
+})
+
+describe('a file that the checker cannot read', () => {
+  it('is no file without faults', () => {
+    expect(() => parseSource('src/core/planted.ts', 'export const = 1')).toThrow('src/core/planted.ts')
+  })
+})

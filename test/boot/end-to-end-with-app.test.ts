@@ -1,0 +1,137 @@
+/**
+ * The tutorial's way from a blank machine to an app, with the real k3s and its own add-ons in the image, and through a power cut.
+ * The machine stands on a switch with a DHCP server and no way out. Its clock is slowed, so k3s keeps its own timeouts.
+ */
+import { constants, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { afterAll, beforeAll, describe, expect } from 'vitest'
+import { parseDocument } from 'yaml'
+import { InstallLan } from '../../lab/boot/install-lan.ts'
+import { Laptop, PERSON } from '../../lab/boot/laptop.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { QemuMachine } from '../../lab/boot/qemu.ts'
+import { SlowTime } from '../../lab/boot/slow-time.ts'
+import { EXAMPLE_APP, supplyBuild, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
+import { fileIn } from '../../lab/machines/real-program.ts'
+import { until } from '../../lab/machines/until.ts'
+import { filled } from '../../lab/manual/pages.ts'
+import { shellWord } from '../../src/core/base/shell-quoted.ts'
+import { leaveOut } from '../left-out.ts'
+import { SHOP_FILE, STORY } from './end-to-end-script.ts'
+import { stepsOf } from './steps.ts'
+
+/** The laptop's terminal and the machine's console. They stay after the run. */
+const RECORDS = join(import.meta.dirname, '../../dist/story-with-app')
+/** As in the page's file. */
+const ADDRESS = '192.0.2.10'
+const STEP_MS = 2 * 3_600_000
+const PATIENTLY = { timeoutMs: STEP_MS, everyMs: 15_000 }
+const SLOWER = 6
+
+const k3s = fileIn(process.env, 'K3S_BIN')
+const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
+if (k3s === null || images === null) leaveOut('from a blank machine to an app', 'K3S_BIN and K3S_IMAGES')
+else describe('from a blank machine to an app', () => play(k3s, images))
+
+/** The page's file, with this k3s and its images, and a key for whoever has to look into the machine. */
+function machinesFile(token: string, release: object, sshKey: string): string {
+  const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
+  const distribution = { ...release, args: [WITHOUT_METRICS] }
+  for (const [key, value] of Object.entries(distribution)) file.setIn(['muster', 'distribution', key], value)
+  file.set('image', { virtual: true, files: 'files' })
+  file.set('ssh_authorized_keys', [sshKey])
+  // The lab's DHCP names no name server, and k3s would then take Google's.
+  const card = {
+    match: { macaddress: InstallLan.cardOf(1) },
+    dhcp4: true,
+    nameservers: { addresses: ['192.0.2.254'] },
+  }
+  file.set('network', { version: 2, ethernets: { one: card } })
+  return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
+}
+
+function play(program: string, archives: string): void {
+  const step = stepsOf(STEP_MS)
+  let directory: string
+  let lan: InstallLan
+  let laptop: Laptop
+  let machine: QemuMachine
+  let time: SlowTime
+  let release: object
+
+  beforeAll(async () => {
+    rmSync(RECORDS, { recursive: true, force: true })
+    mkdirSync(RECORDS, { recursive: true })
+    directory = mkdtempSync('/var/tmp/muster-story-')
+    laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
+    lan = await InstallLan.of(directory, 1)
+    release = await supplyBuild(join(directory, 'home', PERSON), program, archives)
+  }, STEP_MS)
+  afterAll(async () => {
+    writeFileSync(join(RECORDS, 'console.txt'), machine?.console ?? '')
+    await machine?.[Symbol.asyncDispose]()
+    await lan?.[Symbol.asyncDispose]()
+    laptop?.[Symbol.dispose]()
+    rmSync(directory, { recursive: true, force: true })
+  })
+
+  const page = (path: string): Promise<string> =>
+    until(
+      `${path} answers`,
+      () => laptop.shell(`curl -fsS --max-time 60 http://${ADDRESS}${path}`),
+      PATIENTLY,
+    )
+  /** In the machine's time, or the command would give up too soon. */
+  const typeSlowly = (line: string): Promise<string> =>
+    until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), PATIENTLY)
+
+  step('the image is built, with k3s and the app', async () => {
+    const shown = await laptop.type(filled(STORY.newToken.text, { '--expect 3': '--expect 1' }))
+    const sshKey = await laptop.shell(
+      'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub',
+    )
+    const file = machinesFile(/muster1\w+/.exec(shown)?.[0] ?? '', release, sshKey)
+    await laptop.shell('umask 077 && cat >machines.yaml', file)
+    await laptop.shell(`cat >${/- file: (\S+)/.exec(SHOP_FILE)?.[1]}`, `${EXAMPLE_APP}---\n${TILL_APP}`)
+    expect(await laptop.type(`${STORY.build.text} --one-machine`)).toContain('manifests are in clear text')
+    laptop.pluggedInto = lan.pid
+  })
+
+  step('the machine installs itself from the laptop', async () => {
+    const blank = join(directory, 'blank.img')
+    await execa('truncate', ['-s', '32G', blank])
+    await using serving = laptop.begin(STORY.serve.text)
+    await serving.until('switch the machines on')
+    time = new SlowTime(SLOWER)
+    // The BIOS tries the card's ROM only while the disk is blank.
+    const devices = ['-smp', '2', ...lan.card(1, 'rombar=1')]
+    machine = await QemuMachine.on(directory, blank, {
+      memoryMiB: 3_072,
+      diskGiB: null,
+      networkOf: lan.pid,
+      time,
+      devices,
+    })
+    await machine.powerOn()
+    await serving.until('Installed.')
+    await serving.until('muster --cluster shop-12 status')
+    expect(await serving.end()).toBe(0)
+  })
+
+  step('the app answers the laptop, confined by AppArmor', async () => {
+    expect(await page('/')).toBe('Welcome to the shop.')
+    expect.soft(await page('/till/profile')).toBe('cri-containerd.apparmor.d (enforce)')
+    expect(await typeSlowly(`${STORY.kubeconfig.text} | grep server:`)).toContain(`https://${ADDRESS}:6443`)
+  })
+
+  step('after a power cut it answers again, with the data on its volume', async () => {
+    const before = await page('/till/')
+    expect(before).toMatch(/^[\da-f-]{36}/)
+    await machine.cutPower()
+    await machine.powerOn()
+    expect(await page('/till/')).toMatch(new RegExp(`^${before}\n[\\da-f-]{36}`))
+    expect(await page('/')).toBe('Welcome to the shop.')
+    expect(await typeSlowly('muster --cluster shop-12 status --wait ready')).toContain('1 of 1 machine')
+  })
+}

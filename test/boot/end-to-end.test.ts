@@ -1,0 +1,140 @@
+/**
+ * The tutorial's way from a PC as it is sold to next month's upgrade, typed by a person who is not root. The PC has Secure Boot
+ * on and Windows on its NVMe disk. It stands on a switch with a DHCP server and no way out, and gets a static address.
+ *
+ * To take less than an hour without KVM there is one machine, no Kubernetes, and the kernel for virtual machines.
+ */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect } from 'vitest'
+import { parseDocument } from 'yaml'
+import { InstallLan } from '../../lab/boot/install-lan.ts'
+import { Laptop, PERSON } from '../../lab/boot/laptop.ts'
+import { buildMuster } from '../../lab/boot/muster-build.ts'
+import { QemuMachine } from '../../lab/boot/qemu.ts'
+import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
+import { until } from '../../lab/machines/until.ts'
+import { filled } from '../../lab/manual/pages.ts'
+import type { StatusDocument } from '../../src/core/status/status.ts'
+import { SHOP_FILE, STORY } from './end-to-end-script.ts'
+import { stepsOf } from './steps.ts'
+
+/** The laptop's terminal, the machine's console and pictures of its screen. They stay after the run. */
+const RECORDS = join(import.meta.dirname, '../../dist/story')
+const ADDRESS = '192.0.2.11'
+const SERIAL = 'S5GXNF0R'
+const STEP_MS = 3_600_000
+/** Each look starts a program on the cores that emulate the machine. */
+const PATIENTLY = { timeoutMs: STEP_MS, everyMs: 30_000 }
+const SSH = `ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new ${ADDRESS}`
+
+let directory: string
+let lan: InstallLan
+let laptop: Laptop
+let machine: QemuMachine
+
+beforeAll(async () => {
+  rmSync(RECORDS, { recursive: true, force: true })
+  mkdirSync(RECORDS, { recursive: true })
+  directory = mkdtempSync('/var/tmp/muster-story-')
+  laptop = await Laptop.with((await buildMuster()).deb, directory, join(RECORDS, 'laptop.txt'))
+  lan = await InstallLan.of(directory, 1)
+  machine = await QemuMachine.on(directory, await makeWindowsDisk(join(directory, 'windows.img'), 64e9), {
+    ...{ firmware: 'Secure Boot', nvmeSerial: SERIAL, hasScreen: true, memoryMiB: 1_536, diskGiB: null },
+    ...{ networkOf: lan.pid, devices: lan.card(1) },
+  })
+}, STEP_MS)
+afterAll(async () => {
+  writeFileSync(join(RECORDS, 'console.txt'), machine?.console ?? '')
+  await machine?.[Symbol.asyncDispose]()
+  await lan?.[Symbol.asyncDispose]()
+  laptop?.[Symbol.dispose]()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+const step = stepsOf(STEP_MS)
+
+const status = async (): Promise<StatusDocument> =>
+  JSON.parse(await laptop.shell('muster --cluster shop-12 status --json'))
+
+const whenReady = (): Promise<StatusDocument> =>
+  until(
+    'the machine is ready',
+    async () => {
+      const seen = await status()
+      return seen.nodes.every(({ stage }) => stage === 'ready') && seen
+    },
+    PATIENTLY,
+  )
+
+/** The page's file, with an account and a static address. */
+function shopFile(token: string, sshKey: string): string {
+  const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
+  file.setIn(['muster', 'distribution'], { kind: 'none' })
+  file.set('image', { virtual: true })
+  file.set('users', [{ name: PERSON, sudo: 'ALL=(ALL) NOPASSWD:ALL', ssh_authorized_keys: [sshKey] }])
+  const card = { match: { macaddress: InstallLan.cardOf(1) }, addresses: [`${ADDRESS}/24`] }
+  file.set('network', { version: 2, ethernets: { one: card } })
+  return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
+}
+
+/** The laptop needs Debian's mirror for this, and nothing else. */
+async function build(line: string): Promise<string> {
+  laptop.pluggedInto = null
+  const shown = await laptop.type(`${line} --one-machine`)
+  laptop.pluggedInto = lan.pid
+  return shown
+}
+
+step('the image and a key are built, and belong to the person', async () => {
+  const shown = await laptop.type(filled(STORY.newToken.text, { '--expect 3': '--expect 1' }))
+  const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
+  await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
+  expect(await build(STORY.build.text)).toContain('.config/muster/shop-12.pem')
+  expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
+})
+
+step('the laptop asks before it deletes Windows, and follows the machine into the cluster', async () => {
+  await using serving = laptop.begin(STORY.serve.text)
+  await serving.until('switch the machines on')
+  await machine.powerOn()
+  await machine.shows('where `muster image serve` runs')
+  await machine.screenshot(join(RECORDS, 'waiting.png'))
+  await serving.answer(`Windows on nvme0n1 (64 GB, ${SERIAL}). Delete it?`, 'y')
+  await serving.until('Installed.')
+  await serving.until('muster --cluster shop-12 status')
+  expect(serving.text).toMatch(new RegExp(`${ADDRESS} +is in the cluster`))
+  expect(await serving.end()).toBe(0)
+})
+
+step('the person reaches the cluster without a further step', async () => {
+  const { nodes } = await whenReady()
+  expect(await laptop.type('muster --cluster shop-12 status')).toContain(nodes[0]?.name)
+  expect(await laptop.shell(`find . ! -user ${PERSON}`)).toBe('')
+})
+
+step('the machine takes an SSH login, and Secure Boot is on', async () => {
+  const login = `${SSH} 'id -un && cat /sys/kernel/security/lockdown && sudo dmesg | grep -i "secure boot"'`
+  const shown = await until('a login', () => laptop.type(login), PATIENTLY)
+  expect(shown).toMatch(new RegExp(`^${PERSON}$[\\s\\S]*Secure boot enabled`, 'm'))
+  await machine.screenshot(join(RECORDS, 'installed.png'))
+})
+
+step('next month’s build upgrades it from the laptop, and it keeps its name, keys and files', async () => {
+  const [before] = (await status()).nodes
+  await laptop.shell(`${SSH} 'echo kept >note'`)
+  const [rebuild = '', upgrade = ''] = STORY.upgrade.text.split(' && ')
+  await build(rebuild)
+  await laptop.type(`${upgrade} --accept-downtime --health-deadline 1h --yes`)
+  const isOver = async () => {
+    const { rollout } = await status()
+    return ['done', 'halted'].includes(rollout?.state ?? '') && rollout
+  }
+  expect(await until('the end of the rollout', isOver, PATIENTLY)).toMatchObject({ state: 'done' })
+  const [after] = (await whenReady()).nodes
+  expect(after).toMatchObject({ id: before?.id, name: before?.name, os: { slot: 'active' } })
+  expect(after?.os?.version).not.toBe(before?.os?.version)
+  expect(await until('a login', () => laptop.shell(`${SSH} cat note`), PATIENTLY)).toBe('kept')
+  await laptop.type('muster --cluster shop-12 status')
+  await machine.screenshot(join(RECORDS, 'upgraded.png'))
+})

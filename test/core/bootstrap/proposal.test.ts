@@ -1,0 +1,299 @@
+/** Only what follows from true promises of a quorum is accepted (rule 1). */
+import { describe, expect, test } from 'vitest'
+import { digest, term } from '../../../src/core/base/ids.ts'
+import type { Step } from '../../../src/core/base/step.ts'
+import {
+  promiseStatement,
+  proposalFault,
+  proposalStatement,
+  provesAccepted,
+} from '../../../src/core/bootstrap/proposal.ts'
+import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
+import type { FoundingPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
+import { type Actor, type Cast, cast, logged, sent } from '../cast.ts'
+
+const ELSEWHERE = digest('e'.repeat(64))
+
+const proposeOf = (actor: Actor): MessageOf<'propose'> => {
+  const last = sent(actor, 'propose').at(-1)
+  if (last === undefined) throw new Error('it never proposed')
+  return last
+}
+
+/** A true proposal, accepted only by its candidate. */
+async function caught(): Promise<{
+  stage: Cast
+  candidate: Actor
+  acceptor: Actor
+  message: MessageOf<'propose'>
+}> {
+  const stage = await cast({ count: 3, off: () => true })
+  stage.drop = (_from, _to, message) => message.kind === 'propose'
+  for (const actor of stage.actors) stage.switchOn(actor)
+  stage.until(() => stage.actors.some((actor) => sent(actor, 'propose').length > 0))
+  const candidate = stage.actors.find((actor) => sent(actor, 'propose').length > 0)
+  const acceptor = stage.actors.find((actor) => actor !== candidate)
+  if (candidate === undefined || acceptor === undefined) throw new Error('nobody proposed')
+  return { stage, candidate, acceptor, message: proposeOf(candidate) }
+}
+
+const refused = (actor: Actor): string[] =>
+  logged(actor, 'message.refused').map(({ fields }) => String(fields.why))
+
+/** With valid signatures, so that only the change is wrong. */
+function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
+  const { networkId, expect: expected } = candidate.settings
+  const keysOf = (id: Actor['id']) => (stage.actors.find((actor) => actor.id === id) ?? candidate).keys
+  const promise = (
+    { signature: _, ...said }: FoundingPromise,
+    changes: Partial<FoundingPromise>,
+  ): FoundingPromise => {
+    const content = { ...said, ...changes }
+    return { ...content, signature: keysOf(content.node).crypto.sign(promiseStatement(networkId, content)) }
+  }
+  const layer = (
+    genesis: Genesis,
+    { promises }: ProposalLayer,
+    inTerm: number,
+    changes: Partial<FoundingPromise>,
+  ): ProposalLayer => {
+    const id = genesisIdOf(candidate.keys.crypto, genesis)
+    const at = { term: term(inTerm), candidate: candidate.id }
+    return {
+      ...at,
+      promises: promises.map((one) => promise(one, { ...at, ...changes })),
+      signature: candidate.keys.crypto.sign(proposalStatement(networkId, expected, at.term, id)),
+    }
+  }
+  return { promise, layer }
+}
+
+const turnOf = ({ now }: Cast, { keys: { crypto }, state }: Actor): Step => ({
+  now,
+  crypto,
+  state,
+  effects: [],
+  dirty: false,
+})
+
+describe('a proposal', () => {
+  test('that is as it should be is accepted: the following refusals are for their faults', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    stage.hear(acceptor, candidate.id, message)
+    expect(sent(acceptor, 'accepted')).toHaveLength(1)
+    expect(acceptor.disk?.founding.accepted?.layers.at(-1)?.term).toBe(message.term)
+  })
+
+  test('without a quorum of promises is refused', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const [layer] = message.proposal.layers
+    if (layer === undefined) throw new Error('no layer')
+    const layers = [{ ...layer, promises: layer.promises.slice(0, 2) }]
+    stage.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    expect(sent(acceptor, 'accepted')).toEqual([])
+    expect(refused(acceptor)).toContain('it lacks a quorum')
+  })
+
+  test('with one promise twice is refused', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const [layer] = message.proposal.layers
+    const one = layer?.promises[0]
+    if (layer === undefined || one === undefined) throw new Error('no layer')
+    const layers = [{ ...layer, promises: [one, one, one] }]
+    stage.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    expect(refused(acceptor)).toContain('it lacks a quorum')
+  })
+
+  test('with a promise that its node did not sign is refused', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const [layer] = message.proposal.layers
+    if (layer === undefined) throw new Error('no layer')
+    const promises = layer.promises.map((promise) => ({ ...promise, claim: { ...promise.claim, cpus: 64 } }))
+    const layers = [{ ...layer, promises }]
+    stage.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    expect(refused(acceptor)).toContain('a promise in it is not valid')
+  })
+
+  test('whose genesis has another server than the promises make is refused', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const { genesis, layers } = message.proposal
+    const altered = { ...genesis, nextAddress: genesis.nextAddress + 1 }
+    stage.hear(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
+    expect(sent(acceptor, 'accepted')).toEqual([])
+    // Its candidate signed another genesis.
+    expect(refused(acceptor)).toContain('its candidate did not sign it')
+  })
+
+  test('of somebody else’s candidacy is refused', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const third = stage.actors.find((actor) => actor !== candidate && actor !== acceptor)
+    if (third === undefined) throw new Error('no third')
+    stage.hear(acceptor, third.id, message)
+    expect(sent(acceptor, 'accepted')).toEqual([])
+  })
+
+  test('is not accepted after a promise of a higher term', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    stage.hear(acceptor, 'nobody' as Actor['id'], {
+      kind: 'prepare',
+      term: term(message.term + 1),
+      expect: 3,
+    })
+    stage.hear(acceptor, candidate.id, message)
+    expect(sent(acceptor, 'accepted')).toEqual([])
+    expect(sent(acceptor, 'founding.refused').at(-1)).toMatchObject({
+      reason: 'term',
+      promised: message.term + 1,
+    })
+  })
+
+  test('that is accepted ends the promises of its term: they could not say what they said before', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    stage.hear(acceptor, candidate.id, message)
+    expect(sent(acceptor, 'accepted')).toHaveLength(1)
+    const before = sent(acceptor, 'promise').length
+    stage.hear(acceptor, candidate.id, { kind: 'prepare', term: message.term, expect: 3 })
+    expect(sent(acceptor, 'promise')).toHaveLength(before)
+  })
+
+  test('accepted once is accepted again after a restart, and no other in its term', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    stage.hear(acceptor, candidate.id, message)
+    stage.switchOff(acceptor)
+    stage.switchOn(acceptor)
+    stage.hear(acceptor, candidate.id, message)
+    expect(sent(acceptor, 'accepted')).toHaveLength(2)
+    const { genesis, layers } = message.proposal
+    stage.hear(acceptor, candidate.id, {
+      ...message,
+      proposal: { genesis: { ...genesis, nextAddress: 99 }, layers },
+    })
+    expect(sent(acceptor, 'accepted')).toHaveLength(2)
+    expect(refused(acceptor)).toContain('a second genesis in one term')
+  })
+
+  test('is refused for any promise that is not for it', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const { genesis, layers } = message.proposal
+    const [first] = layers
+    if (first === undefined) throw new Error('no layer')
+    const { layer } = signedAnew({ stage, candidate })
+    const turn = turnOf(stage, acceptor)
+    const fault = (changes: Partial<FoundingPromise>): string | null =>
+      proposalFault(turn, { genesis, layers: [layer(genesis, first, first.term, changes)] })
+    expect(fault({})).toBeNull()
+    for (const changes of [
+      { term: term(first.term + 1) },
+      { candidate: acceptor.id },
+      { expect: 4 },
+      { accepted: { term: first.term, genesis: genesisIdOf(turn.crypto, genesis) } },
+    ])
+      expect(fault(changes)).toBe('a promise in it is not valid')
+    const { state } = acceptor
+    const settings = { ...state.settings, founders: [acceptor.id] }
+    expect(proposalFault({ ...turn, state: { ...state, settings } }, message.proposal)).toBe(
+      'a promise in it is not valid',
+    )
+  })
+
+  test('is the one that its promises accepted before, in the term in which they did', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const { genesis, layers } = message.proposal
+    const [first] = layers
+    if (first === undefined) throw new Error('no layer')
+    const { layer } = signedAnew({ stage, candidate })
+    const id = genesisIdOf(candidate.keys.crypto, genesis)
+    const again = (accepted: FoundingPromise['accepted']): string | null => {
+      const next = layer(genesis, first, 9, { accepted })
+      return proposalFault(turnOf(stage, acceptor), { genesis, layers: [first, next] })
+    }
+    expect(again({ term: first.term, genesis: id })).toBeNull()
+    for (const accepted of [
+      null,
+      { term: term(first.term + 1), genesis: id },
+      { term: first.term, genesis: ELSEWHERE },
+    ])
+      expect(again(accepted)).toMatch(/highest accepted/)
+    const alone = layer(genesis, first, 9, { accepted: { term: first.term, genesis: ELSEWHERE } })
+    expect(proposalFault(turnOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
+  })
+
+  test('holds what its promises make, with its secrets for its servers alone', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const [first] = message.proposal.layers
+    if (first === undefined) throw new Error('no layer')
+    const { layer } = signedAnew({ stage, candidate })
+    const fault = (changes: Partial<Genesis>): string | null => {
+      const genesis = { ...message.proposal.genesis, ...changes }
+      return proposalFault(turnOf(stage, acceptor), {
+        genesis,
+        layers: [layer(genesis, first, first.term, {})],
+      })
+    }
+    const { nextAddress, secrets } = message.proposal.genesis
+    expect(fault({})).toBeNull()
+    for (const changes of [{ nextAddress: nextAddress + 1 }, { networkId: ELSEWHERE }, { expect: 4 }])
+      expect(fault(changes)).toBe('its genesis does not follow from its promises')
+    expect(fault({ secrets: secrets.slice(1) })).toBe('its secrets are not sealed to its servers')
+  })
+
+  test('of this term and this candidate is heard, and none while another cluster is in sight', async () => {
+    const { stage, candidate, acceptor, message } = await caught()
+    const later = { ...message, term: term(message.term + 1) }
+    stage.hear(acceptor, candidate.id, later)
+    expect(refused(acceptor)).toEqual(['it is not this candidate’s for this term'])
+    // Another candidate hands it on to a machine that promised nobody this term.
+    const third = stage.actors.find((actor) => actor !== candidate && actor !== acceptor)
+    if (third === undefined) throw new Error('no third')
+    const { durable } = acceptor.state
+    const founding = { term: term(0), candidate: null, accepted: null }
+    acceptor.state.durable = { ...durable, founding }
+    stage.hear(acceptor, third.id, message)
+    expect(refused(acceptor)).toHaveLength(2)
+    expect(acceptor.state.durable.founding).toBe(founding)
+    acceptor.state.founding.problems = ['datastore.port-taken']
+    stage.hear(acceptor, candidate.id, message)
+    expect(sent(acceptor, 'founding.refused').at(-1)?.reason).toBe('blocked')
+    expect(sent(acceptor, 'accepted')).toEqual([])
+  })
+})
+
+describe('a promise', () => {
+  test('counts for the candidate only where its node said it, for this term, with proof of what it accepted', async () => {
+    const stage = await cast({ count: 3, off: () => true })
+    stage.drop = (_from, _to, { kind }) => kind === 'promise'
+    for (const actor of stage.actors) stage.switchOn(actor)
+    stage.until(() => stage.actors.some((actor) => sent(actor, 'promise').length > 0))
+    const node = stage.actors.find((actor) => sent(actor, 'promise').length > 0)
+    const [said] = node === undefined ? [] : sent(node, 'promise')
+    const candidate = stage.actors.find(({ id }) => id === said?.promise.candidate)
+    const other = stage.actors.find((actor) => actor !== node && actor !== candidate)
+    if (node === undefined || said === undefined || candidate === undefined || other === undefined)
+      throw new Error('nobody promised')
+    const { promise } = signedAnew({ stage, candidate })
+    const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
+      stage.hear(candidate, from.id, message)
+      return candidate.state.founding.candidacy?.promises.has(node.id) === true
+    }
+    expect(counts(other, said)).toBe(false)
+    const accepted = { term: term(0), genesis: ELSEWHERE }
+    for (const changes of [{ expect: 4 }, { candidate: other.id }, { accepted }])
+      expect(counts(node, { ...said, promise: promise(said.promise, changes) })).toBe(false)
+    expect(logged(candidate, 'message.refused')).toHaveLength(4)
+    expect(counts(node, said)).toBe(true)
+  })
+
+  test('that names an accepted genesis comes with the proposal that justifies it', async () => {
+    const { stage, acceptor, message } = await caught()
+    const { proposal } = message
+    const turn = turnOf(stage, acceptor)
+    const accepted = { term: message.term, genesis: genesisIdOf(turn.crypto, proposal.genesis) }
+    const isProven = (named = accepted, by: Proposal | null = proposal) => provesAccepted(turn, named, by)
+    expect(isProven()).toBe(true)
+    expect(isProven(accepted, null)).toBe(false)
+    expect(isProven({ ...accepted, term: term(message.term + 1) })).toBe(false)
+    expect(isProven({ ...accepted, genesis: ELSEWHERE })).toBe(false)
+    const layers = proposal.layers.map((layer) => ({ ...layer, promises: layer.promises.slice(1) }))
+    expect(isProven(accepted, { ...proposal, layers })).toBe(false)
+  })
+})

@@ -1,0 +1,212 @@
+import { describe, expect, test } from 'vitest'
+import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
+import { ERA_BEHIND_MS, ERA_RETRY_MS, ERA_SHOWN_MS } from '../../../src/core/base/timing.ts'
+import { eraStatement } from '../../../src/core/generations/generation.ts'
+import { type Actor, type Cast, cast, logged, planIn, sent, statusIn } from '../cast.ts'
+import {
+  answerTo,
+  begun,
+  confirmedBy,
+  eraIn,
+  problemsIn,
+  proposed,
+  recover,
+  ruined,
+  startOf,
+  survey,
+} from './ruins.ts'
+
+const ELSEWHERE = digest('e'.repeat(64))
+
+/** Null is the era of the genesis. */
+function show(stage: Cast, to: Actor, from: NodeId, era: Digest | null): void {
+  const { genesisId: genesis } = to.state
+  stage.hear(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
+}
+
+const wait = (stage: Cast, ms: number): void => stage.pass(ms + 1_000)
+
+describe('another era that a member shows', () => {
+  test('is a problem while that member is there, and for a moment after', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const isTold = (): boolean => problemsIn(stage, left).includes('era.conflict')
+    stage.tell(left, { kind: 'connected', peer: other.id })
+    show(stage, left, other.id, ELSEWHERE)
+    expect(isTold()).toBe(true)
+    wait(stage, ERA_SHOWN_MS)
+    expect(isTold()).toBe(true)
+    show(stage, left, other.id, planIn(left).plan.era)
+    expect(isTold()).toBe(false)
+    show(stage, left, other.id, ELSEWHERE)
+    stage.tell(left, { kind: 'disconnected', peer: other.id })
+    expect(isTold()).toBe(true)
+    wait(stage, ERA_SHOWN_MS)
+    expect(isTold()).toBe(false)
+  })
+
+  test('is asked for now and then, until it is known', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const start = startOf(left, { survivors: [left.id, other.id].sort() })
+    const { id } = begun(left, start)
+    const asked = (): number => sent(left, 'era.pull').length
+    for (const times of [1, 2]) {
+      show(stage, left, other.id, id)
+      show(stage, left, other.id, id)
+      expect(asked()).toBe(times)
+      wait(stage, ERA_RETRY_MS)
+    }
+    stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    show(stage, left, other.id, id)
+    expect(asked()).toBe(2)
+  })
+
+  test('is no problem where it is the one before, and the member only has yet to follow', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
+    stage.tell(left, { kind: 'connected', peer: other.id })
+    show(stage, left, other.id, null)
+    expect(problemsIn(stage, left)).not.toContain('era.conflict')
+    wait(stage, ERA_BEHIND_MS)
+    expect(problemsIn(stage, left)).toContain('era.conflict')
+  })
+})
+
+describe('the way to an era', () => {
+  test('is told to who is on it, and heard again without a complaint', async () => {
+    const { stage, left } = await ruined()
+    const before = left.state.genesisId
+    expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
+    const [era] = left.state.durable.eras
+    if (era === undefined || before === null) throw new Error('no era began')
+    const newcomer = nodeId('newcomer')
+    const toldAfter = (known: Digest): number => {
+      const told = sent(left, 'era.share').length
+      stage.hear(left, newcomer, { kind: 'era.pull', era: known })
+      return sent(left, 'era.share').length - told
+    }
+    expect(toldAfter(before)).toBe(1)
+    expect(toldAfter(ELSEWHERE)).toBe(0)
+    stage.hear(left, newcomer, { kind: 'era.share', era })
+    expect(logged(left, 'message.refused')).toEqual([])
+  })
+})
+
+describe('an era that a survivor asks for', () => {
+  test('is nothing to a server that is to be left out', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other, third] = gone
+    const start = startOf(left, { survivors: [other.id, third.id].sort() })
+    const { id } = begun(left, start)
+    stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    expect(problemsIn(stage, left)).not.toContain('era.proposed')
+    expect(proposed(survey(stage, left)).kind).toBe('new')
+  })
+
+  test('is remembered beside seven others, and makes place for a later one', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const ids = Array.from({ length: 9 }, (_, at) => {
+      const start = startOf(left, { survivors: [left.id, other.id].sort(), at })
+      const { id } = begun(left, start)
+      stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+      return id
+    })
+    const [first = ELSEWHERE, second = ELSEWHERE] = ids
+    expect(answerTo(stage, left, first).message).toBe('there is no such proposal here')
+    expect(answerTo(stage, left, second)).toMatchObject({ ok: true })
+    expect(eraIn(left)).toBe(second)
+  })
+})
+
+/** The first of three survivors has left its era; the others have not said so yet. */
+async function leaving() {
+  const { stage, left, gone } = await ruined()
+  // They do not vote, but may go on in a new era.
+  const words = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
+  const { id } = proposed(survey(stage, left, null, words))
+  expect(recover(stage, left, id)).toBe(true)
+  const { consent } = left.state.durable
+  if (consent === null) throw new Error('it has not left')
+  const confirm = (by: Actor): void =>
+    stage.hear(left, by.id, { kind: 'era.share', era: confirmedBy(id, consent.start, by) })
+  return { stage, left, gone, id, confirm }
+}
+
+describe('a server that has left its era', () => {
+  test('waits for the survivors that have not, and enters with the last of them', async () => {
+    const { stage, left, gone, id, confirm } = await leaving()
+    const [other, third] = gone
+    const waits = (): string | undefined =>
+      statusIn(stage, left).problems.find(({ code }) => code === 'era.leaving')?.message
+    confirm(other)
+    expect(waits()).toMatch(/waits for host-2$/)
+    expect(problemsIn(stage, left)).not.toContain('era.proposed')
+    const { disk } = left
+    confirm(other)
+    expect(left.disk).toBe(disk)
+    confirm(third)
+    expect(eraIn(left)).toBe(id)
+    expect(left.state.blocked).toBeNull()
+  })
+
+  test('tells those that are connected, now and then', async () => {
+    const { stage, left, gone } = await leaving()
+    const [other] = gone
+    stage.tell(left, { kind: 'connected', peer: other.id })
+    wait(stage, ERA_RETRY_MS)
+    const told = (): NodeId[] =>
+      left.said.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
+    const before = told()
+    expect(new Set(before)).toEqual(new Set([other.id]))
+    stage.tell(left, { kind: 'timer' })
+    expect(told()).toEqual(before)
+  })
+
+  test('takes part in nothing, before and after, where its disk was put into another machine', async () => {
+    const { stage, left, gone, id, confirm } = await leaving()
+    const [other, third] = gone
+    stage.switchOff(left)
+    if (left.disk !== null) left.disk = { ...left.disk, fingerprint: digest('f'.repeat(64)) }
+    stage.switchOn(left)
+    confirm(other)
+    expect(left.state.blocked?.code).toBe('state.other-machine')
+    confirm(third)
+    expect(eraIn(left)).toBe(id)
+    expect(left.state.blocked?.code).toBe('state.other-machine')
+  })
+})
+
+describe('a new era', () => {
+  test('goes on with the agents’ secret, unless that is of a rotation which is lost', async () => {
+    for (const generation of [0, 1]) {
+      const { stage, left } = await ruined()
+      const { era } = planIn(left).plan
+      const agentSecret = { era, generation, sealed: new Uint8Array(48) }
+      left.state.durable = { ...left.state.durable, agentSecret }
+      expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
+      expect(left.state.durable.agentSecret).toEqual(generation === 0 ? agentSecret : null)
+    }
+  })
+})
+
+describe('an era that an operator signed', () => {
+  test('is not entered by a machine that must not take part, until that is mended', async () => {
+    const { id: operator } = (await cast({ count: 2, off: () => true })).actor(1)
+    const { stage, left, gone } = await ruined({ cluster: { operators: [operator] } })
+    const [other] = gone
+    const start = startOf(left)
+    const { id } = begun(left, start)
+    const signature = other.keys.crypto.sign(eraStatement(id))
+    const era = { start, operator: { operator, signature }, confirmations: [] }
+    const hear = (): void => stage.hear(left, other.id, { kind: 'era.share', era })
+    stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    hear()
+    expect(left.state.durable.eras).toEqual([])
+    left.state.blocked = null
+    hear()
+    expect(eraIn(left)).toBe(id)
+  })
+})

@@ -1,0 +1,388 @@
+import { describe, expect, test } from 'vitest'
+import { digest, type NodeId } from '../../../src/core/base/ids.ts'
+import {
+  addressGap,
+  type Era,
+  type EraStart,
+  eraStatement,
+  follows,
+  keepsDatastore,
+  proofOf,
+  rootOf,
+  withConfirmations,
+} from '../../../src/core/generations/generation.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { beginOs } from '../../../src/core/plan/changes/os.ts'
+import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
+import type { CertifiedPlan, Plan } from '../../../src/core/plan/plan.ts'
+import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
+import { formed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
+import { target } from '../os-stage.ts'
+import { begun, confirmedBy, eraIn, proposed, recover, ruined, settled, startOf, survey } from './ruins.ts'
+
+describe('the first plan of an era', () => {
+  test('keeps who is left and all that they have, and lets those who are gone leave', async () => {
+    const { left, gone } = await ruined()
+    const { id, first } = begun(left, startOf(left))
+    const before = planIn(left)
+    expect(first).toMatchObject({ index: before.index + 1, term: before.term, signatures: [], chain: [] })
+    expect(first.plan).toMatchObject({
+      era: id,
+      voters: [left.id],
+      act: null,
+      settings: before.plan.settings,
+    })
+    expect(first.plan.members.map((member) => member.id)).toEqual([left.id])
+    expect(first.plan.departed.map((one) => [one.id, one.why, one.server]).sort()).toEqual(
+      gone.map((actor) => [actor.id, 'dead', true]).sort(),
+    )
+    expect(first.plan.secrets.map(({ node }) => node)).toEqual([left.id])
+    expect(first.plan.history.at(-1)).toMatchObject({ cause: 'recovered', by: { who: 'ann' } })
+  })
+
+  test('takes no machine back whose datastore was to go back first, and does not', async () => {
+    const { left } = await ruined()
+    const base = planIn(left)
+    const os: OsRollout = {
+      ...beginOs(base.plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
+      isBack: true,
+      restore: { name: 'before', node: left.id, isBegun: false },
+    }
+    const { first } = begun(left, startOf(left, { base: { ...base, plan: { ...base.plan, os } } }))
+    expect(first.plan.os).toMatchObject({ state: 'aborted', restore: null })
+  })
+
+  test('counts addresses from beyond all that may have been given', async () => {
+    const { left } = await ruined()
+    const { plan } = planIn(left)
+    const seen = plan.nextAddress + 7
+    expect(begun(left, startOf(left, { nextAddress: seen })).first.plan.nextAddress).toBe(seen + 64)
+    const small: Plan = { ...plan, settings: { ...plan.settings, vpnCidr: '10.86.0.0/24' } }
+    expect(addressGap(small, 200)).toBe(27)
+    // Without a mesh they are no addresses, and none runs out.
+    expect(addressGap({ ...small, settings: { ...small.settings, vpnMode: 'none' } }, 200)).toBe(64)
+    expect(rootOf(left.keys.crypto, startOf(left, { nextAddress: plan.nextAddress - 1 }))).toBeNull()
+  })
+
+  test('has a name of its own: two sides that both recover are two eras', async () => {
+    const { left, gone } = await ruined()
+    const [other] = gone
+    const ids = [
+      begun(left, startOf(left)).id,
+      begun(left, startOf(left, { survivors: [other.id] })).id,
+      begun(left, startOf(left, { at: 2 })).id,
+    ]
+    expect(new Set([...ids, planIn(left).plan.era]).size).toBe(4)
+  })
+
+  test('follows only with servers of the plan before, each once and in order', async () => {
+    const { stage, left } = await ruined()
+    const all = stage.actors.map(({ id }) => id).sort()
+    const holds = (survivors: NodeId[]): boolean =>
+      rootOf(left.keys.crypto, startOf(left, { survivors })) !== null
+    expect(holds(all)).toBe(true)
+    expect(holds([...all].reverse())).toBe(false)
+    expect(holds([left.id, left.id])).toBe(false)
+    expect(holds(['stranger' as NodeId])).toBe(false)
+  })
+
+  test('follows with no server that was revoked, or that is being taken out', async () => {
+    const { left, gone } = await ruined()
+    const [{ id: other }] = gone
+    const base = planIn(left)
+    const goesOnWith = (changes: Partial<Plan>): boolean => {
+      const changed = { ...base, plan: { ...base.plan, ...changes } }
+      const start = startOf(left, { survivors: [left.id, other].sort(), base: changed })
+      return rootOf(left.keys.crypto, start) !== null
+    }
+    expect(goesOnWith({})).toBe(true)
+    // A revoked server is out at once, but votes until the others have taken it from the datastore.
+    expect(goesOnWith({ members: base.plan.members.filter(({ id }) => id !== other) })).toBe(false)
+    const act = { kind: 'remove', node: other, attempt: 1, why: 'demoted', successor: null } as const
+    expect(goesOnWith({ act })).toBe(false)
+  })
+
+  test('keeps its agents, and an initialisation whose server is left', async () => {
+    const { left, gone } = await ruined()
+    const [agent, lost] = gone
+    const base = planIn(left)
+    const members = base.plan.members.map((member) =>
+      member.id === agent.id ? { ...member, role: 'agent' as const } : member,
+    )
+    const planAfter = (node: NodeId): Plan => {
+      const act = { kind: 'initialise', node, attempt: 1 } as const
+      const plan = { ...base.plan, members, voters: [left.id, lost.id].sort(), act }
+      return begun(left, startOf(left, { base: { ...base, plan } })).first.plan
+    }
+    expect(planAfter(left.id).members.map(({ id }) => id)).toEqual([left.id, agent.id].sort())
+    expect(planAfter(left.id).act).toEqual({ kind: 'initialise', node: left.id, attempt: 1 })
+    expect(planAfter(lost.id).act).toBeNull()
+  })
+
+  test('goes on with a datastore that has a quorum, and else with the data of one of the survivors', async () => {
+    const { stage, left, gone } = await ruined({ cluster: { distribution: 'etcd' } })
+    const [b] = gone
+    const base = planIn(left)
+    const formedPlan = (members: NodeId[]): CertifiedPlan => ({
+      ...base,
+      plan: {
+        ...base.plan,
+        datastore: { ...base.plan.datastore, epoch: 1, made: 1, clusterId: 'd1', members, remains: null },
+      },
+    })
+    const everyone = stage.actors.map(({ id }) => id)
+    const lost = startOf(left, { base: formedPlan(everyone), sources: [left.id] })
+    expect(begun(left, lost).first.plan).toMatchObject({
+      act: { kind: 'reset', node: left.id },
+      datastore: {
+        epoch: 2,
+        made: 1,
+        clusterId: null,
+        members: [],
+        remains: { clusterId: 'd1', nodes: [left.id] },
+      },
+    })
+    expect(rootOf(left.keys.crypto, { ...lost, sources: [] })).toBeNull()
+    expect(rootOf(left.keys.crypto, { ...lost, sources: [b.id] })).toBeNull()
+    const kept = startOf(left, { base: formedPlan([left.id]) })
+    expect(keepsDatastore(kept.base.plan, [left.id])).toBe(true)
+    expect(begun(left, kept).first.plan).toMatchObject({
+      act: null,
+      datastore: { epoch: 1, clusterId: 'd1', members: [left.id], remains: null },
+    })
+    // Without a distribution there is nothing to go on from.
+    const bare = { ...base.plan.settings, distribution: 'none' as const }
+    const datastore = { ...base.plan.datastore, clusterId: null, initialiser: left.id }
+    const begin = { ...base, plan: { ...base.plan, settings: bare, datastore } }
+    expect(rootOf(left.keys.crypto, startOf(left, { base: begin, sources: [left.id] }))).toBeNull()
+    // An external one needs none of the servers.
+    const settings = { ...base.plan.settings, k3s: { ...plainKubernetes(), external: true } }
+    expect(keepsDatastore({ ...kept.base.plan, settings }, [])).toBe(true)
+  })
+})
+
+describe('an era is proven', () => {
+  test('by all its survivors, and by no fewer', async () => {
+    const { stage, left, gone } = await ruined()
+    const { crypto } = left.keys
+    const survivors = stage.actors.map(({ id }) => id).sort()
+    const start = startOf(left, { survivors })
+    const { id } = begun(left, start)
+    expect(proofOf(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
+    expect(proofOf(crypto, id, confirmedBy(id, start, left))).toBe('proposed')
+    expect(proofOf(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
+    expect(proofOf(crypto, id, confirmedBy(id, start))).toBeNull()
+    const alone = startOf(left)
+    const its = begun(left, alone).id
+    expect(proofOf(crypto, its, confirmedBy(its, alone, ...gone))).toBeNull()
+    expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
+  })
+
+  test('by each survivor’s own signature, whatever else is said in its name', async () => {
+    const { left, gone } = await ruined()
+    const [other] = gone
+    const start = startOf(left, { survivors: [left.id, other.id].sort() })
+    const { id } = begun(left, start)
+    const own = confirmedBy(id, start, left)
+    const [mine, theirs] = confirmedBy(id, start, left, other).confirmations
+    if (mine === undefined || theirs === undefined) throw new Error('nobody confirmed it')
+    const swapped = [
+      { node: left.id, signature: theirs.signature },
+      { node: other.id, signature: mine.signature },
+    ]
+    const { crypto } = left.keys
+    const combined = (confirmations: Era['confirmations']): Era =>
+      withConfirmations(crypto, id, own, { ...own, confirmations })
+    expect(combined(swapped).confirmations).toEqual([mine])
+    expect(combined([...swapped, theirs]).confirmations).toEqual([mine, theirs])
+  })
+
+  test('by an operator of the plan before, and by nobody else’s signature', async () => {
+    const { stage, left, gone } = await ruined()
+    const [person] = gone
+    const base = planIn(left)
+    const withOperator = {
+      ...base,
+      plan: { ...base.plan, settings: { ...base.plan.settings, operators: [person.id] } },
+    }
+    const start = startOf(left, { base: withOperator })
+    const { id } = begun(left, start)
+    const signature = person.keys.crypto.sign(eraStatement(id))
+    const era = (operator: NodeId): Era => ({ start, operator: { operator, signature }, confirmations: [] })
+    expect(proofOf(left.keys.crypto, id, era(person.id))).toBe('operator')
+    expect(proofOf(left.keys.crypto, id, era(left.id))).toBeNull()
+    expect(proofOf(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
+    expect(stage.actors).toHaveLength(3)
+  })
+
+  test('and follows only upon a plan that the era before certified', async () => {
+    const { left } = await ruined()
+    const { crypto } = left.keys
+    const { root } = left.state
+    if (root === null) throw new Error('no era')
+    const era = (start: EraStart): Era => ({ start, operator: null, confirmations: [] })
+    expect(follows(crypto, root, era(startOf(left)))?.id).toBe(begun(left, startOf(left)).id)
+    const base = planIn(left)
+    const forged = { ...base, plan: { ...base.plan, nextAddress: 99 } }
+    expect(follows(crypto, root, era(startOf(left, { base: forged, nextAddress: 99 })))).toBeNull()
+  })
+})
+
+describe('a survey', () => {
+  test('proposes nothing where a majority is there, and nothing on an agent', async () => {
+    const stage = await settled({ count: 4 })
+    const voters = planIn(stage.actor(0)).plan.voters
+    for (const actor of stage.actors) {
+      const { proposal, refused, nodes } = survey(stage, actor)
+      expect(proposal).toBeNull()
+      expect(refused?.message).toMatch(voters.includes(actor.id) ? /leads/ : /not a server/)
+      expect(nodes.filter(({ answers }) => answers)).toHaveLength(4)
+    }
+  })
+
+  test('names who is left and who is dropped, and changes nothing', async () => {
+    const { stage, left } = await ruined()
+    const before = left.disk
+    const found = proposed(survey(stage, left))
+    expect(found).toMatchObject({ kind: 'new', survivors: ['host-0'], dropped: ['host-1', 'host-2'] })
+    expect(found.waitsFor).toEqual(['host-0'])
+    expect(left.disk).toEqual(before)
+    expect(recover(stage, left, digest('0'.repeat(64)))).toBe(false)
+  })
+
+  test('says what was signed and may have been made, or not', async () => {
+    const stage = await settled({ count: 3 })
+    const left = leaderOf(stage)
+    // Its followers die, too, before they can sign.
+    stage.drop = (from) => from === left
+    stage.tell(left, {
+      kind: 'command',
+      request: 'late',
+      command: { verb: 'config', settings: { admission: 'approve' }, acceptDowntime: false },
+      who: 'root',
+      why: null,
+      operator: null,
+    })
+    for (const actor of stage.actors) if (actor !== left) stage.switchOff(actor)
+    stage.pass(20_000)
+    const { consequences } = proposed(survey(stage, left))
+    expect(consequences.join()).toContain(
+      `${left.claim.name} signed a change that may already have been committed`,
+    )
+    const quiet = await ruined()
+    expect(proposed(survey(quiet.stage, quiet.left)).consequences.join()).not.toContain('signed a change')
+  })
+
+  test('that is old is void as soon as somebody leads again', async () => {
+    const { stage, left, gone } = await ruined()
+    const { id } = proposed(survey(stage, left))
+    for (const actor of gone) stage.switchOn(actor)
+    stage.until(() => left.state.replication.leader !== null)
+    expect(recover(stage, left, id)).toBe(false)
+    expect(left.state.durable.eras).toEqual([])
+  })
+})
+
+describe('a new era', () => {
+  test('of one survivor leads, certifies and admits again', async () => {
+    const { stage, left } = await ruined()
+    const old = eraIn(left)
+    expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
+    stage.until(() => left.state.replication.leadership !== null)
+    stage.pass(2_000)
+    expect(eraIn(left)).not.toBe(old)
+    expect(planIn(left).index).toBeGreaterThan(1)
+    expect(statusIn(stage, left).cluster).toMatchObject({ era: eraIn(left), state: 'formed' })
+    // The disk knows it, also after a power cut.
+    stage.switchOff(left)
+    stage.switchOn(left)
+    stage.until(() => left.state.replication.leadership !== null)
+    expect(left.state.root?.id).toBe(eraIn(left))
+  })
+
+  test('of two begins when both have said so, and neither gives a word in the old one meanwhile', async () => {
+    const stage = await settled({ count: 5, cluster: { servers: 5 } })
+    const [a, b, ...gone] = stage.actors
+    if (a === undefined || b === undefined) throw new Error('no five')
+    for (const actor of gone) stage.switchOff(actor)
+    stage.pass(10_000)
+    const old = eraIn(a)
+    const { id, waitsFor } = proposed(survey(stage, a))
+    expect(waitsFor).toEqual(['host-0', 'host-1'])
+    expect(recover(stage, a, id)).toBe(true)
+    const waits = statusIn(stage, a).problems.find(({ code }) => code === 'era.leaving')
+    expect(waits?.message).toMatch(new RegExp(`and waits for ${b.claim.name}$`))
+    stage.pass(3_000)
+    expect(statusIn(stage, b).problems.map(({ code }) => code)).toContain('era.proposed')
+    // The others come back too late: a server that has left neither votes nor signs there.
+    const said = a.said.length
+    for (const actor of gone) stage.switchOn(actor)
+    stage.pass(20_000)
+    for (const { message } of a.said) expect(decodeMessage(encodeMessage(message))).toEqual(message)
+    const words = a.said.slice(said).map(({ message }) => message.kind)
+    expect(words).not.toContain('signed')
+    expect(words).not.toContain('poll')
+    expect(sent(a, 'poll.answer').filter(({ granted, era }) => granted && era === old).length).toBe(
+      a.said.slice(0, said).filter(({ message }) => message.kind === 'poll.answer' && message.granted).length,
+    )
+    // Four of five do without it, and need no new era.
+    expect(b.state.replication.leader).not.toBeNull()
+    expect(eraIn(b)).toBe(old)
+    expect(recover(stage, b, id)).toBe(false)
+    expect(a.state.durable.consent).not.toBeNull()
+  })
+
+  test('is followed by nobody who holds the token only, and by no era’s own survivor alone', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    stage.switchOn(other)
+    stage.until(() => other.state.replication.leader !== null)
+    const start = startOf(left)
+    const { id } = begun(left, start)
+    stage.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, left) })
+    expect(other.state.durable.eras).toEqual([])
+    expect(statusIn(stage, other).problems.map(({ code }) => code)).toContain('era.conflict')
+    stage.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    expect(other.state.durable.eras).toEqual([])
+  })
+
+  test('that its survivors confirmed is followed by a member that comes back when a person says so there', async () => {
+    const { stage, left, gone } = await ruined()
+    const [back] = gone
+    const { id } = proposed(survey(stage, left))
+    expect(recover(stage, left, id)).toBe(true)
+    stage.pass(15_000)
+    stage.switchOn(back)
+    stage.pass(5_000)
+    expect(back.state.durable.eras).toEqual([])
+    // The new era goes on without this server, so `muster recover` would lead to the same advice.
+    const conflict = statusIn(stage, back).problems.find(({ code }) => code === 'era.conflict')
+    expect(conflict?.hint).toContain('`muster reset` here')
+    expect(conflict?.hint).not.toContain('muster recover')
+    expect(proposed(survey(stage, back))).toMatchObject({ kind: 'follow', id })
+    expect(recover(stage, back, id)).toBe(true)
+    stage.pass(2_000)
+    expect(statusIn(stage, back).problems.map(({ code }) => code)).toContain('node.removed')
+  })
+
+  test('that an operator signed is followed by who comes back, and not by who knows of more', async () => {
+    const key = (await formed({ count: 3 })).actor(2)
+    const { stage, left, gone } = await ruined({ cluster: { operators: [key.id] } })
+    const [ahead, back] = gone
+    const { id, plan } = proposed(survey(stage, left))
+    const signature = back.keys.crypto.sign(eraStatement(id))
+    expect(recover(stage, left, id, { operator: left.id, signature })).toBe(false)
+    expect(recover(stage, left, id, { operator: back.id, signature })).toBe(true)
+    stage.isolate(left)
+    for (const actor of gone) stage.switchOn(actor)
+    stage.until(() => planIn(ahead).index > plan.index)
+    stage.switchOff(back)
+    stage.pass(10_000)
+    stage.rejoin(left)
+    stage.pass(15_000)
+    expect(ahead.state.durable.eras).toEqual([])
+    for (const actor of [ahead, left]) {
+      expect(statusIn(stage, actor).problems.map(({ code }) => code)).toContain('era.conflict')
+    }
+  })
+})

@@ -1,0 +1,305 @@
+import { describe, expect, test } from 'vitest'
+import { NO_DATASTORE } from '../../../sim/ordinary.ts'
+import { digest, nodeId } from '../../../src/core/base/ids.ts'
+import type { ClusterSettings } from '../../../src/core/base/settings.ts'
+import { ERAS_MAX } from '../../../src/core/generations/generation.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
+import type { Plan } from '../../../src/core/plan/plan.ts'
+import { type Actor, amend, type Cast, planIn, sent } from '../cast.ts'
+import { answerTo, begun, confirmedBy, proposed, recover, ruined, startOf, survey, wordTo } from './ruins.ts'
+
+const ELSEWHERE = digest('e'.repeat(64))
+
+/** By the plan they are formed; the first one is left. */
+async function ruinedEtcd() {
+  const ruin = await ruined({ cluster: { distribution: 'etcd' } })
+  const { stage, left } = ruin
+  const everyone = stage.actors.map(({ id }) => id)
+  const datastore = (changes: Partial<Plan['datastore']> = {}): void => {
+    const before = planIn(left).plan.datastore
+    const formed = { epoch: 1, made: 1, clusterId: 'd1', members: everyone, remains: null }
+    amend(left, { act: null, datastore: { ...before, ...formed, ...changes } })
+  }
+  const settings = (changes: Partial<ClusterSettings>): void =>
+    amend(left, { settings: { ...planIn(left).plan.settings, ...changes } })
+  datastore()
+  return { ...ruin, datastore, settings }
+}
+
+const EXTERNAL = { distribution: 'k3s', k3s: { ...plainKubernetes(), external: true } } as const
+
+/** On its disk. It works, unless the test says otherwise. */
+function find(stage: Cast, actor: Actor, changes: Partial<DistributionFacts> = {}): void {
+  const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
+  const members = [{ name: 'host-0', voter: true, healthy: true }]
+  const works = { running: true, healthy: true, members, logIndex: 5 }
+  stage.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
+}
+
+describe('a survey', () => {
+  test('is answered within its own era only', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    for (const era of [ELSEWHERE, planIn(left).plan.era]) stage.hear(left, other.id, { kind: 'survey', era })
+    expect(sent(left, 'survey.word').map(({ era }) => era)).toEqual([planIn(left).plan.era])
+  })
+
+  test('waits for every member that is connected, and for a newer plan that one of them knows', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const { term, index } = planIn(left)
+    const newer = wordTo(left, { plan: { term, index: index + 3 } })
+    const asked = (): number => sent(left, 'plan.pull').length
+    const answers = () =>
+      left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
+    stage.tell(left, { kind: 'connected', peer: other.id })
+    // Nobody has asked yet.
+    stage.hear(left, other.id, newer)
+    expect(asked()).toBe(0)
+    stage.tell(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
+    expect(answers()).toEqual([])
+    stage.hear(left, other.id, wordTo(left))
+    expect(answers()).toHaveLength(1)
+    expect(asked()).toBe(0)
+    stage.tell(left, { kind: 'survey', request: 'second', from: null, who: 'ann', why: null })
+    stage.hear(left, other.id, newer)
+    expect(asked()).toBe(1)
+    expect(answers()).toHaveLength(1)
+    stage.pass(4_000)
+    expect(answers()[1]?.refused?.message).toBe(`host-1 knows plan ${index + 3}, but this node only ${index}`)
+  })
+
+  test('proposes nothing while a server is connected and does not answer, unless it is being taken out', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const found = () => survey(stage, left, null, [[other, { era: ELSEWHERE }]])
+    expect(found().refused?.message).toBe('no answer from host-1, although connected')
+    amend(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
+    expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
+  })
+
+  test('proposes nothing where enough servers answer that vote, or will in a moment', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const found = (word: NonNullable<Parameters<typeof wordTo>[1]>) =>
+      survey(stage, left, null, [[other, word]])
+    for (const blocked of [null, 'recalling'])
+      expect(found({ blocked }).refused?.message).toContain('a majority of the servers answers')
+    expect(found({ leader: other.id }).refused?.message).toContain('host-1 leads')
+    const old = proposed(found({ blocked: 'state.restored', leader: other.id }))
+    expect([...old.survivors].sort()).toEqual(['host-0', 'host-1'])
+    expect(proposed(found({ blocked: 'node.cloned' })).survivors).toEqual(['host-0'])
+  })
+
+  test('counts addresses from what servers say, and not from what others make up', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const { nextAddress } = planIn(left).plan
+    const nextAfter = (...words: NonNullable<Parameters<typeof survey>[3]>): number | undefined => {
+      const { id } = proposed(survey(stage, left, null, words))
+      return left.state.recover.drafts.get(id)?.era.start.nextAddress
+    }
+    const server = [other, { blocked: 'state.restored', nextAddress: nextAddress + 9 }] as const
+    expect(nextAfter(server)).toBe(nextAddress + 9)
+    expect(nextAfter([{ id: nodeId('stranger') }, { nextAddress: 60_000 }], server)).toBe(nextAddress + 9)
+  })
+
+  test('is blocked by no stranger and no agent that claims a newer plan and shows none, nor by a stranger’s leader', async () => {
+    const { stage, left, gone } = await ruined()
+    const [agent] = gone
+    const { term, index, plan } = planIn(left)
+    const newer = {
+      blocked: 'state.restored',
+      plan: { term, index: index + 3 },
+      signed: { term, index: index + 3 },
+    }
+    const stranger = { id: nodeId('stranger') }
+    const untouched = proposed(survey(stage, left))
+    for (const claim of [newer, { leader: agent.id }]) {
+      const found = proposed(survey(stage, left, null, [[stranger, claim]]))
+      expect(found.consequences).toEqual(untouched.consequences)
+    }
+    amend(left, {
+      voters: plan.voters.filter((id) => id !== agent.id),
+      members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
+    })
+    expect(proposed(survey(stage, left, null, [[agent, newer]])).plan.index).toBe(index)
+    const led = survey(stage, left, null, [[agent, { leader: gone[1].id }]])
+    expect(led.refused?.message).toBe('there is nothing to recover: host-2 leads, says host-1')
+  })
+
+  test('says why no era can begin here', async () => {
+    const { stage, left, datastore, settings } = await ruinedEtcd()
+    const why = (): string | undefined => survey(stage, left).refused?.message
+    expect(why()).toBe('no server that answers has datastore data on its disk')
+    find(stage, left)
+    settings({ distribution: 'k0s', k3s: plainKubernetes() })
+    expect(why()).toBeUndefined()
+    settings({ distribution: 'none' })
+    datastore({ clusterId: null, members: [] })
+    const start = startOf(left)
+    const { durable } = left.state
+    left.state.durable = {
+      ...durable,
+      eras: Array.from({ length: ERAS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
+    }
+    expect(why()).toBe(`this cluster has already had ${ERAS_MAX} new eras, which is the maximum`)
+    stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    expect(why()).toContain('runs with this node’s identity')
+  })
+})
+
+describe('the datastore', () => {
+  test('goes on as it is only where it works, with the survivors alone', async () => {
+    const { stage, left, datastore } = await ruinedEtcd()
+    const alone = { members: [left.id] }
+    const source = (facts: Partial<DistributionFacts>, changes: Partial<Plan['datastore']>) => {
+      datastore(changes)
+      find(stage, left, facts)
+      return proposed(survey(stage, left)).source
+    }
+    expect(source({}, alone)).toBeNull()
+    expect(source({ healthy: false }, alone)).toBe('host-0')
+    expect(source({}, { ...alone, epoch: 2 })).toBe('host-0')
+    const members = stage.actors.map(({ claim }) => ({ name: claim.name, voter: true, healthy: true }))
+    expect(source({ members }, alone)).toBe('host-0')
+    expect(source({}, {})).toBe('host-0')
+  })
+
+  test('is recovered where it is lost, though the servers have a leader; but not one that they do not keep', async () => {
+    const { stage, left, gone, settings } = await ruinedEtcd()
+    const [other] = gone
+    const found = () => survey(stage, left, null, [[other, { leader: other.id }]])
+    find(stage, left, { healthy: false })
+    expect(proposed(found())).toMatchObject({ kind: 'new', source: 'host-0' })
+    settings(EXTERNAL)
+    expect(found().refused?.message).toContain('host-1 leads')
+  })
+
+  test('begins anew from the best data, or from that of whom a person names', async () => {
+    const { stage, left, gone, datastore } = await ruinedEtcd()
+    const [other] = gone
+    find(stage, left, { healthy: false })
+    const data = { epoch: 1, healthy: false, voters: [], logIndex: 9 }
+    const found = (from: string | null) =>
+      survey(stage, left, from, [[other, { blocked: 'state.restored', datastore: data }]])
+    const best = proposed(found(null))
+    expect(best.source).toBe('host-1')
+    expect(best.consequences.join()).toContain('data on host-0 is moved aside')
+    expect(proposed(found('host-0')).source).toBe('host-0')
+    expect(found('host-2').refused).toMatchObject({ hint: 'servers that have some: host-1, host-0' })
+    const alone = proposed(survey(stage, left))
+    expect(alone.consequences.join()).not.toContain('moved aside')
+    datastore({ members: [left.id] })
+    find(stage, left)
+    expect(survey(stage, left, 'host-0').refused?.message).toBe('the datastore works, and continues as it is')
+  })
+
+  test('passes to the other servers that have it, the best first', async () => {
+    const { stage, left, gone } = await ruinedEtcd()
+    const [second, third] = gone
+    find(stage, left, { healthy: false, logIndex: 9 })
+    const word = (logIndex: number) => ({
+      blocked: 'state.restored',
+      datastore: { epoch: 1, healthy: false, voters: [], logIndex },
+    })
+    const { id } = proposed(
+      survey(stage, left, null, [
+        [second, word(7)],
+        [third, word(8)],
+      ]),
+    )
+    const { sources } = left.state.recover.drafts.get(id)?.era.start ?? {}
+    expect(sources).toEqual([left.id, third.id, second.id])
+  })
+
+  test('may be there though nobody saw it made, unless it is external', async () => {
+    const { stage, left, datastore, settings } = await ruinedEtcd()
+    const unknown = 'no datastore is known'
+    datastore({ clusterId: null, made: 0, members: [], initialiser: left.id })
+    expect(proposed(survey(stage, left)).consequences.join()).toContain(unknown)
+    find(stage, left)
+    expect(proposed(survey(stage, left)).source).toBe('host-0')
+    for (const other of [EXTERNAL, { distribution: 'none', k3s: null } as const]) {
+      settings(other)
+      expect(proposed(survey(stage, left)).source).toBeNull()
+    }
+    settings(EXTERNAL)
+    // Once known, it needs no server's data.
+    datastore()
+    find(stage, left, NO_DATASTORE)
+    const known = proposed(survey(stage, left))
+    expect(known.source).toBeNull()
+    expect(known.consequences.join()).not.toContain(unknown)
+    const none = await ruined()
+    expect(proposed(survey(none.stage, none.left)).consequences.join()).not.toContain(unknown)
+  })
+})
+
+describe('what a person is shown', () => {
+  test('is what one server said to another person who asks at the same time', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other, third] = gone
+    for (const { id } of gone) stage.tell(left, { kind: 'connected', peer: id })
+    const ask = (request: string): void =>
+      stage.tell(left, { kind: 'survey', request, from: null, who: 'ann', why: null })
+    ask('first')
+    stage.hear(left, other.id, wordTo(left))
+    ask('second')
+    stage.hear(left, third.id, wordTo(left))
+    const answers = left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
+    expect(answers.map(({ nodes }) => nodes.map(({ answers: isThere }) => isThere))).toEqual([
+      [true, true, true],
+      [true, true, true],
+    ])
+  })
+
+  test('names who leaves, which no agent does, and nothing as lost that is known to be certified', async () => {
+    const { stage, left, gone } = await ruined()
+    const [agent, lost] = gone
+    const { term, index, plan } = planIn(left)
+    const old = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
+    expect(proposed(survey(stage, left, null, old)).consequences.join()).not.toContain('leave the cluster')
+    amend(left, {
+      voters: plan.voters.filter((id) => id !== agent.id),
+      members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
+    })
+    const word = { blocked: 'state.restored', signed: { term, index } }
+    expect(proposed(survey(stage, left)).dropped).toEqual([lost.claim.name])
+    const { consequences } = proposed(survey(stage, left, null, [[lost, word]]))
+    expect(consequences.join()).not.toContain('signed a change')
+  })
+})
+
+describe('a person’s word', () => {
+  test('counts for the last eight proposals', async () => {
+    const { stage, left } = await ruined()
+    const ids = Array.from({ length: 9 }, () => proposed(survey(stage, left)).id)
+    const [first = ELSEWHERE, second = ELSEWHERE] = ids
+    expect(recover(stage, left, first)).toBe(false)
+    expect(recover(stage, left, second)).toBe(true)
+  })
+
+  test('counts no more once something has changed since the proposal', async () => {
+    const { stage, left, gone } = await ruined()
+    const [other] = gone
+    const { id } = proposed(survey(stage, left))
+    const said = (): string => answerTo(stage, left, id).message
+    Object.assign(left.state.replication, { leader: other.id })
+    left.state.replication.heardLeader = stage.now
+    expect(said()).toBe('there is a leader now: there is nothing to recover')
+    Object.assign(left.state.replication, { leader: null })
+    const { durable, root } = left.state
+    const certified = planIn(left)
+    left.state.durable = { ...durable, certified: { ...certified, index: certified.index + 1 } }
+    expect(said()).toBe(`this node has a newer plan now: ${certified.index + 1}`)
+    left.state.durable = durable
+    left.state.root = root && { ...root, id: ELSEWHERE }
+    expect(said()).toBe('there is no such proposal here')
+    left.state.root = root
+    stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    expect(said()).toContain('runs with this node’s identity')
+    expect(left.state.durable.eras).toEqual([])
+  })
+})

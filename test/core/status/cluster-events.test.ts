@@ -1,0 +1,381 @@
+import { describe, expect, it } from 'vitest'
+import {
+  idsOfSame,
+  type Notice,
+  noticeSchema,
+  noticesOf,
+  PROBLEM_PATIENCE_MS,
+  QUORUM_PATIENCE_MS,
+  SILENCE_PATIENCE_MS,
+  type ToldNotices,
+  TURN_PATIENCE_MS,
+  toldSchema,
+} from '../../../src/core/status/cluster-events.ts'
+import type {
+  HistoryEntry,
+  StatusDocument,
+  StatusProblem,
+  StatusRollout,
+} from '../../../src/core/status/status.ts'
+import { historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
+
+const START = Date.UTC(2026, 0, 2, 12)
+const since = (ms: number): string => new Date(ms).toISOString()
+
+/** The notifications of a machine whose status the test changes. */
+class Watcher {
+  status: StatusDocument = readyStatus()
+  history: HistoryEntry[] = historyOfThree()
+  told: ToldNotices | null = null
+  mistaken: readonly string[] = []
+  now = START
+
+  look(afterMs = 0): Notice[] {
+    this.now += afterMs
+    const { told, notices, mistaken } = noticesOf(this.told, this.status, this.history, this.now)
+    // As it comes back from the disk.
+    this.told = toldSchema.parse(JSON.parse(JSON.stringify(told)))
+    this.mistaken = mistaken
+    return notices.map((notice) => noticeSchema.parse(notice))
+  }
+
+  events(afterMs = 0): string[] {
+    return this.look(afterMs).map(({ event }) => event)
+  }
+
+  change(changes: Partial<StatusDocument>): void {
+    this.status = { ...this.status, ...changes }
+  }
+
+  enter(cause: string, text: string): void {
+    const index = (this.history.at(-1)?.index ?? 0) + 1
+    const { term } = this.status.cluster
+    this.history.push({ index, term, at: since(this.now), cause, node: 'x', text, by: null })
+  }
+}
+
+const problem = (changes: Partial<StatusProblem>): StatusProblem => ({
+  code: 'leader.none',
+  severity: 'error',
+  since: since(START),
+  message: 'no leader: 2 of 3 servers are needed, but rack-2, rack-3 are silent',
+  hint: 'power on the silent servers',
+  ...changes,
+})
+const rollout = (changes: Partial<StatusRollout>): StatusRollout => ({
+  kind: 'os',
+  number: 3,
+  state: 'running',
+  reason: null,
+  target: '2.0',
+  isBack: false,
+  nodes: [],
+  ...changes,
+})
+
+describe('a person is told', () => {
+  it('nothing of the past by a machine that looks for the first time, and nothing twice', () => {
+    const watcher = new Watcher()
+    watcher.enter('os-halt', 'rack-2 failed in its turn')
+    watcher.change({ rollout: rollout({ state: 'done' }) })
+    expect(watcher.events()).toEqual([])
+    watcher.enter('lead', 'rack-1 leads')
+    expect(watcher.events()).toEqual([])
+  })
+
+  it('of a rollout that halts, each time it does, with the reason, and of one that is through', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    watcher.enter('os-halt', 'rack-2 failed in its turn: the rollout is halted')
+    watcher.change({ rollout: rollout({ state: 'halted', reason: 'its health check failed' }) })
+    const [first, ...others] = watcher.look()
+    expect(others).toEqual([])
+    expect(first).toMatchObject({ event: 'rollout.halted', severity: 'error', isShared: true })
+    expect(first?.message).toBe('rack-2 failed in its turn: the rollout is halted (its health check failed)')
+    expect(first?.hint).toContain('muster rollout')
+    expect(watcher.events()).toEqual([])
+    watcher.enter('os-halt', 'rack-3 failed in its turn: the rollout is halted')
+    const [second] = watcher.look()
+    expect(second?.id).not.toBe(first?.id)
+    watcher.change({ rollout: rollout({ state: 'done' }) })
+    expect(watcher.look().map(({ event, message }) => [event, message])).toEqual([
+      ['rollout.done', 'the rollout of the operating system is complete: 2.0'],
+    ])
+    expect(watcher.events()).toEqual([])
+  })
+
+  it('of a quorum that is lost for longer than an election, and once it is back', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const lost = { ...watcher.status.cluster, leader: null }
+    watcher.change({ problems: [problem({})], cluster: lost })
+    expect(watcher.events(QUORUM_PATIENCE_MS - 1)).toEqual([])
+    const [notice] = watcher.look(1)
+    expect(notice).toMatchObject({ event: 'quorum.lost', severity: 'error' })
+    expect(notice?.message).toContain('rack-2, rack-3 are silent')
+    // The daemon starts anew: it names no problem yet, and knows no leader.
+    watcher.change({ problems: [] })
+    expect(watcher.events(1_000)).toEqual([])
+    watcher.change({ cluster: { ...lost, leader: 'x', term: 3 } })
+    // The leader's plan is still on its way.
+    expect(watcher.events(1_000)).toEqual([])
+    watcher.enter('lead', 'x leads')
+    expect(watcher.events(1_000)).toEqual(['quorum.regained'])
+    expect(watcher.mistaken).toEqual([])
+    expect(watcher.events(1_000)).toEqual([])
+  })
+
+  it('and learns that no quorum was lost where only this machine was cut off', () => {
+    for (const term of [2, 3]) {
+      const watcher = new Watcher()
+      watcher.enter('lead', 'rack-2 leads')
+      watcher.look()
+      const led = watcher.status.cluster
+      const datastore = problem({ code: 'datastore-lost' })
+      watcher.change({ problems: [problem({}), datastore], cluster: { ...led, leader: null } })
+      const begun = watcher.look(PROBLEM_PATIENCE_MS)
+      expect(begun.map(({ event }) => event)).toEqual(['quorum.lost', 'problem.appeared'])
+      // The others went on with another leader at once.
+      const at = since(START + 4_000)
+      if (term === 3)
+        watcher.history.push({ index: 4, term, at, cause: 'lead', node: 'x', text: 'rack-3 leads', by: null })
+      watcher.change({ problems: [], cluster: { ...led, term } })
+      watcher.look(1_000)
+      expect(watcher.mistaken).toEqual(begun.map(({ id }) => id))
+    }
+  })
+
+  it('of each loss by an ID of its own, however soon it comes after the last', () => {
+    const watcher = new Watcher()
+    watcher.enter('lead', 'rack-2 leads')
+    watcher.look()
+    const { nodes, cluster } = watcher.status
+    const ids: (string | undefined)[] = []
+    for (let n = 0; n < 2; n++) {
+      const begun = since(watcher.now)
+      const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', since: begun })
+      watcher.change({ nodes: [node(0), node(1, { alive: false }), node(2)], problems: [silent] })
+      ids.push(watcher.look(SILENCE_PATIENCE_MS)[0]?.id)
+      watcher.change({ nodes, problems: [] })
+      watcher.look()
+      watcher.change({
+        cluster: { ...cluster, leader: null },
+        problems: [problem({ since: since(watcher.now) })],
+      })
+      ids.push(watcher.look(QUORUM_PATIENCE_MS)[0]?.id)
+      watcher.change({ cluster, problems: [] })
+      watcher.look()
+    }
+    expect(new Set(ids).size).toBe(4)
+    expect(ids).not.toContain(undefined)
+    const [first = '', , second] = ids
+    expect(idsOfSame(first)).not.toContain(second)
+  })
+
+  it('of a server that is silent for a minute, and once it is back', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const nodes = [node(0), node(1, { alive: false }), node(2)]
+    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', message: 'rack-2 is silent' })
+    watcher.change({ nodes, problems: [silent] })
+    expect(watcher.events(SILENCE_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is silent' }])
+    // The problem goes with the quorum's return, but the server is still lost.
+    watcher.change({ problems: [] })
+    expect(watcher.events(1_000)).toEqual([])
+    watcher.change({ nodes: [node(0), node(1), node(2)] })
+    expect(watcher.look(1_000)).toMatchObject([{ event: 'server.back', message: 'rack-2 is back' }])
+  })
+
+  it('of an agent, which may be asleep, as no emergency, and once it is back', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const agent = { role: 'agent', alive: false } as const
+    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', message: 'rack-2 is silent' })
+    watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [silent] })
+    const [notice, ...others] = watcher.look(SILENCE_PATIENCE_MS)
+    expect(others).toEqual([])
+    expect(notice).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
+    expect(notice?.message).toBe('rack-2 is silent: it is off, asleep or cut off')
+    watcher.change({ nodes: [node(0), node(1, { ...agent, alive: true }), node(2)], problems: [] })
+    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
+  })
+
+  it('of many agents at once by one event, however many there are, and of all else beside them', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
+    const problems = agents.map(({ name }) => problem({ code: `node.silent.${name}`, severity: 'warning' }))
+    watcher.change({ nodes: [node(0), node(1), node(2), ...agents], problems })
+    const [notice, ...others] = watcher.look(SILENCE_PATIENCE_MS)
+    expect(others).toEqual([])
+    expect(notice?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are silent/)
+    watcher.change({ problems: [...problems, problem({ since: since(START) })] })
+    expect(watcher.events()).toContain('quorum.lost')
+    watcher.change({
+      nodes: [node(0), node(1), node(2), ...agents.map((agent) => ({ ...agent, alive: true }))],
+      problems: [],
+    })
+    expect(watcher.look().filter(({ message }) => message.endsWith('are back'))).toHaveLength(1)
+  })
+
+  it('of a machine that reboots in its turn only where it stays away', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning', message: 'rack-2 is silent' })
+    const act = { kind: 'reboot', node: 'rack-2', attempt: 4, ageMs: 0, by: null }
+    for (const turn of [{ act }, { act: null, turns: [act] }]) {
+      watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent], ...turn })
+      expect(watcher.events()).toEqual([])
+    }
+    expect(watcher.events(TURN_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.events(1)).toEqual(['server.lost'])
+  })
+
+  it('of its replacement, and not that it is back when it has left', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
+    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
+    expect(watcher.events(SILENCE_PATIENCE_MS)).toEqual(['server.lost'])
+    watcher.enter('replace-dead', 'rack-2 is dead: another node takes its place')
+    expect(watcher.events()).toEqual(['server.replaced'])
+    watcher.change({ nodes: [node(0), node(2)], problems: [] })
+    watcher.enter('promote', 'rack-4 is a server now')
+    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
+  })
+
+  it('of the end of a silent server that a person removed, and of its successor', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    watcher.enter('promote', 'rack-3 is a server now')
+    expect(watcher.events()).toEqual([])
+    const silent = problem({ code: 'node.silent.rack-2', severity: 'warning' })
+    watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [silent] })
+    const [lost] = watcher.look(SILENCE_PATIENCE_MS)
+    watcher.enter('remove', 'rack-2 is leaving the cluster')
+    watcher.change({ nodes: [node(0), node(2)], problems: [] })
+    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', id: `${lost?.id}:over` }])
+    watcher.enter('promote', 'rack-4 is a server now')
+    expect(watcher.look()).toMatchObject([{ event: 'server.replaced', message: 'rack-4 is a server now' }])
+  })
+
+  it('once that the cluster is back after a power cut of all, and not of servers rebooted in turn', () => {
+    const watcher = new Watcher()
+    const elect = (): void => {
+      const { cluster } = watcher.status
+      watcher.change({ cluster: { ...cluster, term: cluster.term + 1 } })
+      watcher.enter('lead', 'leads')
+    }
+    watcher.look()
+    elect()
+    for (let booted = 0; booted < 3; booted++) {
+      watcher.enter('unguarded', 'has booted')
+      expect(watcher.events(2 * QUORUM_PATIENCE_MS)).toEqual([])
+    }
+    elect()
+    for (let booted = 0; booted < 3; booted++) watcher.enter('unguarded', 'has booted')
+    expect(watcher.look()).toMatchObject([
+      { event: 'quorum.regained', message: expect.stringContaining('power cut') },
+    ])
+  })
+
+  it('not that a problem is over which a bug only hides', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    watcher.change({ problems: [problem({ code: 'datastore.no-space' })] })
+    expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared'])
+    watcher.change({ problems: [problem({ code: 'bug.status.problems.host', severity: 'warning' })] })
+    expect(watcher.events()).toEqual([])
+    watcher.change({ problems: [] })
+    expect(watcher.events()).toEqual(['problem.gone'])
+  })
+
+  it('of a machine that needs a person, by that machine alone', () => {
+    const watcher = new Watcher()
+    watcher.look()
+    const cloned = problem({
+      code: 'node.cloned',
+      message: 'this disk is a copy',
+      hint: 'run `muster reset`',
+    })
+    watcher.change({ problems: [cloned, problem({ code: 'disk.small', severity: 'warning' })] })
+    expect(watcher.events(PROBLEM_PATIENCE_MS - 1)).toEqual([])
+    expect(watcher.look(1)).toMatchObject([
+      { event: 'problem.appeared', message: 'rack-1: this disk is a copy', isShared: false },
+    ])
+    watcher.change({ problems: [] })
+    expect(watcher.look(1)).toMatchObject([{ event: 'problem.gone', severity: 'info' }])
+  })
+})
+
+it('a machine that waited to be let in tells nothing of before', () => {
+  const watcher = new Watcher()
+  const { cluster } = watcher.status
+  const { history } = watcher
+  watcher.change({ cluster: { ...cluster, era: null } })
+  watcher.history = []
+  watcher.look()
+  watcher.history = history
+  watcher.enter('os-halt', 'rack-2 failed in its turn')
+  watcher.change({ cluster, rollout: rollout({ state: 'done' }) })
+  expect(watcher.events()).toEqual([])
+  watcher.enter('os-halt', 'rack-3 failed in its turn')
+  expect(watcher.events()).toEqual(['rollout.halted'])
+})
+
+it('a text of any length is an event that can be kept', () => {
+  const watcher = new Watcher()
+  watcher.look()
+  watcher.change({ problems: [problem({ message: 'x'.repeat(5_000), hint: 'y'.repeat(5_000) })] })
+  expect(watcher.events(QUORUM_PATIENCE_MS)).toEqual(['quorum.lost'])
+})
+
+it('a new era that begins before the last plan that was seen leaves nothing untold', () => {
+  const watcher = new Watcher()
+  for (let n = 0; n < 5; n++) watcher.enter('lead', 'rack-1 leads')
+  watcher.look()
+  watcher.history.splice(4)
+  watcher.enter('recovered', 'the cluster began a new era')
+  watcher.enter('halt', 'rack-2 failed with the new settings')
+  watcher.change({ cluster: { ...watcher.status.cluster, era: 'next' } })
+  expect(watcher.events()).toEqual(['rollout.halted'])
+  expect(watcher.events()).toEqual([])
+})
+
+it('every member tells a shared event by the same ID', () => {
+  const [one, two] = [new Watcher(), new Watcher()]
+  two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
+  for (const watcher of [one, two]) {
+    watcher.look()
+    watcher.enter('halt', 'rack-2 failed with the new settings')
+    watcher.change({ problems: [problem({})], rollout: rollout({ kind: 'distribution', state: 'done' }) })
+  }
+  const ids = (watcher: Watcher): string[] => watcher.look(QUORUM_PATIENCE_MS).map(({ id }) => id)
+  const all = ids(one)
+  expect(all).toHaveLength(3)
+  expect(ids(two)).toEqual(all)
+  expect(new Set(all).size).toBe(3)
+})
+
+it('a problem of the whole cluster is one event, of no machine, also where another saw it a moment later', () => {
+  const codes = ['datastore-lost', 'genesis.conflict', 'era.conflict', 'node.cloned.rack-3']
+  const [one, two] = [new Watcher(), new Watcher()]
+  two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
+  const [first = [], second = []] = [one, two].map((watcher, n) => {
+    watcher.look()
+    // The second one saw it a minute later.
+    const begun = since(START + 58_000 + n * 4_000)
+    watcher.change({ problems: codes.map((code) => problem({ code, since: begun, message: code })) })
+    return watcher.look(PROBLEM_PATIENCE_MS + 62_000)
+  })
+  expect(first.map(({ message }) => message)).toEqual(codes)
+  expect(first.every(({ isShared }) => isShared)).toBe(true)
+  for (const [n, { id }] of second.entries()) expect(idsOfSame(id)).toContain(first[n]?.id)
+  one.change({ problems: [] })
+  const over = one.look()
+  expect(over.map(({ event, isShared }) => [event, isShared])).toEqual(
+    codes.map(() => ['problem.gone', true]),
+  )
+  expect(idsOfSame(over[0]?.id ?? '')).toContain(`${second[0]?.id}:over`)
+})

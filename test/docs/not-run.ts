@@ -1,0 +1,103 @@
+/**
+ * The commands of the pages that the manual's story (test/manual) does not type, each with its reason. A command
+ * is named by its beginning, without `sudo`, and that covers it on every page.
+ */
+export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
+  // Other tests take these from the pages, too.
+  'it needs pods with volumes, and a bucket: test/k3s/volumes-with-app.test.ts': [
+    'muster volume ',
+    'muster config set volume_backups',
+    'muster snapshot restore s3://',
+    'kubectl -n kube-system get secret muster-volume-backups',
+    'export RESTIC_',
+    'restic ',
+  ],
+  'test/cloud/cluster.test.ts runs these rules': ['ufw '],
+  '.ci/run types it': ['npm test'],
+  'lab/compose/walkthrough.ts plays it': [
+    'docker compose ',
+    'docker network ',
+    'docker volume ',
+    'kubectl --kubeconfig kubeconfig',
+  ],
+  'test/lab/demo-modes.slow.test.ts plays it': ['npm run demo'],
+  'test/lab/installed.slow.test.ts plays it with the kind etcd': ['cd /run/muster.run/etcd'],
+  'test/lab/installed.slow.test.ts plays it, where the tarball is installed': ['tar -tzf muster-'],
+  'test/lab/service.slow.test.ts plays it': ["sed 's|/usr/bin/env muster|"],
+
+  // Other tests run the same verbs, with arguments of their own.
+  'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
+  'it needs a real containerd: test/k3s/app-images.test.ts': ['muster app apply shop.yaml --image'],
+  'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
+  'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
+  'it needs an encrypted disk: test/lab/encrypted-disks.test.ts, test/lab/disk-bindings.test.ts': [
+    'muster disk ',
+  ],
+  'it needs a stick, and a machine that boots from it: test/boot/install.test.ts': ['muster image stick'],
+  'it needs machines with slots: test/lab/rollout.slow.test.ts, test/k3s/os-rollback.test.ts': [
+    'muster upgrade',
+  ],
+  'it needs the real containerd: test/k3s/app-images.test.ts': ['muster app apply --image'],
+  'it needs a laptop and an image: test/cli/upgrade-file.test.ts': ['muster --cluster shop-12 upgrade'],
+  'it needs a rollout of an image: test/lab/rollout.slow.test.ts': ['muster --cluster shop-12 rollout'],
+  'test/lab/laptop.slow.test.ts runs it from a laptop': ['muster --cluster shop-12 act '],
+  'it erases a machine: test/boot/reset.test.ts, test/lab/laptop.slow.test.ts': [
+    'muster node reset',
+    'muster --cluster shop-12 node reset',
+  ],
+  'it needs an origin with releases: test/k3s/offline.test.ts': ['muster bundle'],
+  'it needs an origin with releases: test/k3s/changes.test.ts sets such a version': [
+    'muster k3s upgrade v1.',
+  ],
+  'it needs a k3s that muster did not start: test/k3s/import.test.ts': [
+    'systemctl stop k3s',
+    'muster snapshot import',
+  ],
+  'it needs two of three servers gone for good: test/k3s/recover.test.ts': ['muster recover'],
+  'it powers off all machines: test/k3s/shutdown.test.ts, test/features/shutdown/cli.test.ts': [
+    'muster shutdown',
+    'muster --cluster shop-12 shutdown',
+  ],
+  'it restarts k3s everywhere once more: test/lab/rotation.slow.test.ts, test/k3s/changes.test.ts': [
+    'muster token rotate',
+  ],
+  'the story runs the weekly update in its place; test/lab/guarded-command.slow.test.ts has other commands': [
+    'muster act run --all --drain -- CMD',
+  ],
+  'it runs until Ctrl-C: test/lab/top.test.ts': ['muster top'],
+  'it runs until Ctrl-C: test/features/dashboard/cli.test.ts': ['muster page'],
+  'it runs until Ctrl-C: test/cli/status.test.ts': ['muster status --watch'],
+  'test/lab/installed.slow.test.ts unpacks the tarball below other prefixes, and out of a bundle': [
+    'mkdir -p /opt',
+    'tar -C /opt',
+    'cd /media/stick',
+    'tar -xOf shop-12-',
+  ],
+
+  // No test runs these.
+  'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
+    'docker ',
+  ],
+  'it binds a volume to another machine, which the doubles do not do': [
+    'kubectl patch pv',
+    'kubectl get pv',
+    'kubectl delete pv',
+    'kubectl create -f pv.yaml',
+  ],
+  'it writes a whole disk from a live system': ['dd if=shop-12.img'],
+  'it is for a machine with a k3s of its own, which no test has under systemd': [
+    'systemctl disable --now k3s &&',
+  ],
+  'no test has Proxmox or Multipass': ['qm ', 'multipass '],
+  'no test has firewalld; test/lab/relayed-udp.slow.test.ts opens only the ports of the mesh': [
+    'firewall-cmd ',
+  ],
+  'these are rules for a chain of the reader’s own nftables': ['tcp dport 7946', 'ip saddr 10.42.'],
+  'no test has the image of kube-vip': [
+    'muster config unset distribution.kubevip',
+    'kubectl -n kube-system delete daemonset',
+  ],
+  'the story types the same verb from docs/remote.md': ['muster context add shop-12 192.0.2.87'],
+  'the story sets the address by the tutorial’s line': ['muster config set address 192.168.'],
+  'cron would run it on Sunday; the story types the same verb': ['0 3 * * 0'],
+}

@@ -1,0 +1,107 @@
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { expect, it } from 'vitest'
+import type { Notice } from '../../../src/core/status/cluster-events.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { laptop, startMember } from '../../cli/remote-member.ts'
+import { documentOf, run } from '../../cli/run.ts'
+import { node } from '../../host/api/fixtures.ts'
+
+const lab = useDaemon()
+const events = (...options: string[]): string[] => ['events', '--socket', lab().socket, ...options]
+
+const notice = (id: string, changes: Partial<Notice> = {}): Notice => ({
+  id,
+  at: '2026-01-02T03:04:05.678Z',
+  event: 'rollout.halted',
+  severity: 'error',
+  message: 'rack-2 failed in its turn: the rollout is halted',
+  hint: 'see `muster rollout status`',
+  isShared: true,
+  ...changes,
+})
+const later = notice('b', {
+  at: '2026-01-02T04:00:00Z',
+  severity: 'info',
+  message: 'rack-2\u001b[2J is back',
+  hint: '',
+})
+const saying = (...all: Notice[]) =>
+  async function* () {
+    yield* all
+  }
+
+it('shows what a person should know of, with what to do', async () => {
+  await lab().start()
+  lab().daemon.answers.set('rack-1', saying(notice('a'), later))
+  const { code, stdout } = await run(events())
+  expect(code).toBe(0)
+  expect(stdout).toBe(`2026-01-02 03:04:05Z error: rack-2 failed in its turn: the rollout is halted
+  hint: see \`muster rollout status\`
+2026-01-02 04:00:00Z info: rack-2 is back
+`)
+  lab().daemon.answers.set('rack-1', saying())
+  expect((await run(events())).stdout).toBe('no events\n')
+})
+
+it('sends a test, and says what the receiver answered', async () => {
+  await lab().start()
+  const test = ['events', 'test', '--socket', lab().socket]
+  expect(await run(test)).toMatchObject({ code: 0, stdout: 'ntfy.sh answers with 200\n' })
+  const json = await run([...test, '--json'])
+  expect(documentOf(json)).toEqual({ message: 'ntfy.sh answers with 200' })
+  const message = 'hooks.slack.com answers with 404: no_service'
+  lab().daemon.receiver = { ok: false, message, hint: 'check `muster.events`', later: false }
+  const { code, stderr } = await run(test)
+  expect(code).toBe(1)
+  expect(stderr).toContain(message)
+  expect(stderr).toContain('check `muster.events`')
+})
+
+it('shows each event of all machines once, and names who does not answer', async () => {
+  await lab().start()
+  const [one, two] = lab().daemon.current.nodes
+  lab().daemon.answers.set(one?.id ?? '', saying(later, notice('a')))
+  lab().daemon.answers.set(two?.id ?? '', saying(notice('a')))
+  const { code, stdout, stderr } = await run(events('--all', '--json'))
+  expect(code).toBe(0)
+  expect(documentOf({ code, stdout, stderr })).toEqual({
+    apiVersion: 'muster/v1',
+    events: [notice('a'), later],
+  })
+  expect(stderr.trimEnd().split('\n')).toHaveLength(2)
+  expect(stderr).toContain('does not answer')
+})
+
+it.each([[[]], [['--follow']]])(
+  'shows those of a hundred machines at the end of a long line %j',
+  async (follow) => {
+    const { type, newKey } = laptop(lab().directory)
+    const [key, member] = [await newKey('me.pem'), await startMember()]
+    const { daemon, address } = member
+    member.lets({ readers: [key.id] })
+    const line = createServer((socket) => {
+      const behind = connect(Number(address.split(':')[1]), '127.0.0.1')
+      for (const end of [socket, behind]) end.on('error', () => undefined).on('close', () => socket.destroy())
+      socket.on('data', (bytes) => setTimeout(() => behind.write(bytes), 50))
+      behind.pipe(socket)
+    }).listen(0, '127.0.0.1')
+    await once(line, 'listening')
+    const { port } = line.address() as AddressInfo
+    const add = ['context', 'add', 'shop', `127.0.0.1:${port}`, '--key', key.file, '--yes']
+    expect((await type(add)).code).toBe(0)
+    const others = Array.from({ length: 99 }, (_, index) => node(index + 1))
+    daemon.current = { ...daemon.current, nodes: [...daemon.current.nodes.slice(0, 1), ...others] }
+    for (const { id } of daemon.current.nodes) daemon.answers.set(id, saying(notice(id)))
+    const ran = await type(['--cluster', 'shop', 'events', '--all', ...follow, '--json'])
+    expect(ran.stderr).toBe('')
+    for (const { id } of daemon.current.nodes) expect(ran.stdout).toContain(`"${id}"`)
+    line.close()
+  },
+)
+
+it('ends with 2 for a command line that contradicts itself, with 1 for a machine that is silent', async () => {
+  await lab().start()
+  expect((await run(events('--all', '--node', 'rack-2'))).code).toBe(2)
+  expect((await run(events('--node', 'rack-2'))).code).toBe(1)
+})

@@ -1,0 +1,263 @@
+import { createHmac } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { Secret } from '../../../src/core/base/secret.ts'
+import type { StatusDocument } from '../../../src/core/status/status.ts'
+import { type Notices, startNotices } from '../../../src/features/alerts/delivery.ts'
+import type { EventFormat } from '../../../src/features/alerts/webhook-payload.ts'
+import { eventually } from '../../eventually.ts'
+import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
+
+const KEY = 'a key of sixteen characters or more'
+
+interface Told {
+  readonly headers: IncomingHttpHeaders
+  readonly body: string
+}
+
+let directory: string
+let receiver: Server
+/** The receiver's answers, in order; then 200. */
+const answers: number[] = []
+let isFull = false
+const told: Told[] = []
+const running: Notices[] = []
+
+beforeEach(async () => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-notices-'))
+  receiver = createServer(async (request, response) => {
+    let body = ''
+    for await (const piece of request) body += String(piece)
+    const status = answers.shift() ?? (isFull ? 507 : 200)
+    if (status < 300) told.push({ headers: request.headers, body })
+    response.writeHead(status, { location: '/elsewhere' }).end('x'.repeat(100_000))
+  }).listen(0, '127.0.0.1')
+  await once(receiver, 'listening')
+})
+afterEach(async () => {
+  for (const notices of running.splice(0)) await notices.stop()
+  receiver.closeAllConnections()
+  receiver.close()
+  rmSync(directory, { recursive: true })
+  answers.length = 0
+  isFull = false
+  told.length = 0
+})
+
+const url = (): string => {
+  const address = receiver.address()
+  return `http://127.0.0.1:${typeof address === 'object' ? address?.port : 0}/hook?of=shop`
+}
+
+/** With a growing history, in which every halt is an event. */
+class Cluster {
+  readonly history = historyOfThree()
+  looks = 0
+  readonly bugs: string[] = []
+  /** How often other members were asked. */
+  asked = 0
+  status: StatusDocument = {
+    ...readyStatus(),
+    cluster: { ...readyStatus().cluster, leader: readyStatus().self.id },
+  }
+
+  halt(name: string): void {
+    const index = this.history.length
+    const text = `${name} failed with the new settings`
+    this.history.push({ index, term: 2, at: null, cause: 'halt', node: null, text, by: null })
+  }
+}
+
+function start(
+  cluster: Cluster,
+  {
+    to = url(),
+    others = new Set<string>(),
+    at = directory,
+    leaderMs = 0,
+    othersMs = 0,
+    format = 'json' as EventFormat,
+  } = {},
+): Notices {
+  const notices = startNotices({
+    directory: at,
+    status: () => cluster.status,
+    outages: () => [],
+    history: () => {
+      cluster.looks += 1
+      return cluster.history
+    },
+    webhook: { url: new Secret(to), key: new Secret(KEY), format, origin: { caFile: null, env: {} } },
+    deliveredByOthers: async () => {
+      cluster.asked += 1
+      return others
+    },
+    log: () => undefined,
+    onBug: (part) => cluster.bugs.push(part),
+    patience: { beginMs: 0, lookMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
+  })
+  running.push(notices)
+  return notices
+}
+const messages = (): string[] => told.map(({ body }) => JSON.parse(body).message)
+/** The first look is the baseline: nothing of the past is reported. */
+const hasLooked = (notices: Notices, cluster: Cluster, name: string): Promise<void> =>
+  eventually(() => {
+    if (notices.recent().length === 0) cluster.halt(name)
+    expect(notices.recent().length).toBeGreaterThan(0)
+  })
+
+describe('the receiver', () => {
+  it('is told later events after a bug in the making of one', async () => {
+    const cluster = new Cluster()
+    const { status } = cluster
+    cluster.status = { ...status, nodes: null as never }
+    const notices = start(cluster)
+    await eventually(() => expect(cluster.bugs).toContain('events.making'))
+    cluster.status = status
+    await hasLooked(notices, cluster, 'rack-1')
+    await eventually(() => expect(messages()).toContain('rack-1 failed with the new settings'))
+  })
+
+  it('that keeps refusing one text is told that event without it, and then the next', async () => {
+    const cluster = new Cluster()
+    const notices = start(cluster)
+    await hasLooked(notices, cluster, 'rack-1')
+    await eventually(() => expect(told).toHaveLength(notices.recent().length))
+    answers.push(400, 400, 400)
+    cluster.halt('rack-2')
+    cluster.halt('rack-3')
+    await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
+    expect(messages().at(-2)).toBe('the receiver refused this event’s text')
+  })
+
+  it('is told each event in order, signed, through its failures', async () => {
+    const cluster = new Cluster()
+    answers.push(500, 503, 302)
+    const notices = start(cluster)
+    await hasLooked(notices, cluster, 'rack-1')
+    cluster.halt('rack-2')
+    cluster.halt('rack-3')
+    await eventually(() => expect(messages().at(-1)).toBe('rack-3 failed with the new settings'))
+    expect(messages()).toEqual(notices.recent().map(({ message }) => message))
+    const [{ headers, body } = { headers: {}, body: '' }] = told
+    const [, seconds = '', digest] =
+      /^t=(\d+),v1=([0-9a-f]{64})$/.exec(String(headers['muster-signature'])) ?? []
+    expect(digest).toBe(createHmac('sha256', KEY).update(`${seconds}.${body}`).digest('hex'))
+    expect(Math.abs(Date.now() / 1_000 - Number(seconds))).toBeLessThan(300)
+    expect(JSON.parse(body)).toMatchObject({
+      apiVersion: 'muster/v1',
+      event: 'rollout.halted',
+      severity: 'error',
+      id: decodeURI(String(headers['muster-event-id'])),
+      cluster: { network: 'shop-12' },
+      machine: { name: 'rack-1' },
+      lost: 0,
+    })
+  })
+
+  it('hears after a restart what it has not heard, and nothing twice', async () => {
+    const cluster = new Cluster()
+    isFull = true
+    const first = start(cluster)
+    await hasLooked(first, cluster, 'rack-1')
+    await first.stop()
+    running.pop()
+    const [untold] = first.recent()
+    isFull = false
+    cluster.halt('rack-2')
+    const second = start(cluster)
+    await eventually(() => expect(messages()).toContain('rack-2 failed with the new settings'))
+    expect(messages()[0]).toBe(untold?.message)
+    // An event is sent again if the daemon never read the answer.
+    const ids = second.recent().map(({ id }) => id)
+    await eventually(() => expect(second.delivered(ids)).toEqual(ids))
+    await second.stop()
+    running.pop()
+    const heard = told.length
+    cluster.halt('rack-3')
+    start(cluster)
+    await eventually(() => expect(told).toHaveLength(heard + 1))
+    expect(new Set(messages()).size).toBe(new Set(first.recent().map(({ message }) => message)).size + 2)
+  })
+
+  it('hears from a member that does not lead only what no other has told', async () => {
+    const cluster = new Cluster()
+    cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
+    const others = new Set<string>()
+    const notices = start(cluster, { others, leaderMs: 60 * 60_000 })
+    await hasLooked(notices, cluster, 'rack-1')
+    for (const { id } of notices.recent()) others.add(id)
+    await eventually(() => expect(notices.delivered([...others])).toEqual([...others]))
+    expect(told).toEqual([])
+    // The leader is gone: another member delivers.
+    cluster.halt('rack-2')
+    cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: null } }
+    await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
+  })
+
+  it('hears nothing of a quorum that was not lost: only this machine was cut off', async () => {
+    const cluster = new Cluster()
+    const { status } = cluster
+    const led = { ...status.cluster, term: 1 }
+    const since = new Date(Date.now() - 600_000).toISOString()
+    const problem = { code: 'leader.none', severity: 'error', since, message: 'no leader', hint: '' } as const
+    cluster.status = { ...status, cluster: { ...led, leader: null }, problems: [problem] }
+    isFull = true
+    const notices = start(cluster)
+    await eventually(() => expect(notices.recent()).toMatchObject([{ event: 'quorum.lost' }]))
+    cluster.status = { ...status, cluster: led }
+    await eventually(() => expect(notices.recent()).toEqual([]))
+    isFull = false
+    cluster.halt('rack-2')
+    await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
+  })
+
+  it('hears nothing of what was over before anybody could tell it, nor of its end', async () => {
+    const cluster = new Cluster()
+    const { status } = cluster
+    const since = new Date(Date.now() - 600_000).toISOString()
+    const problem = { code: 'leader.none', severity: 'error', since, message: 'no leader', hint: '' } as const
+    const leaderless = { ...status, cluster: { ...status.cluster, leader: null }, problems: [problem] }
+    cluster.status = leaderless
+    isFull = true
+    const notices = start(cluster)
+    await eventually(() => expect(notices.recent()).toMatchObject([{ event: 'quorum.lost' }]))
+    // The election took longer than the timeout: the quorum is back.
+    const index = cluster.history.length
+    const { term } = status.cluster
+    const at = new Date().toISOString()
+    cluster.history.push({ index, term, at, cause: 'lead', node: null, text: 'rack-1 leads', by: null })
+    cluster.status = status
+    await eventually(() => expect(notices.recent()).toHaveLength(2))
+    isFull = false
+    cluster.halt('rack-2')
+    await eventually(() => expect(messages()).toEqual(['rack-2 failed with the new settings']))
+  })
+
+  it('is left to the leader, which the others do not ask at each look whether it has told', async () => {
+    const cluster = new Cluster()
+    cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
+    const notices = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
+    await hasLooked(notices, cluster, 'rack-1')
+    const { looks } = cluster
+    await eventually(() => expect(cluster.looks).toBeGreaterThan(looks + 10))
+    expect(cluster.asked).toBeLessThan(2)
+  })
+
+  it('that does not answer is a problem with its cure, which does not show its whole address', async () => {
+    const cluster = new Cluster()
+    const to = url()
+    receiver.close()
+    const notices = start(cluster, { to })
+    await hasLooked(notices, cluster, 'rack-1')
+    await eventually(() => expect(notices.problems()).toMatchObject([{ code: 'events.untold' }]))
+    const [problem] = notices.problems()
+    expect(problem?.message).toMatch(/^cannot send events to 127\.0\.0\.1:\d+: connection refused$/)
+    expect(problem?.hint).toContain('muster.events.webhook')
+  })
+})

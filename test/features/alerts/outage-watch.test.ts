@@ -1,0 +1,139 @@
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import type { Outage } from '../../../src/core/status/apps/outages.ts'
+import { rethrow } from '../../../src/core/status/guard.ts'
+import type { AppHealth } from '../../../src/core/status/health.ts'
+import { type Notices, startNotices } from '../../../src/features/alerts/delivery.ts'
+import { type OutageWatch, startOutageWatch } from '../../../src/features/alerts/outage-watch.ts'
+import { eventually } from '../../eventually.ts'
+import { node, readyStatus } from '../../host/api/fixtures.ts'
+import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
+
+/** Three servers, on whose clock ten seconds pass with each look at the apps. */
+class Servers {
+  readonly directory = mkdtempSync(join(tmpdir(), 'muster-outages-'))
+  readonly running = new Map<string, { readonly notices: Notices; readonly watch: OutageWatch }>()
+  /** Null while Kubernetes does not answer. */
+  apps: AppHealth[] | null = [TILL_DOWN]
+  leader = 0
+  term = 1
+  looks = 0
+  /** Kubernetes answers only one of this many looks. */
+  answersEvery = 1
+
+  start(n: number): void {
+    const { cluster, self, distribution, ...ready } = readyStatus()
+    const status = () => ({
+      ...ready,
+      self: { ...self, id: node(n).id },
+      cluster: { ...cluster, leader: node(this.leader).id, term: this.term },
+      distribution: { ...distribution, kind: 'k3s' },
+    })
+    const directory = join(this.directory, node(n).name)
+    mkdirSync(directory, { recursive: true })
+    const notices = startNotices({
+      directory,
+      status,
+      history: () => [],
+      outages: (): readonly Outage[] => watch.outages(),
+      webhook: null,
+      deliveredByOthers: async () => new Set(),
+      log: () => undefined,
+      patience: { beginMs: 0, lookMs: 5 },
+    })
+    const watch = startOutageWatch({
+      status,
+      stored: notices.storedOutages,
+      onBug: rethrow,
+      lookMs: 5,
+      now: () => Date.UTC(2026, 0, 2) + 10_000 * this.looks,
+      ask: async (id, { about }) => {
+        if (about === 'apps') this.looks += 1
+        const items = about === 'apps' ? this.apps : this.running.get(id ?? '')?.watch.outages()
+        if (items == null || (about === 'apps' && this.looks % this.answersEvery > 0))
+          throw new Error('no answer')
+        return (async function* () {
+          yield* items
+        })()
+      },
+    })
+    this.running.set(node(n).id, { notices, watch })
+  }
+
+  async stop(n: number): Promise<void> {
+    const { notices, watch } = this.running.get(node(n).id) ?? {}
+    this.running.delete(node(n).id)
+    await Promise.all([notices?.stop(), watch?.stop()])
+  }
+
+  /** Far longer than any patience. */
+  async pass(): Promise<void> {
+    const end = this.looks + 20
+    await eventually(() => expect(this.looks).toBeGreaterThan(end))
+  }
+
+  async allHave(...events: string[]): Promise<void> {
+    await eventually(() => {
+      const all = [...this.running.values()].map(({ notices }) => notices.recent())
+      for (const own of all) expect(own).toEqual(all[0])
+      expect(all[0]?.map(({ event }) => event)).toEqual(events)
+    })
+  }
+}
+
+let servers: Servers
+beforeEach(() => {
+  servers = new Servers()
+})
+afterEach(async () => {
+  for (const n of [0, 1, 2]) await servers.stop(n)
+  rmSync(servers.directory, { recursive: true })
+})
+
+it('all servers have the same event, also under a new leader that was off when the outage began', async () => {
+  servers.start(0)
+  servers.start(1)
+  await servers.allHave('app.down')
+  await servers.stop(0)
+  servers.leader = 2
+  servers.term += 1
+  servers.start(2)
+  await servers.pass()
+  await servers.allHave('app.down')
+  servers.apps = [{ ...STOCK, name: 'till' }]
+  await servers.allHave('app.down', 'app.up')
+})
+
+it('neither a restart nor a Kubernetes that does not answer ends or repeats an outage', async () => {
+  servers.start(0)
+  await servers.allHave('app.down')
+  await servers.stop(0)
+  servers.apps = null
+  servers.start(0)
+  await servers.pass()
+  servers.apps = [TILL_DOWN]
+  await servers.pass()
+  await servers.allHave('app.down')
+})
+
+it('looks that fail in between do not hold the event back', async () => {
+  // The leader asks each of the three servers before a look has failed.
+  servers.answersEvery = 4
+  servers.start(0)
+  await servers.allHave('app.down')
+})
+
+it('a new leader does not tell again of an app at risk', async () => {
+  servers.apps = [{ ...STOCK, risk: { machine: 'rack-1', hint: 'give it a second one' } }]
+  servers.start(0)
+  servers.start(1)
+  await servers.allHave('problem.appeared')
+  await servers.stop(0)
+  servers.leader = 1
+  servers.term += 1
+  for (let passes = 0; passes < 4; passes++) await servers.pass()
+  servers.apps = [{ ...STOCK, risk: null }]
+  await servers.allHave('problem.appeared', 'problem.gone')
+})

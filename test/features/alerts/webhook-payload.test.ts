@@ -1,0 +1,184 @@
+/**
+ * The fake receivers refuse what the real ones refuse: ntfy by its server's source, chats by their developer
+ * documentation.
+ */
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { createServer, type IncomingMessage, type Server } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { Secret } from '../../../src/core/base/secret.ts'
+import { startNotices } from '../../../src/features/alerts/delivery.ts'
+import {
+  type EventDocument,
+  type EventFormat,
+  webhookPayload,
+} from '../../../src/features/alerts/webhook-payload.ts'
+import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
+
+type Answer = readonly [status: number, text: string]
+type Receiver = (request: IncomingMessage, body: string) => Answer
+
+interface Shown {
+  readonly title: string
+  readonly priority: number
+  readonly tags: readonly string[]
+  readonly message: string
+}
+
+const decoded = (header: string): string =>
+  header.replace(/=\?UTF-8\?B\?([^?]*)\?=/g, (_, text: string) =>
+    Buffer.from(text, 'base64').toString('utf8'),
+  )
+
+const ntfy =
+  (shown: Shown[]): Receiver =>
+  ({ headers, url }, body) => {
+    if (!/^\/[-_A-Za-z0-9]{1,64}$/.test(url ?? '')) return [404, '{"code":40401,"error":"page not found"}']
+    const priority = Number(headers['x-priority'] ?? 3)
+    if (!(priority >= 1 && priority <= 5)) return [400, '{"code":40007,"error":"invalid priority parameter"}']
+    if (Buffer.byteLength(body) > 4_096) return [400, '{"code":40014,"error":"attachments not allowed"}']
+    const text = (name: string): string => decoded(String(headers[name] ?? ''))
+    shown.push({ title: text('x-title'), priority, tags: text('x-tags').split(','), message: body })
+    return [200, '{"event":"message"}']
+  }
+
+/** Slack wants `text`, and Google Chat refuses any key that it does not know. */
+const chat =
+  (texts: string[]): Receiver =>
+  ({ headers }, body) => {
+    if (!String(headers['content-type']).startsWith('application/json')) return [400, 'invalid_payload']
+    const { text, ...unknown } = JSON.parse(body) as { text?: string }
+    if (text === undefined || text === '') return [400, 'no_text']
+    if (Object.keys(unknown).length > 0) return [400, 'Invalid JSON payload received. Unknown name']
+    texts.push(text)
+    return [200, 'ok']
+  }
+
+let server: Server
+let directory: string
+let receiver: Receiver
+
+beforeEach(async () => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-forms-'))
+  server = createServer(async (request, response) => {
+    let body = ''
+    for await (const piece of request) body += String(piece)
+    const [status, text] = receiver(request, body)
+    response.writeHead(status).end(text)
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+})
+afterEach(() => {
+  server.closeAllConnections()
+  server.close()
+  rmSync(directory, { recursive: true })
+})
+
+/** Like `muster events test`. */
+async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean; message: string }> {
+  const address = server.address()
+  const port = typeof address === 'object' ? address?.port : 0
+  const notices = startNotices({
+    directory,
+    status: readyStatus,
+    history: historyOfThree,
+    outages: () => [],
+    webhook: {
+      url: new Secret(`http://127.0.0.1:${port}${path}`),
+      key: null,
+      format,
+      origin: { caFile: null, env: {} },
+    },
+    deliveredByOthers: async () => new Set<string>(),
+    log: () => undefined,
+  })
+  const answer = await notices.test()
+  await notices.stop()
+  return answer
+}
+
+const event = (changes: Partial<EventDocument> = {}): EventDocument => ({
+  apiVersion: 'muster/v1',
+  id: 'a:plan:31',
+  at: '2026-01-02T03:04:05.678Z',
+  event: 'rollout.halted',
+  severity: 'error',
+  message: 'rack-2 failed: <!channel> a & b @here\nX-Priority: 5',
+  hint: 'see `muster rollout status`',
+  cluster: { id: 'a', network: 'shop-12' },
+  machine: { id: 'x', name: 'rack-1' },
+  lost: 0,
+  ...changes,
+})
+
+describe('a test event', () => {
+  it('reaches a phone by ntfy, with a title, and without a sound', async () => {
+    const shown: Shown[] = []
+    receiver = ntfy(shown)
+    expect(await test('ntfy')).toMatchObject({
+      ok: true,
+      message: expect.stringMatching(/^127\.0\.0\.1:\d+ answers with 200: \{"event":"message"\}$/),
+    })
+    expect(shown).toEqual([
+      {
+        title: 'shop-12: test',
+        priority: 2,
+        tags: ['white_check_mark'],
+        message: 'this is a test: rack-1 can send you its events',
+      },
+    ])
+  })
+
+  it('reaches a chat, by the one key that all of them take', async () => {
+    const texts: string[] = []
+    receiver = chat(texts)
+    expect(await test('slack')).toMatchObject({ ok: true, message: expect.stringContaining('200: ok') })
+    expect(texts).toEqual(['shop-12: test\nthis is a test: rack-1 can send you its events'])
+  })
+
+  it('says what a receiver refuses, in its own words, and where to look', async () => {
+    receiver = chat([])
+    expect(await test('json')).toMatchObject({
+      ok: false,
+      message: expect.stringContaining('answers with 400: no_text'),
+      hint: expect.stringContaining('`format`'),
+    })
+    receiver = () => [404, 'no_service\nand much more']
+    expect((await test('slack')).message).toMatch(/answers with 404: no_service$/)
+  })
+})
+
+describe('what people and programs said', () => {
+  it('fits into every chat, and keeps the commands of its hint readable', () => {
+    const textOf = (changes: Partial<EventDocument>): string =>
+      JSON.parse(webhookPayload('slack', event(changes)).body).text
+    expect(textOf({ message: '&lt;', hint: '`a && b`' })).toContain('&amp;lt;\n`a && b`')
+    for (const piece of ['x', '<', '𝄞']) {
+      const text = textOf({ message: piece.repeat(2_048) })
+      expect(text.length).toBeLessThanOrEqual(2_000)
+      expect(text).toMatch(/(?:x|&lt;|𝄞)…$/u)
+    }
+  })
+
+  it('is no header, and may be of any language and length', () => {
+    const { headers, body } = webhookPayload(
+      'ntfy',
+      event({ message: 'ü'.repeat(4_000), cluster: { id: null, network: 'Käse\r\nX-Email: a@b' } }),
+    )
+    const title = headers['x-title'] ?? ''
+    expect(title).toMatch(/^[ -~]+$/)
+    expect(decoded(title)).toBe('Käse X-Email: a@b: rollout halted')
+    expect(Buffer.byteLength(body)).toBeLessThanOrEqual(4_096)
+    expect(body).toMatch(/^ü+$/)
+    expect(headers).toMatchObject({ 'x-priority': '4', 'x-tags': 'rotating_light' })
+  })
+
+  it('makes no link and no mention in a chat', () => {
+    const { text } = JSON.parse(webhookPayload('slack', event()).body)
+    expect(text).toBe(
+      'shop-12: rollout halted\nrack-2 failed: &lt;!channel&gt; a & b @\u200bhere\nX-Priority: 5\nsee `muster rollout status`',
+    )
+  })
+})

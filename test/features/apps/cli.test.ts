@@ -1,0 +1,220 @@
+import { createHash } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import type { ClusterSettings } from '../../../src/core/base/settings.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
+import { appNameOf } from '../../../src/features/apps/cli/app-name.ts'
+import { manifestWarnings } from '../../../src/features/apps/cli/manifest-warnings.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { type CliRunOptions, type CommandResult, run, Screen } from '../../cli/run.ts'
+
+const lab = useDaemon()
+const sumOf = (content: string | Buffer): string => createHash('sha256').update(content).digest('hex')
+const HOURS = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: shop}\n'
+const hours: AppObject = { group: '', kind: 'ConfigMap', namespace: 'shop', name: 'hours' }
+const space: AppObject = { group: '', kind: 'Namespace', namespace: null, name: 'shop' }
+const stock: AppObject = { group: '', kind: 'PersistentVolumeClaim', namespace: 'shop', name: 'stock' }
+const appWith = (name: string, objects: AppObject[] | null): AppReport => ({
+  ...{ name, sha256: sumOf(name), state: 'applied', reason: null, objects },
+})
+const settings: ClusterSettings = {
+  ...{ servers: 'auto', admission: 'open', promote: 'founders', replaceAfterMs: 900_000, operators: [] },
+  ...{ maxNodes: 1_000, vpnMode: 'wireguard', vpnCidr: '10.86.0.0/16', distribution: 'k3s' },
+  k3s: plainKubernetes(),
+}
+
+const app = (words: readonly string[], surroundings?: CliRunOptions): Promise<CommandResult> =>
+  run(['app', ...words, '--socket', lab().socket], surroundings)
+
+function fileWith(name: string, text: string): string {
+  writeFileSync(join(lab().directory, name), text)
+  return join(lab().directory, name)
+}
+
+async function served(body: string | Buffer): Promise<string> {
+  const server = createServer((_, response) => response.end(body))
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  onTestFinished(() => void server.close())
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}/shop.yaml`
+}
+
+/** What the next text becomes once it is ordered. */
+function becomes(state: AppReport['state'], reason: string | null = null): void {
+  const { daemon } = lab()
+  daemon.onOrder = () => {
+    const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
+    daemon.appsNow = [{ name, sha256: sumOf(text), state, reason, objects: null }]
+  }
+}
+
+beforeEach(async () => {
+  lab().daemon.planSettings = { index: 4, settings }
+  becomes('applied')
+  await lab().start()
+})
+
+describe('muster app apply', () => {
+  it('asks before it takes the name of a former app whose objects are still there, as after a restore', async () => {
+    lab().daemon.leftovers = ['shop']
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('objects of an earlier app named shop')])
+    expect(lab().daemon.manifestsTaken).toEqual([])
+    expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
+  })
+
+  it('decodes what comes from an address as it does a file', async () => {
+    const bytes = Buffer.from(`\uFEFF${HOURS.replaceAll('\n', '\r\n')}`, 'utf16le')
+    const { stdout } = await app(['apply', await served(bytes), '--checksum', sumOf(bytes)])
+    expect(stdout).toBe('shop is applied: 1 object\n')
+    expect(lab().daemon.manifestsTaken).toEqual([{ name: 'shop', text: HOURS }])
+  })
+
+  const PAGE = '<!DOCTYPE html><html></html>'
+  it.for([
+    ['a web page', PAGE, ['--checksum', sumOf(PAGE)], 'is not a manifest'],
+    ['another checksum', HOURS, ['--checksum', sumOf('')], `has the checksum ${sumOf(HOURS)}`],
+    ['a short checksum', HOURS, ['--checksum', 'a'.repeat(63)], 'has 63 digits'],
+    ['http:// without a checksum', HOURS, [], 'add --checksum'],
+  ] as const)('refuses %s', async ([, body, more, words]) => {
+    expect((await app(['apply', await served(body), ...more])).stderr).toContain(words)
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('lists what it deletes, the data first, and changes nothing after a no', async () => {
+    lab().daemon.appsNow = [
+      appWith('shop', [{ ...hours, name: 'old' }, hours, space, stock]),
+      appWith('till', [{ ...hours, name: 'till' }]),
+    ]
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)], {
+      isInteractive: true,
+      stdin: 'n\n',
+    })
+    expect(stderr.split('\n').slice(0, 4)).toEqual([
+      'The new text of shop lacks these objects. Kubernetes deletes them:',
+      '  Namespace shop, with everything in it, volumes too, although till uses it',
+      '  PersistentVolumeClaim shop/stock, with the data on its volume',
+      '  ConfigMap shop/old',
+    ])
+    expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
+  })
+
+  it('says that a claim stays which another app has taken over', async () => {
+    lab().daemon.appsNow = [
+      { ...appWith('shop', [hours, stock]), strays: [{ object: stock, fate: 'taken' }] },
+    ]
+    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run'])
+    expect(stdout).toContain('keeps what another app has taken over: PersistentVolumeClaim shop/stock')
+    expect(stdout).not.toContain('deletes')
+  })
+
+  it('does not promise to keep another app’s claim in a namespace that it deletes', async () => {
+    lab().daemon.appsNow = [
+      { ...appWith('shop', [hours, space, stock]), strays: [{ object: stock, fate: 'taken' }] },
+    ]
+    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
+    expect(JSON.parse(stdout)).toMatchObject({ deleted: [space, stock] })
+  })
+
+  it.for([
+    [false, 'this machine cannot have it applied again'],
+    [true, 'still lacks ConfigMap shop/hours'],
+  ] as const)('fails if a deleted object is not back (on a server: %s)', async ([isServer, words]) => {
+    const strays = [{ object: hours, fate: 'deleted' }] as const
+    lab().daemon.appsNow = [{ ...appWith('shop', [hours]), sha256: sumOf(HOURS), strays }]
+    lab().daemon.applyAgain = async () => isServer
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([1, expect.stringContaining(words)])
+  })
+
+  it('asks if no server can tell what the app has', async () => {
+    lab().daemon.appsNow = [appWith('shop', null)]
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('No server can tell')])
+  })
+
+  it('changes nothing with --dry-run', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours, stock])]
+    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
+    expect(JSON.parse(stdout)).toMatchObject({ name: 'shop', added: [], deleted: [stock] })
+    expect(lab().daemon.orders).toMatchObject([{ command: { verb: 'manifest', dryRun: true } }])
+    expect(lab().daemon.manifestsTaken).toEqual([])
+  })
+
+  it('fails a dry run that the leader would refuse', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours, stock])]
+    lab().daemon.answer = { ok: false, message: 'muster is too old', hint: 'update it', later: false }
+    for (const words of [
+      ['apply', fileWith('shop.yaml', HOURS)],
+      ['remove', 'shop'],
+    ])
+      expect(await app([...words, '--dry-run'])).toMatchObject({ code: 1, stdout: '' })
+  })
+
+  it('does not replace another project’s install.yaml, even with --yes', async () => {
+    lab().daemon.appsNow = [appWith('install', [stock])]
+    const { code, stderr } = await app(['apply', fileWith('install.yaml', HOURS), '--yes'])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('choose another --name')])
+  })
+
+  it('does not make a second app of a renamed file', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours])]
+    const { code, stderr } = await app(['apply', fileWith('shop-new.yaml', HOURS), '--yes'])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('`--name shop` updates that app')])
+  })
+
+  it('says what Kubernetes waits for when the time is up', async () => {
+    becomes('pending', 'failed calling webhook')
+    const over = new AbortController()
+    const stderr = new Screen()
+    const ran = app(['apply', fileWith('shop.yaml', HOURS)], { timeout: over.signal, stderr })
+    await expect.poll(() => stderr.text).toContain('not yet')
+    over.abort()
+    expect((await ran).code).toBe(1)
+    expect(stderr.text).toMatch(/has not applied shop within 5 ?m\w*: failed calling webhook/)
+  })
+})
+
+it.for([
+  ['shop-1.5.yaml', [], 'shop'],
+  ['shop_v2.0.1-rc1.yml', ['shop'], 'shop'],
+  ['shop-1.5.yaml', ['shop-1-4'], 'shop-1-4'],
+  ['shop-1.5.yaml', ['shop', 'shop-1-5'], 'shop-1-5'],
+  ['till-2.yaml', ['till-1'], 'till-2'],
+] as const)('%s among %j is the app %s', ([file, present, name]) => {
+  expect(appNameOf(file, undefined, present)).toBe(name)
+})
+
+describe('a change of the settings', () => {
+  const withManifest = (name: string, sha256: string, distribution: 'k3s' | 'k0s'): ClusterSettings => ({
+    ...{ ...settings, distribution },
+    k3s: { ...plainKubernetes(), manifests: [{ name, url: null, sha256 }] },
+  })
+  const old = appWith('shop-1-4', [hours, stock])
+  const warnings = (name: string, distribution: 'k3s' | 'k0s'): Promise<string[]> =>
+    manifestWarnings(
+      withManifest(old.name, old.sha256, distribution),
+      withManifest(name, sumOf(HOURS), distribution),
+      [{ name, sha256: sumOf(HOURS), text: HOURS }],
+      { apps: async () => [old], hasLeftovers: async () => false },
+    )
+
+  it('warns of objects that a new text lacks', async () => {
+    expect(await warnings('shop-1-4', 'k3s')).toEqual([
+      'The new text of shop-1-4 lacks these objects. Kubernetes deletes them:',
+      '  PersistentVolumeClaim shop/stock, with the data on its volume',
+    ])
+  })
+
+  it('warns that k0s deletes an app whose name follows its version', async () => {
+    expect(await warnings('shop-1-5', 'k0s')).toEqual([
+      'The manifest shop-1-4 goes, and k0s deletes its objects:',
+      '  PersistentVolumeClaim shop/stock, with the data on its volume',
+      '  ConfigMap shop/hours',
+      'If shop-1-5 is its next version, give that manifest `name: shop-1-4`.',
+    ])
+  })
+})

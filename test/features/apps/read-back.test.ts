@@ -1,0 +1,176 @@
+import { createHash } from 'node:crypto'
+import { mkdtempSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { manifestObjects } from '../../../src/config.ts'
+import type { KubernetesKind } from '../../../src/core/base/settings.ts'
+import { contentOf } from '../../../src/features/apps/manifest-content.ts'
+import { ReadBack } from '../../../src/features/apps/read-back.ts'
+import { shownReason } from '../../../src/features/apps/refusals.ts'
+import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
+
+const WRITTEN = new Date('2026-01-02T03:00:00.500Z')
+const MAP = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: hours, namespace: shop}\n'
+const ADDON = 'GET /apis/k3s.cattle.io/v1/namespaces/kube-system/addons/shop'
+const EVENTS = 'GET /api/v1/namespaces/kube-system/events'
+const CREATE = 'POST /api/v1/namespaces/shop/configmaps'
+
+/** A server with this text in place. Kubernetes gives these answers, refuses with a text, and has nothing else. */
+function serverWith(kind: KubernetesKind, text: string | Buffer, given: Record<string, object | string>) {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-apps-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const path = join(directory, 'shop.yaml')
+  writeFileSync(path, text)
+  utimesSync(path, WRITTEN, WRITTEN)
+  const answers: Record<string, object | string> = {
+    'GET /api/v1': { resources: [{ name: 'configmaps', kind: 'ConfigMap', namespaced: true }] },
+    ...given,
+  }
+  const request = async (method: string, asked: string): Promise<string> => {
+    const answer = answers[`${method} ${asked.split('?')[0]}`]
+    if (typeof answer === 'object') return JSON.stringify(answer)
+    throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', answer ?? 'not found', answer ? 422 : 404)
+  }
+  let now = 0
+  const readBack = new ReadBack({
+    ...{ readObjects: manifestObjects, find: async () => path, now: () => now },
+    placeOf: () => ({ path, owner: 'shop' }),
+  })
+  readBack.follow([{ name: 'shop', sha256: createHash('sha256').update(text).digest('hex') }])
+  return {
+    answers,
+    strays: () => readBack.straysOf('shop', kind, { request }),
+    isTouched: () => statSync(path).mtimeMs > WRITTEN.getTime() + 1,
+    async at(seconds: number) {
+      now = seconds * 1_000
+      await readBack.look({ kind, api: { request }, node: 'rack-1', isLeader: false })
+      return readBack.states().map(({ state, reason }) => [state, reason])[0]
+    },
+  }
+}
+
+describe('with k3s', () => {
+  const event = (reason: string, time: string, host = 'rack-1') => ({
+    ...{ reason, source: { host }, lastTimestamp: `2026-01-02T${time}Z` },
+    message: 'Applying manifest at "/shop.yaml" failed: no',
+  })
+  const tried = (begun: string, failed: string, host?: string) => ({
+    [EVENTS]: { items: [event('ApplyingManifest', begun, host), event('ApplyManifestFailed', failed, host)] },
+  })
+
+  it('a failure counts if this server began the try after the file was written', async () => {
+    expect(await serverWith('k3s', MAP, tried('03:00:01', '03:00:01')).at(0)).toEqual(['refused', 'no'])
+  })
+
+  it.for([
+    ['from before', tried('02:59:50', '02:59:51')],
+    ['that began before', tried('02:59:59', '03:00:04')],
+    ['of another server', tried('03:00:01', '03:00:01', 'rack-2')],
+  ] as const)('a failure %s may be about the former text', async ([, events]) => {
+    expect(await serverWith('k3s', MAP, events).at(0)).toEqual(['pending', null])
+  })
+
+  const NO_KIND = 'for  kube-system/shop: the server could not find the requested resource'
+  it.for([
+    [
+      'DesiredSet - Replace Wait batch/v1, Kind=Job shop/migrate for  kube-system/shop',
+      'pending',
+      /^Job shop\/migrate cannot be changed in place.* anew$/,
+    ],
+    [`failed to list shop.example/v1, Kind=Scale ${NO_KIND}`, 'pending', /^the kind Scale of/],
+    [`failed to list shop.example/v1, Kind=Till ${NO_KIND}`, 'refused', /^the kind Till of/],
+  ] as const)('after "%s" an app with a Till is %s', async ([message, state, reason]) => {
+    const items = [
+      event('ApplyingManifest', '03:00:01'),
+      { ...event('ApplyManifestFailed', '03:00:01'), message },
+    ]
+    const till = 'apiVersion: shop.example/v1\nkind: Till\nmetadata: {name: one}\n'
+    expect(await serverWith('k3s', till, { [EVENTS]: { items } }).at(0)).toEqual([
+      state,
+      expect.stringMatching(reason),
+    ])
+  })
+
+  it('a dry run gives the reason once k3s makes no more events', async () => {
+    const server = serverWith('k3s', MAP, { [CREATE]: 'namespaces "shop" not found' })
+    expect(await server.at(0)).toEqual(['pending', null])
+    expect(await server.at(41)).toEqual(['refused', 'ConfigMap shop/hours: namespaces "shop" not found'])
+  })
+
+  it('a server that does not lead never has its own text applied over another one', async () => {
+    const addon = { metadata: { resourceVersion: '7' }, spec: { checksum: 'of a newer text' } }
+    const server = serverWith('k3s', MAP, { [ADDON]: addon, [CREATE]: {} })
+    await server.at(0)
+    expect([await server.at(100), server.isTouched()]).toEqual([['pending', null], false])
+  })
+})
+
+describe('with k0s', () => {
+  it('a webhook that is starting is waited for, and k0s tries again once it answers', async () => {
+    const server = serverWith('k0s', MAP, { [CREATE]: 'failed calling webhook "a"' })
+    await server.at(0)
+    expect(await server.at(100)).toEqual(['pending', 'ConfigMap shop/hours: failed calling webhook "a"'])
+    expect([(await server.at(601))?.[0], server.isTouched()]).toEqual(['refused', false])
+    server.answers[CREATE] = {}
+    await server.at(700)
+    expect(server.isTouched()).toBe(true)
+  })
+
+  it('an object is applied although Go reads its numbers and keys by YAML 1.1', async () => {
+    const metadata = { name: 'hours', namespace: 'shop' }
+    const last = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, mode: 420, true: 1_000 })
+    const annotations = { 'k0s.k0sproject.io/last-applied-configuration': last }
+    const stored = {
+      'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { ...metadata, annotations } },
+    }
+    expect(await serverWith('k0s', `${MAP}mode: 0644\non: 1_000\n`, stored).at(0)).toEqual(['applied', null])
+    expect(await serverWith('k0s', `${MAP}mode: 0600\non: 1_000\n`, stored).at(0)).toEqual(['pending', null])
+  })
+
+  it('an object without a namespace is named', async () => {
+    const server = serverWith('k0s', MAP.replace(', namespace: shop', ''), {})
+    await server.at(0)
+    expect(await server.at(9)).toEqual([
+      'refused',
+      'ConfigMap hours: it names no namespace, and k0s needs one',
+    ])
+  })
+
+  it('UTF-16 behind an address is named', async () => {
+    const server = serverWith('k0s', Buffer.from(`\uFEFF${MAP}`, 'utf16le'), {})
+    expect(await server.at(0)).toEqual(['refused', expect.stringContaining('it is in UTF-16')])
+  })
+})
+
+describe('a reason shows no value of a Secret', () => {
+  const SECRET =
+    'apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {a: c2VzYW1l}\nstringData: {b: "open\\nsimsim"}\n'
+  it.for([
+    [SECRET, 'denied: sesame is too short, and so is c2VzYW1l'],
+    [SECRET, 'Invalid value: "open\\nsimsim": no'],
+    [SECRET, 'patch: Invalid value: "{\\"data\\":{\\"old\\":\\"simsim of last year\\"}}": no'],
+    [SECRET, 'an answer that is cut: "sesa'],
+    ['stringData: {a: sesame}', `Object 'Kind' is missing in '{"stringData":{"a":"sesame"}}'`],
+    ['kind: Secret\nstringData: {a: *sesame}', "yaml: unknown anchor 'sesame' referenced"],
+  ])('%#', async ([text = '', reason = '']) => {
+    const shown = shownReason(reason, await contentOf(Buffer.from(text), manifestObjects))
+    expect(shown).not.toMatch(/sesa|c2Vz|simsim/)
+    expect(shown).toContain(reason.slice(0, 6))
+  })
+})
+
+it('a reason about a Secret keeps its words', () => {
+  const said = 'Secret shop/db-password: Secret in version "v1" cannot be handled as a Secret: illegal base64'
+  expect(shownReason(said, { objects: [], fault: null })).toBe('Secret shop/db-password, illegal base64')
+})
+
+it.for([
+  ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'shop' } }, []],
+  ['k3s', { annotations: { 'objectset.rio.cattle.io/owner-name': 'till' } }, ['taken']],
+  ['k0s', { labels: { 'k0s.k0sproject.io/stack': 'till' } }, ['taken']],
+  ['k3s', { deletionTimestamp: '2026-01-02T03:00:00Z' }, ['deleted']],
+] as const)('with %s an object of shop that has %j is %j', async ([kind, marks, fates]) => {
+  const stored = { 'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { name: 'hours', ...marks } } }
+  expect((await serverWith(kind, MAP, stored).strays()).map(({ fate }) => fate)).toEqual(fates)
+})

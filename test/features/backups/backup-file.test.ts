@@ -1,0 +1,118 @@
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
+import { describe, expect, it } from 'vitest'
+import { BackupError } from '../../../src/features/backups/backup-errors.ts'
+import { checkBackup, openBackup } from '../../../src/features/backups/backup-file.ts'
+import { backupIn, SECRETS, temporary, token } from './fixtures.ts'
+
+const RECORDED = join(import.meta.dirname, '../../fixtures/backups')
+
+describe('a backup that a release wrote', () => {
+  const opened = async (file: string) => {
+    const found = await openBackup(join(RECORDED, file), [token()], temporary(), file)
+    expect(readFileSync(found.path, 'utf8')).toBe('stands for a snapshot of etcd\n')
+    expect(found.secrets).toEqual(SECRETS)
+    return found.settings
+  }
+
+  it('opens without settings', async () => {
+    expect(await opened('3613af61.backup')).toBeNull()
+  })
+
+  it.each(['with-settings.backup', 'level-16.backup'])(
+    'opens with its manifests, and the flags of its founding: %s',
+    async (file) => {
+      const settings = await opened(file)
+      expect(settings).toMatchObject({
+        manifests: [{ name: 'shop', url: null }],
+        fixed: {
+          'cluster-cidr': '10.52.0.0/16',
+          'service-cidr': '10.43.0.0/16',
+          'secrets-encryption': 'true',
+        },
+      })
+      expect(String(gunzipSync(Buffer.from(settings?.manifests[0]?.packed ?? '', 'base64')))).toContain(
+        'name: shop',
+      )
+    },
+  )
+})
+
+describe('a backup', () => {
+  it.each([15, 16])(
+    'of level %i keeps large manifests whole, and shows neither them nor the settings to whoever lacks the token',
+    async (level) => {
+      const directory = temporary()
+      const packed = randomBytes(400_000).toString('base64')
+      const manifests = [{ name: 'till', url: null, sha256: 'cd'.repeat(32), packed }]
+      const settings = { manifests, fixed: {}, args: ['--tls-san=käse.example'] }
+      const { path } = await backupIn(directory, 'first', 1_000, 300_000, settings, level)
+      const opened = await openBackup(path, [token()], join(directory, 'open'), 'first')
+      expect(opened.settings).toEqual(settings)
+      expect(readFileSync(opened.path).equals(readFileSync(join(directory, 'snapshot')))).toBe(true)
+      for (const text of ['tls-san', packed.slice(0, 20)])
+        expect(readFileSync(path).includes(text)).toBe(false)
+    },
+  )
+
+  it('gives back what was sealed in it, with the token alone', async () => {
+    const directory = temporary()
+    const { path, about, id } = await backupIn(directory)
+    expect(about).toMatchObject({ name: 'first', node: 'rack-1', network: 'shop-12' })
+    expect(id).toMatch(/^[0-9a-f]{64}$/)
+    const opened = await openBackup(path, [token(2), token()], join(directory, 'open'), 'first')
+    expect(opened.secrets).toEqual(SECRETS)
+    expect(readFileSync(opened.path)).toEqual(readFileSync(join(directory, 'snapshot')))
+    expect(readFileSync(path, 'latin1')).not.toContain('hush')
+  })
+
+  it('of an empty datastore can be opened, too', async () => {
+    const directory = temporary()
+    const { path } = await backupIn(directory, 'empty', 1, 0)
+    const opened = await openBackup(path, [token()], join(directory, 'open'), 'empty')
+    expect(readFileSync(opened.path)).toHaveLength(32)
+  })
+
+  it('is a file: a directory, or a pipe that nobody writes into, is refused at once', async () => {
+    const directory = temporary()
+    execFileSync('mkfifo', [join(directory, 'pipe')])
+    for (const path of [directory, join(directory, 'pipe')])
+      await expect(checkBackup(path, 'it')).rejects.toThrow(/not a file/)
+  })
+
+  it('stays shut without the token of its time, and says so', async () => {
+    const directory = temporary()
+    const { path } = await backupIn(directory)
+    const opening = openBackup(path, [token(2)], join(directory, 'open'), 'first')
+    await expect(opening).rejects.toThrow(/does not know/)
+    await expect(opening).rejects.toMatchObject({ hint: expect.stringContaining('--token-file') })
+    expect(readdirSync(directory)).not.toContain('open')
+  })
+
+  it('is not called damaged where this machine cannot write what is in it', async () => {
+    const { path } = await backupIn(temporary())
+    // /proc allows no directories, not even for root.
+    const opening = openBackup(path, [token()], '/proc/muster/open', 'first')
+    await expect(opening).rejects.toThrow(/could not unpack first/)
+  })
+
+  it.each([
+    ['has a bit that turned', (bytes: Buffer) => bytes.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001)],
+    [
+      'has another description',
+      (bytes: Buffer) => Buffer.from(bytes.toString('latin1').replace('rack-1', 'rack-2'), 'latin1'),
+    ],
+    ['ends too early', (bytes: Buffer) => bytes.subarray(0, -1_000)],
+    ['ends within its first lines', (bytes: Buffer) => bytes.subarray(0, 40)],
+    ['is something else', () => Buffer.from('hello')],
+    ['is empty', () => Buffer.alloc(0)],
+  ])('that %s is refused by everybody who looks', async (_, spoil) => {
+    const { path } = await backupIn(temporary())
+    writeFileSync(path, spoil(readFileSync(path)))
+    await expect(checkBackup(path, 'first')).rejects.toThrow(BackupError)
+    await expect(checkBackup(path, 'first')).rejects.toThrow(/first is damaged/)
+  })
+})

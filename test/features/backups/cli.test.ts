@@ -1,0 +1,168 @@
+import { describe, expect, it } from 'vitest'
+import { digest } from '../../../src/core/base/ids.ts'
+import { type ListedBackup, listBackups } from '../../../src/features/backups/list-backups.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { documentOf, NOW, run } from '../../cli/run.ts'
+
+const lab = useDaemon()
+const at = (...words: string[]): string[] => ['snapshot', ...words, '--socket', lab().socket]
+
+const ID = digest('ba'.repeat(32))
+const BACKUP: ListedBackup = {
+  id: ID,
+  bytes: 2_100_000,
+  about: {
+    ...{
+      name: 'first',
+      at: NOW.getTime() - 2 * 3_600_000,
+      cluster: digest('cd'.repeat(32)),
+      network: 'shop-12',
+    },
+    ...{ node: 'rack-1', kind: 'etcd', version: '3.4.23', bytes: 9_000_000, isScheduled: false },
+    ...{ status: { revision: 407, keys: 12 }, salt: '', lock: '' },
+  },
+  places: [
+    { name: 'rack-1', verifiedAt: NOW.getTime() - 60_000 },
+    { name: 's3://backups/lab', verifiedAt: null },
+  ],
+}
+
+describe('snapshot', () => {
+  it('save says how large the backup is, and where', async () => {
+    await lab().start()
+    lab().daemon.found = { backups: [BACKUP], silent: [] }
+    const { code, stdout } = await run(at('save', 'first'))
+    expect([code, stdout]).toEqual([
+      0,
+      'first: 2.1 MB, 12 keys at revision 407; on rack-1, s3://backups/lab\n',
+    ])
+    expect(documentOf(await run(at('save', '--json')))).toMatchObject({
+      backup: { name: 'first', scheduled: false },
+    })
+    expect(lab().daemon.backupsAsked).toEqual(['first', null])
+  })
+
+  it('save fails where a place did not get it, and says where it is and is not', async () => {
+    await lab().start()
+    lab().daemon.found = { backups: [BACKUP], silent: [] }
+    lab().daemon.missing = [{ name: '/mnt/usb', why: 'it is full', hint: 'make room there' }]
+    const { code, stderr } = await run(at('save'))
+    expect(code).toBe(1)
+    expect(stderr).toMatch(/first: 2\.1 MB.*; on rack-1, .*; not on \/mnt\/usb: it is full/)
+    expect(stderr).toContain('make room there; then muster copies the backup there by itself')
+    expect(documentOf(await run(at('save', '--json')))).toMatchObject({
+      error: { code: 'MUSTER_E_REFUSED' },
+      backup: { name: 'first' },
+      missing: [{ name: '/mnt/usb' }],
+    })
+  })
+
+  it('list shows what is where, and names places that do not answer', async () => {
+    await lab().start()
+    expect((await run(at('list'))).stdout).toContain('no backups')
+    lab().daemon.found = { backups: [BACKUP], silent: [{ name: 'rack-2', why: 'no \u001b[31manswer' }] }
+    const { stdout } = await run(at('list'))
+    expect(stdout).toMatch(/first +2 h ago +2\.1 MB +etcd 3\.4\.23 +60 s ago +rack-1, s3:/)
+    expect(stdout).toContain('rack-2 does not answer: no answer')
+    expect(documentOf(await run(at('list', '--json')))).toMatchObject({
+      backups: [{ at: '2026-01-02T01:05:00.000Z', places: [{ name: 'rack-1' }, { verifiedAt: null }] }],
+      silent: [{ name: 'rack-2' }],
+    })
+  })
+
+  it('list on an agent says where backups are', async () => {
+    await lab().start()
+    const found = await listBackups([], [{ name: 'rack-1' }, { name: 'rack-2' }])
+    lab().daemon.found = found
+    expect((await run(at('list'))).stdout.replaceAll(/\s+/g, ' ').trim()).toBe(
+      'backups are on the servers, and this machine is an agent: run `muster snapshot list` on rack-1 or rack-2',
+    )
+  })
+
+  it('restore says what would be lost, and orders nothing without a yes', async () => {
+    await lab().start()
+    lab().daemon.found = { backups: [BACKUP], silent: [] }
+    const declined = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
+    expect(declined.code).toBe(1)
+    expect(declined.stderr).toMatch(
+      /by the backup first: etcd 3\.4\.23 of rack-1 in shop-12, 2 h ago.*What was written to it since is lost/,
+    )
+    expect(lab().daemon.orders).toEqual([])
+    expect((await run(at('restore', 'first', '--why', 'fire', '--yes'))).code).toBe(0)
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { verb: 'restore', node: '12D3KooWAlpha', backup: ID }, by: { why: 'fire' } },
+    ])
+  })
+
+  it('restore says what becomes of the manifests before it asks, and how to follow it', async () => {
+    await lab().start()
+    const { daemon } = lab()
+    const manifest = (name: string, sum: string) => ({ name, url: null, sha256: sum.repeat(64) })
+    const present = [manifest('shop', '1'), manifest('later', '3'), manifest('same', '4')]
+    const manifests = [manifest('shop', '2'), manifest('till', '5'), manifest('same', '4')]
+    daemon.found = { backups: [BACKUP], silent: [] }
+    daemon.takeover = { manifests, present, isKnown: true, remarks: ['the arguments differ'] }
+    const { stderr } = await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })
+    expect(stderr).toMatch(
+      /at the backup: shop\n.*with the backup: till\n.*stops applying: later\..*arguments differ.*is replaced by/s,
+    )
+    expect((await run(at('restore', 'first', '--yes'))).stdout).toContain('`muster status --wait ready')
+    const kept = await run(at('restore', 'first', '--yes', '--keep-manifests'))
+    expect(kept.stderr).toContain('warning: shop, later will be applied to the restored data')
+    daemon.takeover = { manifests: [], present, isKnown: false, remarks: [] }
+    expect((await run(at('restore', 'first', '--yes'))).stderr).toContain('stops applying shop, later, same')
+    expect(daemon.orders).toMatchObject(
+      [manifests, present, []].map((sent) => ({ command: { manifests: sent } })),
+    )
+  })
+
+  it('restore names the volumes that keep their data, and those that lose their claims', async () => {
+    await lab().start()
+    const { daemon } = lab()
+    daemon.found = { backups: [BACKUP], silent: [] }
+    daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+    const asked = async () =>
+      (await run(at('restore', 'first'), { isInteractive: true, stdin: 'n\n' })).stderr
+    expect(await asked()).toContain('it is not known which volumes this affects')
+    daemon.answers.set(daemon.current.self.id, async function* () {
+      yield { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/v/1', createdAt: 0 }
+      yield {
+        name: 'pvc-2',
+        claim: 'shop/later',
+        machine: 'rack-3',
+        path: '/v/2',
+        createdAt: Date.UTC(2026, 1),
+      }
+    })
+    expect(await asked()).toMatch(
+      /keep the data that they have now.*\n {2}shop\/till on rack-2: \/v\/1 .*\n.*newer than the backup.*\n {2}shop\/later on rack-3: \/v\/2 .*\n.*without its data/,
+    )
+  })
+
+  it('restore warns where Kubernetes may not read what another version wrote', async () => {
+    await lab().start()
+    const { daemon } = lab()
+    const warned = async (made: string, running: string): Promise<string> => {
+      daemon.found = {
+        backups: [{ ...BACKUP, about: { ...BACKUP.about, kind: 'k3s', version: made } }],
+        silent: [],
+      }
+      const distribution = { ...daemon.current.distribution, kind: 'k3s', version: running }
+      daemon.current = { ...daemon.current, distribution }
+      daemon.takeover = { manifests: [], present: [], isKnown: true, remarks: [] }
+      return (await run(at('restore', 'first', '--yes'))).stderr
+    }
+    expect(await warned('v1.32.1+k3s1', 'v1.33.10+k3s1')).not.toContain('warning')
+    expect(await warned('v1.30.1+k3s1', 'v1.33.10+k3s1')).toContain('one minor version at a time')
+    expect(await warned('v1.34.1+k3s1', 'v1.33.10+k3s1')).toContain(
+      'upgrade this cluster to that version first',
+    )
+  })
+
+  it('says why there is none, and wants --yes where nobody can answer', async () => {
+    await lab().start()
+    expect((await run(at('save'))).stderr).toContain('there is no datastore here')
+    expect((await run(at('restore', 'second', '--yes'))).stderr).toContain('no backup is called second')
+    expect((await run(at('restore', 'first'))).code).toBe(2)
+  })
+})

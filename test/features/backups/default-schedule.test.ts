@@ -1,0 +1,34 @@
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { DefaultSchedule } from '../../../src/features/backups/default-schedule.ts'
+import { eventually } from '../../eventually.ts'
+import { temporary } from './fixtures.ts'
+
+describe('a cluster backs itself up daily', () => {
+  it('on the machines that founded it with this release, also after a restart in between', async () => {
+    const directory = join(temporary(), 'backups')
+    const first = new DefaultSchedule(directory, true)
+    expect(first.isDaily).toBe(false)
+    await eventually(() => expect(existsSync(join(directory, 'habit'))).toBe(true))
+    const second = new DefaultSchedule(directory, false)
+    await second.noteCluster(true)
+    expect(second.isDaily).toBe(true)
+    expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
+  })
+
+  it('not on one that joined an older cluster, until another server says so', async () => {
+    const directory = join(temporary(), 'backups')
+    const habit = new DefaultSchedule(directory, true)
+    await habit.noteCluster(false)
+    expect(habit.isDaily).toBe(false)
+    await habit.becomeDaily()
+    expect(new DefaultSchedule(directory, false).isDaily).toBe(true)
+  })
+
+  it('not where the machine was in it before this release', async () => {
+    const habit = new DefaultSchedule(temporary(), false)
+    await habit.noteCluster(true)
+    expect(habit.isDaily).toBe(false)
+  })
+})

@@ -1,0 +1,12 @@
+/** muster's backup destination at an S3 address. */
+import { S3_REGION } from '../../../lab/s3/bucket.ts'
+import { S3Destination } from '../../../src/features/backups/s3-destination.ts'
+
+export const placeAt = (address: string, credentialsFile: string, region = S3_REGION): S3Destination =>
+  new S3Destination({
+    address,
+    region,
+    credentialsFile,
+    origin: { caFile: null, env: {} },
+    signal: new AbortController().signal,
+  })

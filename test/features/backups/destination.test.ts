@@ -1,0 +1,82 @@
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { type BackupDestination, BackupFolder } from '../../../src/features/backups/destination.ts'
+import { backupIn, temporary } from './fixtures.ts'
+import { bucketAt } from './served-bucket.ts'
+
+interface Ground {
+  readonly place: BackupDestination
+  spoil(name: string): void
+}
+
+function folder(): Ground {
+  const directory = join(temporary(), 'usb')
+  mkdirSync(directory)
+  const spoil = (name: string): void => {
+    const path = join(directory, `${name}.backup`)
+    const bytes = readFileSync(path)
+    writeFileSync(path, bytes.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001))
+  }
+  return { place: new BackupFolder('usb', directory, false), spoil }
+}
+
+async function s3(): Promise<Ground> {
+  const { bucket, s3: place } = await bucketAt()
+  bucket.page = 1
+  const spoil = (name: string): void => {
+    const bytes = bucket.objects.get(`shop 12/${name}.backup`)?.bytes
+    bytes?.fill((bytes[9_000] ?? 0) ^ 1, 9_000, 9_001)
+  }
+  return { place, spoil }
+}
+
+describe.each([
+  ['a folder', folder],
+  ['an S3 address', s3],
+])('%s', (_, make) => {
+  it('keeps backups, says when they were found whole, and gives them back', async () => {
+    const { place } = await make()
+    expect(await place.list()).toEqual([])
+    const before = Date.now() - 2_000
+    const own = temporary()
+    const backups = [await backupIn(own, 'first'), await backupIn(own, 'second.one')]
+    for (const { path, ...backup } of backups) await place.put(backup, path)
+    const list = await place.list()
+    expect(list.map(({ id }) => id).sort()).toEqual(backups.map(({ id }) => id).sort())
+    for (const { verifiedAt } of list) expect(verifiedAt).toBeGreaterThan(before)
+    const back = join(own, 'back')
+    await place.fetch('second.one', back)
+    expect(readFileSync(back)).toEqual(readFileSync(backups[1]?.path ?? ''))
+    await place.remove('first')
+    expect((await place.list()).map(({ about }) => about.name)).toEqual(['second.one'])
+  })
+
+  it('gives back what a disk made of a backup, for whoever fetches it to find out', async () => {
+    const { place, spoil } = await make()
+    const { path, ...backup } = await backupIn(temporary())
+    await place.put(backup, path)
+    spoil('first')
+    const back = join(temporary(), 'back')
+    await place.fetch('first', back)
+    expect(readFileSync(back).equals(readFileSync(path))).toBe(false)
+  })
+})
+
+describe('a folder', () => {
+  it('that is not there takes nothing: the disk below a missing mount is not filled', async () => {
+    const directory = join(temporary(), 'not-mounted')
+    const place = new BackupFolder(directory, directory, false)
+    const { path, ...backup } = await backupIn(temporary())
+    await expect(place.put(backup, path)).rejects.toThrow(/cannot be read/)
+    await expect(place.list()).rejects.toThrow(/not-mounted cannot be read/)
+  })
+
+  it('passes over files that are no backups', async () => {
+    const directory = temporary()
+    writeFileSync(join(directory, 'letter.backup'), 'Dear shop')
+    writeFileSync(join(directory, 'letter.txt'), 'Dear shop')
+    expect(await new BackupFolder('usb', directory, false).list()).toEqual([])
+    expect(readdirSync(directory)).toHaveLength(2)
+  })
+})

@@ -1,0 +1,77 @@
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
+import { sendsBackup } from '../../../src/features/backups/core/schedule.ts'
+import { BackupFolder } from '../../../src/features/backups/destination.ts'
+import { ExternalCopies } from '../../../src/features/backups/external-copies.ts'
+import { backupIn, GENESIS, temporary } from './fixtures.ts'
+
+const CLUSTER = { id: GENESIS, self: { name: 'rack-1' }, servers: [{ name: 'rack-1', alive: true }] }
+
+/** The destination folder does not exist yet. */
+async function ground(names: readonly string[], keep = 8) {
+  const directory = join(temporary(), 'usb')
+  const place = new BackupFolder('usb', directory, false)
+  const shelf = new BackupFolder('here', join(temporary(), 'backups'), true)
+  const backups = []
+  for (const [i, name] of names.entries()) {
+    const { path, ...backup } = await backupIn(temporary(), name, 1_000 + i)
+    await shelf.put(backup, path)
+    backups.push(backup)
+  }
+  const outside = new ExternalCopies([place], shelf, keep, { log: () => undefined, count: () => undefined })
+  const told = () => backupProblems(null, null, outside.lacking)
+  const there = async () => (await place.list()).map(({ about }) => about.name).sort()
+  return { directory, place, backups, outside, told, there }
+}
+
+it('all that a place missed gets there once it is back, and a warning stays until then', async () => {
+  const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'])
+  for (const backup of backups) await outside.put(CLUSTER, backup)
+  expect(told()).toMatchObject([
+    { code: 'backup.not-copied.usb', message: expect.stringMatching(/usb, which lacks 3 of them: .*usb/) },
+  ])
+  mkdirSync(directory)
+  await outside.put(CLUSTER, backups[2] ?? expect.fail())
+  expect(told()).toMatchObject([{ message: expect.stringContaining('lacks 2 of them') }])
+  await outside.makeUp(CLUSTER)
+  expect([await there(), told()]).toEqual([['a', 'b', 'c'], []])
+})
+
+it('a place gets no more of them than stay there', async () => {
+  const { directory, backups, outside, told, there } = await ground(['a', 'b', 'c'], 2)
+  mkdirSync(directory)
+  await outside.makeUp(CLUSTER)
+  await outside.put(CLUSTER, backups[0] ?? expect.fail())
+  expect([await there(), told()]).toEqual([['b', 'c'], []])
+})
+
+it('another backup of the same name stays, and does not hold up the others', async () => {
+  const { directory, place, outside, told, there } = await ground(['a', 'b'])
+  mkdirSync(directory)
+  const theirs = await backupIn(temporary(), 'b')
+  await place.put(theirs, theirs.path)
+  await outside.makeUp(CLUSTER)
+  expect(await there()).toEqual(['a', 'b'])
+  expect((await place.list()).map(({ id }) => id)).toContain(theirs.id)
+  expect(told()).toMatchObject([
+    { message: expect.stringContaining('there is already another backup called b') },
+  ])
+  rmSync(directory, { recursive: true })
+})
+
+it('the first server that is left brings the backups of one that is away', () => {
+  const servers = [
+    { name: 'rack-3', alive: true },
+    { name: 'rack-2', alive: true },
+    { name: 'rack-1', alive: false },
+  ]
+  const senders = (maker: string) =>
+    servers.filter(({ name }) => sendsBackup(maker, name, servers)).map(({ name }) => name)
+  expect([senders('rack-3'), senders('rack-1'), senders('gone')]).toEqual([
+    ['rack-3'],
+    ['rack-2'],
+    ['rack-2'],
+  ])
+})

@@ -1,0 +1,33 @@
+/** With a k3s to take along: test/k3s/import.test.ts. */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { encodeToken, makeToken } from '../../../../src/core/base/token.ts'
+import { useDaemon } from '../../../cli/daemon.ts'
+import { run } from '../../../cli/run.ts'
+
+const TOKEN = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))
+const lab = useDaemon()
+
+async function imported(...files: readonly string[]): Promise<string> {
+  const { directory } = lab()
+  for (const file of files) {
+    mkdirSync(join(directory, 'k3s', file, '..'), { recursive: true })
+    writeFileSync(join(directory, 'k3s', file), '{}')
+  }
+  writeFileSync(join(directory, 'token'), TOKEN, { mode: 0o600 })
+  const places = ['--data-dir', join(directory, 'k3s'), '--token-file', join(directory, 'token')]
+  const { code, stderr } = await run(['snapshot', 'import', join(directory, 'old.backup'), ...places])
+  expect(code).toBe(1)
+  return stderr
+}
+
+it('finds no server of k3s, and says where to look', async () => {
+  expect(await imported()).toMatch(/there is no k3s server in .*k3s\/server\n.*--data-dir/)
+})
+
+it('leaves a database elsewhere alone, and names another way', async () => {
+  const said = await imported('server/tls/server-ca.key')
+  expect(said).toContain('an external database')
+  expect(said).toContain('as manifests')
+})

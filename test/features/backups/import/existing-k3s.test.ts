@@ -1,0 +1,99 @@
+import { BinaryWriter } from '@bufbuild/protobuf/wire'
+import { describe, expect, it } from 'vitest'
+import {
+  filesNamed,
+  neededSettings,
+  serverArgumentsIn,
+} from '../../../../src/features/backups/import/node-args.ts'
+
+const KEY = 'k3s.io/node-args'
+
+/** Between other entries, in Kubernetes' encoding. */
+const stored = (words: readonly string[]): Uint8Array => {
+  const entry = new BinaryWriter().tag(1, 2).string(KEY).tag(2, 2).string(JSON.stringify(words)).finish()
+  const all = new BinaryWriter().tag(1, 2).string('before').tag(12, 2).bytes(entry).tag(13, 2).string('after')
+  return Buffer.concat([Buffer.from('k8s\0'), all.finish()])
+}
+
+describe('the words of an existing k3s', () => {
+  const words = ['--cluster-cidr', '10.52.0.0/16', `--kubelet-arg`, 'x'.repeat(300)]
+
+  it('are those of a server, not of an agent', () => {
+    expect(serverArgumentsIn([stored(['agent', '--v', '3']), stored(['server', ...words])])).toEqual(words)
+    expect(serverArgumentsIn([stored(['agent'])])).toBeNull()
+  })
+
+  it('are found in Nodes that are kept as JSON, and not in those that have none', () => {
+    const node = (annotations: object): Uint8Array =>
+      Buffer.from(JSON.stringify({ metadata: { annotations } }))
+    expect(serverArgumentsIn([node({}), node({ [KEY]: JSON.stringify(['server', ...words]) })])).toEqual(
+      words,
+    )
+    expect(serverArgumentsIn([Buffer.from('k8s\0')])).toBeNull()
+  })
+})
+
+describe('what a new cluster needs', () => {
+  it('is what all servers were told, without what muster decides and what is of one machine', () => {
+    const words = [
+      ...[
+        '--cluster-init',
+        '--cluster-cidr',
+        '10.52.0.0/16',
+        '--token',
+        '********',
+        '--node-ip',
+        '192.0.2.1',
+      ],
+      ...['--disable', 'traefik', '--disable', 'servicelb', '--kubelet-arg', '--v=2', '-t', '********'],
+      ...[
+        '--etcd-s3-secret-key',
+        '********',
+        '--write-kubeconfig-mode',
+        '644',
+        '--tls-san',
+        'k3s.example.org',
+      ],
+    ]
+    expect(neededSettings(words, false)).toEqual({
+      args: [
+        '--cluster-cidr=10.52.0.0/16',
+        '--disable=traefik',
+        '--disable=servicelb',
+        '--kubelet-arg=--v=2',
+        '--tls-san=k3s.example.org',
+      ],
+    })
+  })
+
+  it('has keys of muster for the network of pods and for shared images', () => {
+    const words = ['--flannel-backend', 'none', '--embedded-registry', 'true', '--disable-network-policy']
+    expect(neededSettings(words, false)).toEqual({
+      flannel: 'none',
+      registry: true,
+      args: ['--disable-network-policy'],
+    })
+    expect(neededSettings(['--flannel-backend', 'wireguard-native'], false)).toEqual({})
+  })
+
+  it('includes the files that arguments name, but not logs and sockets', () => {
+    const server = '/var/lib/rancher/k3s/server'
+    expect(
+      filesNamed([
+        `--kube-apiserver-arg=audit-policy-file=${server}/audit.yaml`,
+        `--kube-apiserver-arg=audit-log-path=${server}/logs/audit.log`,
+        '--container-runtime-endpoint=/run/crio/crio.sock',
+        '--resolv-conf=/etc/k3s-resolv.conf',
+        '--cluster-cidr=10.52.0.0/16',
+        '--kube-apiserver-arg=oidc-issuer-url=https://id.example.org/shop',
+      ]),
+    ).toEqual([`${server}/audit.yaml`, '/etc/k3s-resolv.conf'])
+  })
+
+  it('is encryption wherever k3s has a key for Secrets', () => {
+    expect(neededSettings([], true)).toEqual({ args: ['--secrets-encryption'] })
+    expect(neededSettings(['--secrets-encryption', 'true'], true)).toEqual({
+      args: ['--secrets-encryption=true'],
+    })
+  })
+})

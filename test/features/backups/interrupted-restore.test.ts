@@ -1,0 +1,145 @@
+import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { digest } from '../../../src/core/base/ids.ts'
+import {
+  copyAside,
+  copyNameBeforeRestore,
+  undoRestore,
+} from '../../../src/host/distribution/data-directory.ts'
+import { restoreBackup, undoRestore as undoOfK0s } from '../../../src/host/distribution/k0s/backup.ts'
+import { type K0sPaths, k0sPaths } from '../../../src/host/distribution/k0s/paths.ts'
+import { k3sDistro } from '../../../src/host/distribution/k3s/k3s.ts'
+import { serverPassword } from '../../../src/host/distribution/k3s/tokens.ts'
+import { type Marker, readMarker } from '../../../src/host/distribution/marker.ts'
+import { k3sOrder } from '../../host/distribution/k3s/fixtures.ts'
+import { temporary } from './fixtures.ts'
+
+const [OWN, OTHER, BACKUP] = ['a1', 'b2', 'ba'].map((byte) => digest(byte.repeat(32))) as [
+  Marker['genesis'],
+  Marker['genesis'],
+  Marker['genesis'],
+]
+
+function write(path: string, text: string): void {
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, text)
+}
+
+const markerText = (marker: Marker): string => JSON.stringify({ version: 1, ...marker })
+
+describe('the data of k3s', () => {
+  function ground(marker: Marker) {
+    const server = join(temporary(), 'server')
+    const path = join(server, 'muster.json')
+    write(path, markerText(marker))
+    write(join(server, 'db/data'), 'of before')
+    const undo = (wanted: Marker): Promise<void> => undoRestore(server, readMarker(path), wanted)
+    return { server, path, undo, data: () => readFileSync(join(server, 'db/data'), 'utf8') }
+  }
+
+  it('comes back when a restore was cut off, also for an attempt after that one', async () => {
+    const { server, undo, data } = ground({ genesis: OWN, epoch: 1 })
+    await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
+    write(join(server, 'db/data'), 'half of a backup')
+    await undo({ genesis: OWN, epoch: 3 })
+    expect(data()).toBe('of before')
+  })
+
+  it('stays where a restore has ended, or the copy beside it is another cluster’s', async () => {
+    const { server, path, undo, data } = ground({ genesis: OWN, epoch: 1 })
+    await copyAside(server, copyNameBeforeRestore({ genesis: OWN, epoch: 2 }))
+    write(join(server, 'db/data'), 'of today')
+    write(path, markerText({ genesis: OWN, epoch: 2 }))
+    await undo({ genesis: OWN, epoch: 3 })
+    expect(data()).toBe('of today')
+    write(path, markerText({ genesis: OTHER, epoch: 1 }))
+    await undo({ genesis: OTHER, epoch: 2 })
+    expect(data()).toBe('of today')
+  })
+
+  it('is not backed up by a server that has the former token still', async () => {
+    const root = temporary()
+    const distro = k3sDistro({
+      directory: join(root, 'state'),
+      runDirectory: join(root, 'run'),
+      root,
+      dataDirectory: join(root, 'data'),
+      binDirectory: null,
+      externalDatastore: null,
+    })
+    const { paths } = distro
+    for (const name of ['server-ca.crt', 'client.crt', 'client.key'])
+      write(join(paths.server, 'tls/etcd', name), 'a certificate')
+    const order = k3sOrder()
+    const program = { path: '/nowhere/k3s', version: 'v1.33.10+k3s1' } as Parameters<typeof distro.save>[1]
+    const save = (more: Partial<typeof order>): Promise<unknown> =>
+      distro.save({ ...order, ...more }, program, root, '')
+    write(join(paths.state, 'server-token'), 'K10c4::server:of before\n')
+    await expect(save({})).rejects.toThrow(/newest token/)
+    write(join(paths.state, 'server-token'), serverPassword(order.secret ?? new Uint8Array(), order.made))
+    await expect(save({ renews: false })).rejects.toThrow(/newest token/)
+  })
+})
+
+describe('the data of k0s', () => {
+  function ground() {
+    const root = temporary()
+    const paths: K0sPaths = k0sPaths({
+      directory: join(root, 'state'),
+      runDirectory: join(root, 'run'),
+      root,
+      dataDirectory: join(root, 'data'),
+      binDirectory: null,
+    })
+    write(join(paths.etcd, 'member/snap/db'), 'of before')
+    write(paths.marker, markerText({ genesis: OWN, epoch: 1 }))
+    write(join(root, 'backups/open', BACKUP, 'snapshot'), 'an archive')
+    write(join(root, 'backups/open', BACKUP, 'secrets.json'), '{}')
+    mkdirSync(paths.state, { recursive: true })
+    // `k0s restore` brings the marker of the backup's cluster.
+    const program = join(root, 'k0s')
+    const marker = markerText({ genesis: OTHER, epoch: 4 })
+    const lines = [
+      `mkdir -p ${paths.pki} ${paths.etcd}/member/snap`,
+      `echo '${marker}' > ${paths.marker}`,
+      `echo of the backup > ${paths.etcd}/member/snap/db`,
+    ]
+    write(program, `#!/bin/sh\n${lines.join('\n')}\n`)
+    chmodSync(program, 0o755)
+    /** @param steps before the power cut */
+    const restore = (epoch: number, steps = Number.POSITIVE_INFINITY): Promise<void> => {
+      let left = steps
+      const throwIfSuperseded = (): void => {
+        if (left-- === 0) throw new Error('the power is cut')
+      }
+      const nothing = (): void => undefined
+      const loop = {
+        throwIfSuperseded,
+        stopped: new AbortController().signal,
+        order: null,
+        addProblem: nothing,
+        wake: nothing,
+      }
+      const by = { install: async () => program, loop, note: nothing, end: async () => undefined }
+      const order = { ...k3sOrder({ genesis: OWN, epoch }), kind: 'k0s' } as Parameters<
+        typeof restoreBackup
+      >[0]
+      return restoreBackup(order, BACKUP, paths, process.env.PATH ?? '', by)
+    }
+    return { paths, restore, data: () => readFileSync(join(paths.etcd, 'member/snap/db'), 'utf8') }
+  }
+
+  it('comes back when a restore was cut off, so that another one, or a server to join, can begin', async () => {
+    const { paths, restore, data } = ground()
+    await expect(restore(2, 1)).rejects.toThrow(/power/)
+    expect(readMarker(paths.marker)?.genesis).toBe(OTHER)
+    expect(await undoOfK0s(paths, { genesis: OWN })).toBe(true)
+    expect([data(), readMarker(paths.marker)]).toEqual(['of before', { genesis: OWN, epoch: 1 }])
+    await expect(restore(3, 1)).rejects.toThrow(/power/)
+    await restore(4)
+    expect([data().trim(), readMarker(paths.marker)]).toEqual(['of the backup', { genesis: OWN, epoch: 4 }])
+    expect(await undoOfK0s(paths, { genesis: OWN })).toBe(false)
+    expect(existsSync(join(paths.state, 'restoring-4'))).toBe(false)
+  })
+})

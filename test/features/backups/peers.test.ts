@@ -1,0 +1,73 @@
+import { copyFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import { BackupFolder } from '../../../src/features/backups/destination.ts'
+import { BackupPeer, serveBackups } from '../../../src/features/backups/peers.ts'
+import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
+import type { Streams } from '../../../src/host/net/p2p/streams/streams.ts'
+import { makePeers } from '../../host/net/p2p/peers.ts'
+import { backupIn, temporary } from './fixtures.ts'
+
+let directory: string
+let asking: Streams
+let server: BackupPeer
+/** Nodes that may have backups. */
+let servers: Set<NodeId>
+/** The server looks for backups that it lacks. */
+let found: () => Promise<void>
+let isDaily = false
+
+beforeEach(async () => {
+  const peers = makePeers()
+  onTestFinished(() => peers.end())
+  directory = join(temporary(), 'shelf')
+  mkdirSync(directory)
+  const one = await peers.start()
+  const other = await peers.start({ peers: [one.address] })
+  await expect.poll(() => other.network.connected(), { timeout: 60_000 }).toContain(one.id)
+  servers = new Set([other.id])
+  found = async () => undefined
+  asking = other.network.streams
+  server = new BackupPeer(one.id, 'rack-1', asking)
+  await serveBackups(one.network.streams, {
+    shelf: new BackupFolder('here', directory, true),
+    pace: new ByteRateLimit(null),
+    mayHave: (peer) => servers.has(peer),
+    look: () => found(),
+    isDaily: () => isDaily,
+  })
+})
+
+describe('a server', { timeout: 60_000 }, () => {
+  it('tells which backups it has, and gives them', async () => {
+    const made = await backupIn(temporary(), 'first', 1_000, 3_000_000)
+    copyFileSync(made.path, join(directory, 'first.backup'))
+    expect(await server.list()).toMatchObject([{ id: made.id, about: { name: 'first' }, verifiedAt: null }])
+    const copy = join(temporary(), 'copy')
+    await server.fetch('first', copy)
+    expect(readFileSync(copy).equals(readFileSync(made.path))).toBe(true)
+  })
+
+  it('tells whether the cluster backs itself up daily', async () => {
+    expect(await server.isDaily()).toBe(false)
+    isDaily = true
+    expect(await server.isDaily()).toBe(true)
+  })
+
+  it('copies one that it is told of', async () => {
+    const made = await backupIn(temporary(), 'first')
+    await expect(server.offer('first')).rejects.toThrow(/could not copy/)
+    found = async () => copyFileSync(made.path, join(directory, 'first.backup'))
+    await server.offer('first')
+  })
+
+  it('gives nothing to an agent, and nothing that is no backup', async () => {
+    const copy = join(temporary(), 'copy')
+    await expect(server.fetch('../shelf/first', copy)).rejects.toThrow(/does not have that file/)
+    servers.clear()
+    await expect(server.list()).rejects.toThrow()
+    await expect(server.fetch('first', copy)).rejects.toThrow()
+    expect(existsSync(copy) && readFileSync(copy).length > 0).toBe(false)
+  })
+})

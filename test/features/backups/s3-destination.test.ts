@@ -1,0 +1,147 @@
+import dns from 'node:dns'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { ClientRequest } from 'node:http'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { S3_CREDENTIALS } from '../../../lab/s3/bucket.ts'
+import { placeAt } from './destination-at.ts'
+import { backupIn, temporary } from './fixtures.ts'
+import { bucketAt } from './served-bucket.ts'
+
+/** Like a provider's wildcard. */
+function namesLeadHere(): void {
+  const here = vi.spyOn(dns, 'lookup')
+  here.mockImplementation(((_name: string, options: { all?: boolean }, tell: (...said: unknown[]) => void) =>
+    options.all
+      ? tell(null, [{ address: '127.0.0.1', family: 4 }])
+      : tell(null, '127.0.0.1', 4)) as unknown as typeof dns.lookup)
+  onTestFinished(() => here.mockRestore())
+}
+
+describe('an S3 address', () => {
+  it('says in its own words why it refuses, and what cures it', async () => {
+    const { s3, keys, port } = await bucketAt()
+    writeFileSync(keys, S3_CREDENTIALS.replace('lab/secret', 'another'))
+    await expect(s3.list()).rejects.toMatchObject({
+      message: expect.stringMatching(/403, SignatureDoesNotMatch/),
+      hint: `correct aws_secret_access_key in ${keys}`,
+    })
+    writeFileSync(keys, S3_CREDENTIALS.replace('lab-key', 'another'))
+    await expect(s3.list()).rejects.toMatchObject({
+      hint: expect.stringMatching(/^correct aws_access_key_id/),
+    })
+    writeFileSync(keys, 'aws_access_key_id = lab-key\n')
+    await expect(s3.list()).rejects.toThrow(/lacks aws_secret_access_key$/)
+    writeFileSync(keys, S3_CREDENTIALS)
+    const address = `http://127.0.0.1:${port}/backups`
+    await expect(placeAt(address, keys, 'elsewhere').list()).rejects.toMatchObject({
+      hint: expect.stringMatching(/^write the bucket’s region: backups.s3_region/),
+    })
+    await expect(placeAt(`${address}-old`, keys).list()).rejects.toMatchObject({
+      message: expect.stringMatching(/404, NoSuchBucket/),
+      hint: expect.stringMatching(/^create the bucket backups-old/),
+    })
+  })
+
+  it('is asked for the first lines of a backup once', async () => {
+    const { bucket, s3 } = await bucketAt('/backups')
+    const { path, ...backup } = await backupIn(temporary())
+    await s3.put(backup, path)
+    for (let i = 0; i < 3; i++) await s3.list()
+    expect(bucket.asked.filter((line) => line === 'GET first.backup')).toHaveLength(2)
+  })
+
+  it('takes a backup in parts where it is large, and with Object Lock, which wants checksums', async () => {
+    const { bucket, s3 } = await bucketAt()
+    bucket.isLocked = true
+    const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
+    await s3.put(backup, path)
+    expect(bucket.objects.get('shop 12/large.backup')?.bytes.equals(readFileSync(path))).toBe(true)
+    expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
+  })
+
+  it('gets a large backup in small writes, so that a slow line does not look silent', async () => {
+    const { s3 } = await bucketAt()
+    const { path, ...backup } = await backupIn(temporary(), 'large', 1_000, 6 * 1024 ** 2)
+    const spies = [vi.spyOn(ClientRequest.prototype, 'write'), vi.spyOn(ClientRequest.prototype, 'end')]
+    onTestFinished(() => void vi.restoreAllMocks())
+    await s3.put(backup, path)
+    const written = spies.flatMap(({ mock }) => mock.calls.map(([bytes]: unknown[]) => bytes))
+    const sizes = written.filter((bytes) => bytes instanceof Uint8Array).map(({ length }) => length)
+    expect(sizes.reduce((sum, size) => sum + size, 0)).toBeGreaterThanOrEqual(backup.bytes)
+    expect(Math.max(...sizes)).toBeLessThanOrEqual(64 * 1024)
+  })
+
+  it('is listed to its end where the last page has an empty token', async () => {
+    const { bucket, s3 } = await bucketAt()
+    bucket.hasEmptyToken = true
+    bucket.page = 1
+    expect(await s3.list()).toEqual([])
+    const { path, ...backup } = await backupIn(temporary())
+    await s3.put(backup, path)
+    expect(await s3.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
+  })
+
+  it('shows its other backups where one is archived, and leaves that one as it is', async () => {
+    const { bucket, s3, port, keys } = await bucketAt()
+    const { path, ...old } = await backupIn(temporary(), 'old')
+    const { path: newer, ...backup } = await backupIn(temporary(), 'new')
+    await s3.put(old, path)
+    await s3.put(backup, newer)
+    bucket.archived.add('shop 12/old.backup')
+    const restarted = placeAt(`http://127.0.0.1:${port}/backups/shop%2012`, keys)
+    expect((await restarted.list()).map(({ about }) => about.name)).toEqual(['new'])
+    const { at } = bucket.objects.get('shop 12/old.backup') ?? {}
+    await restarted.put(old, path)
+    expect(bucket.objects.get('shop 12/old.backup')?.at).toBe(at)
+    await expect(restarted.put({ ...old, bytes: 1 }, path)).rejects.toThrow(/archived backup called old/)
+  })
+
+  it('passes over a backup that another server removes while they are listed, and takes one of its name', async () => {
+    const { bucket, s3, port, keys } = await bucketAt()
+    const { path, ...old } = await backupIn(temporary(), 'old')
+    const { path: newer, ...backup } = await backupIn(temporary(), 'new')
+    await s3.put(old, path)
+    await s3.put(backup, newer)
+    const get = bucket.objects.get.bind(bucket.objects)
+    const reading = vi.spyOn(bucket.objects, 'get').mockImplementation((key) => {
+      if (key === 'shop 12/old.backup') bucket.objects.delete(key)
+      return get(key)
+    })
+    const restarted = placeAt(`http://127.0.0.1:${port}/backups/shop%2012`, keys)
+    const namesIn = async (): Promise<string[]> => (await restarted.list()).map(({ about }) => about.name)
+    const first = await namesIn()
+    reading.mockRestore()
+    expect(first).toEqual(['new'])
+    await restarted.put(old, path)
+    expect((await namesIn()).sort()).toEqual(['new', 'old'])
+  })
+
+  it('gives a backup back over a line that breaks', async () => {
+    const { bucket, s3 } = await bucketAt()
+    const { path, ...backup } = await backupIn(temporary())
+    await s3.put(backup, path)
+    bucket.breaks = 2
+    const back = join(temporary(), 'back')
+    await s3.fetch('first', back)
+    expect(bucket.breaks).toBe(0)
+    expect(readFileSync(back).equals(readFileSync(path))).toBe(true)
+    bucket.breaks = 20
+    await expect(s3.fetch('first', back)).rejects.toThrow(/connection broke|aborted/)
+  })
+
+  it.each(['/backups/shop-12', '/shop-12'])(
+    'finds a bucket that is reached by a host name of its own: %s',
+    async (path) => {
+      namesLeadHere()
+      const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
+      const { bucket, s3 } = await bucketAt(path, host)
+      bucket.isByHost = true
+      const { path: file, ...backup } = await backupIn(temporary())
+      await s3.put(backup, file)
+      expect([...bucket.objects.keys()]).toEqual(['shop-12/first.backup', 'shop-12/first.backup.verified'])
+      expect(await s3.nameIn('s3://backups/shop-12/first')).toBe('first')
+      expect(await s3.nameIn('s3://shop-12/first')).toBeNull()
+    },
+  )
+})

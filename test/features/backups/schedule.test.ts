@@ -1,0 +1,130 @@
+import { describe, expect, it } from 'vitest'
+import { nodeId } from '../../../src/core/base/ids.ts'
+import {
+  BACKUP_LATE_MS,
+  BACKUP_TURN_MS,
+  type BackupSeen,
+  dueSince,
+  isOwnTurn,
+  lastDue,
+  outdatedBackups,
+  overdueMs,
+} from '../../../src/features/backups/core/schedule.ts'
+
+const HOUR = 3_600_000
+const NIGHTLY = { everyMs: 24 * HOUR, atMs: 3 * HOUR }
+const at = (text: string): number => Date.parse(`2026-12-${text}:00Z`)
+const backup = (time: string, more: Partial<BackupSeen> = {}): BackupSeen => ({
+  id: time,
+  at: at(time),
+  isScheduled: true,
+  isVerified: true,
+  ...more,
+})
+
+describe('a schedule', () => {
+  it('has its moments at the same time on every day, and between', () => {
+    expect(lastDue(NIGHTLY, at('20T02:59'))).toBe(at('19T03:00'))
+    expect(lastDue(NIGHTLY, at('20T03:00'))).toBe(at('20T03:00'))
+    const sixHourly = { everyMs: 6 * HOUR, atMs: 21 * HOUR }
+    expect(lastDue(sixHourly, at('20T14:00'))).toBe(at('20T09:00'))
+    expect(lastDue({ everyMs: 48 * HOUR, atMs: 3 * HOUR }, at('20T14:00'))).toBeLessThanOrEqual(
+      at('20T03:00'),
+    )
+  })
+
+  it('is content with a backup since its last moment, whoever made it, and with none that was not verified', () => {
+    const now = at('20T10:00')
+    expect(dueSince(NIGHTLY, [backup('20T03:00')], now)).toBeNull()
+    expect(dueSince(NIGHTLY, [backup('20T09:00', { isScheduled: false })], now)).toBeNull()
+    for (const seen of [[], [backup('19T23:00')], [backup('20T04:00', { isVerified: false })]])
+      expect(dueSince(NIGHTLY, seen, now)).toBe(at('20T03:00'))
+  })
+
+  it('gives each server its turn, one after the other, and another one the first each day', () => {
+    const servers = ['c', 'a', 'b'].map(nodeId)
+    const turnsOn = (due: number, since: number, afterMs: number): string[] =>
+      servers.filter((self) => isOwnTurn(NIGHTLY, due, since, self, servers, Math.max(due, since) + afterMs))
+    const days = ['18T03:00', '19T03:00', '20T03:00'].map(at)
+    const first = days.map((due) => turnsOn(due, 0, 0))
+    expect(first.map(({ length }) => length)).toEqual([1, 1, 1])
+    expect(new Set(first.flat()).size).toBe(3)
+    expect(turnsOn(at('20T03:00'), 0, BACKUP_TURN_MS)).toHaveLength(2)
+    expect(turnsOn(at('20T03:00'), 0, 2 * BACKUP_TURN_MS)).toHaveLength(3)
+    // All have just started, long after it was due.
+    expect(turnsOn(at('20T03:00'), at('20T12:00'), 0)).toEqual(first[2])
+    expect(isOwnTurn(NIGHTLY, 0, 0, nodeId('d'), servers, at('20T03:00'))).toBe(false)
+  })
+
+  it('is late only after every server had its turn, and says by how much', () => {
+    const old = [backup('19T03:01')]
+    const due = at('20T03:00')
+    expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS - 1)).toBeNull()
+    expect(overdueMs(NIGHTLY, old, 0, due + BACKUP_LATE_MS)).toBe(due + BACKUP_LATE_MS - at('19T03:01'))
+    expect(overdueMs(NIGHTLY, old, due + HOUR, due + HOUR)).toBeNull()
+    expect(overdueMs(NIGHTLY, [], 0, due + BACKUP_LATE_MS)).toBe(Number.POSITIVE_INFINITY)
+  })
+
+  it('stays late when the next moment comes, and also where its moments are closer than the turns', () => {
+    const now = at('20T03:00')
+    expect(overdueMs(NIGHTLY, [backup('18T03:01')], 0, now)).toBe(now - at('18T03:01'))
+    const often = { everyMs: 10 * 60_000, atMs: 0 }
+    expect(overdueMs(often, [backup('20T02:00')], 0, now)).toBe(HOUR)
+    expect(overdueMs(often, [backup('20T02:41')], 0, now)).toBeNull()
+  })
+
+  it('is not content with a backup of a wrong clock, which is dated in the future', () => {
+    const future = backup('25T03:00')
+    const now = at('20T10:00')
+    expect(dueSince(NIGHTLY, [future], now)).toBe(at('20T03:00'))
+    expect(overdueMs(NIGHTLY, [future], 0, now)).toBe(Number.POSITIVE_INFINITY)
+  })
+})
+
+describe('old backups', () => {
+  const days = ['17T03:00', '18T03:00', '19T03:00', '20T03:00']
+  const now = at('20T10:00')
+
+  it('go when as many newer ones were verified, and never all', () => {
+    expect(
+      outdatedBackups(
+        days.map((day) => backup(day)),
+        2,
+        now,
+      ),
+    ).toEqual(['17T03:00', '18T03:00'])
+    expect(
+      outdatedBackups(
+        days.map((day) => backup(day)),
+        0,
+        now,
+      ),
+    ).toEqual(['17T03:00', '18T03:00', '19T03:00'])
+    const unread = days.map((day) => backup(day, { isVerified: day === '17T03:00' }))
+    expect(outdatedBackups(unread, 1, now)).toEqual([])
+    expect(outdatedBackups([], 3, now)).toEqual([])
+  })
+
+  it('are counted once, however many places have them, and those of a wrong clock do not push others out', () => {
+    const copies = days.flatMap((day) => [backup(day), backup(day, { isVerified: false }), backup(day)])
+    expect(outdatedBackups(copies, 3, now)).toEqual(['17T03:00'])
+    expect(outdatedBackups([...copies, backup('25T03:00')], 4, now)).toEqual([])
+  })
+
+  it('before rollouts push out only each other, and three are kept', () => {
+    const changes = ['01', '02', '03', '04'].map((hour) =>
+      backup(`20T${hour}:30`, { occasion: 'before-change' }),
+    )
+    expect(outdatedBackups([...changes, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
+  })
+
+  it('for new volumes push out no daily one', () => {
+    const extra = ['01', '02'].map((hour) => backup(`20T${hour}:30`, { occasion: 'new-volume' }))
+    expect(outdatedBackups([...extra, ...days.map((day) => backup(day))], 4, now)).toEqual(['20T01:30'])
+  })
+
+  it('of people are counted apart from those of the schedule', () => {
+    const own = backup('01T12:00', { isScheduled: false })
+    expect(outdatedBackups([own, ...days.map((day) => backup(day))], 1, now)).not.toContain(own.id)
+  })
+})

@@ -1,0 +1,29 @@
+/** An S3 server, and muster's destination there. */
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { onTestFinished } from 'vitest'
+import { S3_CREDENTIALS, S3Double } from '../../../lab/s3/bucket.ts'
+import type { S3Destination } from '../../../src/features/backups/s3-destination.ts'
+import { placeAt } from './destination-at.ts'
+import { temporary } from './fixtures.ts'
+
+export interface ServedBucket {
+  readonly bucket: S3Double
+  readonly s3: S3Destination
+  /** The credentials file. */
+  readonly keys: string
+  readonly port: number
+}
+
+export async function bucketAt(path = '/backups/shop 12/', host = '127.0.0.1'): Promise<ServedBucket> {
+  const bucket = new S3Double('backups')
+  bucket.server.listen(0, '127.0.0.1')
+  await once(bucket.server, 'listening')
+  onTestFinished(() => void bucket.server.close())
+  const { port } = bucket.server.address() as AddressInfo
+  const keys = join(temporary(), 'keys')
+  writeFileSync(keys, S3_CREDENTIALS)
+  return { bucket, port, keys, s3: placeAt(`http://${host}:${port}${path}`, keys) }
+}

@@ -1,0 +1,55 @@
+import { describe, expect, it } from 'vitest'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { fixedFlagsOf, type SavedSettings } from '../../../src/features/backups/saved-settings.ts'
+import { type RestoringCluster, takeoverOf } from '../../../src/features/backups/takeover.ts'
+
+const saved = (...args: string[]): SavedSettings => ({ manifests: [], fixed: fixedFlagsOf(args), args })
+
+function cluster(...args: string[]): RestoringCluster {
+  const plain = plainKubernetes()
+  return { kind: 'k3s', isSame: false, settings: { ...plain, server: { ...plain.server, args } } }
+}
+
+describe('a restore in another cluster', () => {
+  it.each([
+    [['--cluster-cidr', '10.52.0.0/16'], [], '--cluster-cidr=10.52.0.0/16'],
+    [[], ['--service-cidr=10.53.0.0/16'], '--service-cidr=10.43.0.0/16'],
+    [['--secrets-encryption'], [], '--secrets-encryption=true'],
+    [[], ['--secrets-encryption'], '--secrets-encryption=false'],
+  ])('is refused where the backup was founded with %j, and this one with %j', (then, now, cure) => {
+    expect(() => takeoverOf(saved(...then), cluster(...now), 'last')).toThrow(
+      expect.objectContaining({ hint: expect.stringContaining(`again with ${cure} in distribution.args`) }),
+    )
+  })
+
+  it('has nothing to remark where the same flags are written differently', () => {
+    const then = saved('--secrets-encryption=true', '--cluster-cidr=10.42.0.0/16', '--disable', 'traefik')
+    expect(takeoverOf(then, cluster('--disable=traefik', '--secrets-encryption'), 'last').remarks).toEqual([])
+  })
+
+  it('names other arguments that differ', () => {
+    const { remarks } = takeoverOf(saved('--disable=traefik'), cluster('--disable=servicelb'), 'last')
+    expect(remarks).toEqual([
+      expect.stringMatching(/cluster had --disable=traefik, and only this one has --disable=servicelb/),
+    ])
+  })
+
+  it('names the flags that a backup does not tell, but not in the cluster that made it', () => {
+    const imported = { manifests: [], fixed: { 'secrets-encryption': 'false' }, args: null }
+    expect(takeoverOf(imported, cluster(), 'last').remarks).toEqual([
+      expect.stringMatching(/: --cluster-cidr=10.42.0.0\/16 --service-cidr=10.43.0.0\/16$/),
+    ])
+    expect(takeoverOf(null, cluster(), 'last').remarks).toEqual([
+      expect.stringMatching(/--secrets-encryption=false$/),
+    ])
+    expect(takeoverOf(null, { ...cluster(), isSame: true }, 'last').remarks).toEqual([])
+  })
+
+  it('leaves out a manifest whose text the backup lacks, and says so', () => {
+    const manifests = [{ name: 'shop', url: null, sha256: 'cd'.repeat(32), packed: null }]
+    expect(takeoverOf({ ...saved(), manifests }, cluster(), 'last')).toMatchObject({
+      manifests: [],
+      remarks: [expect.stringMatching(/lacks the manifest shop/)],
+    })
+  })
+})

@@ -1,0 +1,66 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+
+const at = (path: string): string => JSON.stringify(join(import.meta.dirname, path))
+
+/** Waits for another program, as a verb that unpacks something, and then cleans up. */
+const verb = (cleaning: string): string => `
+import { execa } from 'execa'
+import { processIo } from ${at('../../../src/cli/terminal/io.ts')}
+const leaving = processIo().leaving()
+const waiting = execa('sleep', ['1000'], { cancelSignal: leaving, reject: false })
+console.log('waits')
+await waiting
+console.log('cleans up')
+${cleaning}
+console.log('clean')
+`
+
+async function started(
+  cleaning: string,
+): Promise<{ child: ChildProcess; said: (word: string) => Promise<void> }> {
+  const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', verb(cleaning)], {
+    cwd: import.meta.dirname,
+    stdio: ['pipe', 'pipe', 'inherit'],
+  })
+  let text = ''
+  child.stdout.on('data', (piece) => {
+    text += piece
+  })
+  const said = async (word: string): Promise<void> => {
+    while (!text.includes(`${word}\n`)) {
+      if (child.stdout.readableEnded) throw new Error(`it ended, and said only ${text}`)
+      await Promise.race([once(child.stdout, 'data'), once(child.stdout, 'end')])
+    }
+  }
+  await said('waits')
+  return { child, said }
+}
+
+it.each(['SIGINT', 'SIGTERM', 'SIGHUP'] as const)(
+  'leaves time to clean up after %s, though another program runs, and though it comes twice at once',
+  async (signal) => {
+    // The child's clock stands still, and its cleanup lasts until the test closes its input.
+    const { child, said } = await started(`performance.now = () => 0
+      for await (const _ of process.stdin);`)
+    const ended = once(child, 'exit')
+    child.kill(signal)
+    await said('cleans up')
+    child.kill(signal)
+    child.stdin?.end()
+    await said('clean')
+    expect(await ended).toEqual([0, null])
+  },
+)
+
+it('ends at once for who asks again', async () => {
+  const { child, said } = await started('await new Promise((resolve) => setTimeout(resolve, 600_000))')
+  const ended = once(child, 'exit')
+  child.kill('SIGINT')
+  await said('cleans up')
+  const asking = setInterval(() => child.kill('SIGINT'), 100)
+  expect(await ended).toEqual([null, 'SIGINT'])
+  clearInterval(asking)
+})

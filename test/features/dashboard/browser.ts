@@ -1,0 +1,109 @@
+/** A real Chromium, used like a person: by text, clicks and keys. */
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { execa } from 'execa'
+import { expect } from 'vitest'
+import { CHROMIUM_FLAGS } from '../../../lab/machines/chromium.ts'
+import { eventually } from '../../eventually.ts'
+
+export interface Browser {
+  open(url: string): Promise<void>
+  /** Evaluates a script in the page. */
+  ask<T>(script: string): Promise<T>
+  see(text: string | RegExp): Promise<void>
+  /** The first link or button of this name. */
+  click(name: string, part?: string): Promise<void>
+  type(text: string): Promise<void>
+  press(key: 'Tab' | 'Enter'): Promise<void>
+  /** No JavaScript from now on. */
+  withoutScripts(): Promise<void>
+  resize(width: number, scheme: 'light' | 'dark'): Promise<void>
+  close(): Promise<void>
+}
+
+interface Message {
+  readonly id?: number
+  readonly result?: unknown
+  readonly error?: { readonly message: string }
+}
+
+export async function startBrowser(): Promise<Browser> {
+  const profile = mkdtempSync(join(tmpdir(), 'muster-browser-'))
+  const flags = [...CHROMIUM_FLAGS, '--remote-debugging-port=0', `--user-data-dir=${profile}`, 'about:blank']
+  const program = execa('chromium', flags, { reject: false, buffer: false, stdout: 'ignore' })
+  const port = await (async () => {
+    for await (const line of createInterface({ input: program.stderr })) {
+      const found = /DevTools listening on ws:\/\/127\.0\.0\.1:(\d+)/.exec(line)
+      if (found?.[1] !== undefined) return found[1]
+    }
+    throw new Error('Chromium did not start')
+  })()
+  program.stderr.resume()
+  const pages = (await (await fetch(`http://127.0.0.1:${port}/json`)).json()) as {
+    readonly type: string
+    readonly webSocketDebuggerUrl: string
+  }[]
+  const socket = new WebSocket(pages.find(({ type }) => type === 'page')?.webSocketDebuggerUrl ?? '')
+  await once(socket, 'open')
+  const waiting = new Map<number, (message: Message) => void>()
+  socket.addEventListener('message', ({ data }) => {
+    const message = JSON.parse(String(data)) as Message
+    if (message.id !== undefined) waiting.get(message.id)?.(message)
+  })
+  let count = 0
+  const send = async (method: string, params: object = {}): Promise<unknown> => {
+    count += 1
+    const answer = new Promise<Message>((resolve) => waiting.set(count, resolve))
+    socket.send(JSON.stringify({ id: count, method, params }))
+    const { result, error } = await answer
+    if (error !== undefined) throw new Error(`${method}: ${error.message}`)
+    return result
+  }
+  const ask = async <T>(expression: string): Promise<T> => {
+    const answer = await send('Runtime.evaluate', { expression, returnByValue: true, awaitPromise: true })
+    const { result, exceptionDetails } = answer as { result: { value: T }; exceptionDetails?: object }
+    if (exceptionDetails !== undefined) throw new Error(JSON.stringify(exceptionDetails))
+    return result.value
+  }
+  return {
+    ask,
+    async open(url) {
+      await send('Page.navigate', { url })
+    },
+    see: (text) => eventually(async () => expect(await ask('document.body.innerText')).toMatch(text)),
+    async click(name, part = 'body') {
+      const found = `[...document.querySelectorAll(${JSON.stringify(`${part} :is(a, button)`)})]
+        .find((each) => each.textContent.trim() === ${JSON.stringify(name)})`
+      await eventually(async () => expect(await ask(`${found} !== undefined`)).toBe(true))
+      await ask(`${found}.click()`)
+    },
+    async type(text) {
+      await send('Input.insertText', { text })
+    },
+    async press(key) {
+      const code = key === 'Tab' ? 9 : 13
+      const event = { key, code: key, windowsVirtualKeyCode: code, ...(key === 'Enter' && { text: '\r' }) }
+      await send('Input.dispatchKeyEvent', { type: 'keyDown', ...event })
+      await send('Input.dispatchKeyEvent', { type: 'keyUp', ...event })
+    },
+    async withoutScripts() {
+      await send('Emulation.setScriptExecutionDisabled', { value: true })
+    },
+    async resize(width, scheme) {
+      const screen = { width, height: 800, deviceScaleFactor: 1, mobile: width < 600 }
+      await send('Emulation.setDeviceMetricsOverride', screen)
+      await send('Emulation.setEmulatedMedia', {
+        features: [{ name: 'prefers-color-scheme', value: scheme }],
+      })
+    },
+    async close() {
+      socket.close()
+      program.kill()
+      await program
+      rmSync(profile, { recursive: true, force: true })
+    },
+  }
+}

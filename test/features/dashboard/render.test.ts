@@ -1,0 +1,122 @@
+import { describe, expect, it } from 'vitest'
+import type { ClusterHealth } from '../../../src/core/status/health.ts'
+import { actionLinks } from '../../../src/features/dashboard/cli/action-links.ts'
+import { renderPage } from '../../../src/features/dashboard/render.ts'
+import { formingStatus, historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
+import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
+import { busyStatus, longHistory, MARKUP } from './busy.ts'
+
+const NOW = new Date('2026-01-02T03:06:05.678Z')
+const page = async (
+  status = readyStatus(),
+  history = historyOfThree(),
+  health: ClusterHealth | null = null,
+) => String(await renderPage({ status, health, history }, NOW))
+/** Visible text of a part. */
+const words = (text: string, id: string) =>
+  (new RegExp(`id="${id}".*?</(?:section|header)>`, 's').exec(text)?.[0] ?? '')
+    .replace(/^[^>]*>/, '')
+    .replaceAll(/<[^>]+>/g, ' ')
+    .replaceAll(/\s+/g, ' ')
+    .trim()
+
+describe('the page', () => {
+  it('shows all its other parts when one cannot be made', async () => {
+    const parts: string[] = []
+    const status = { ...readyStatus(), waitingFor: null as never }
+    const shown = {
+      status,
+      health: null,
+      history: historyOfThree(),
+      onBug: (part: string) => parts.push(part),
+    }
+    const text = String(await renderPage(shown, NOW))
+    expect(parts).toEqual(['page.work'])
+    expect(words(text, 'work')).toContain('bug in muster')
+    expect(words(text, 'machines')).toBe(words(await page(), 'machines'))
+  })
+
+  it('says first how the cluster is', async () => {
+    expect(words(await page(), 'head')).toBe(
+      'shop-12 formed The cluster works. 4 of 4 machines alive rack-2 is the leader. Seen from rack-1, which is ready.',
+    )
+    expect(words(await page(busyStatus()), 'head')).toContain(
+      'degraded rack-2 does not answer. 3 of 4 machines alive No leader in sight.',
+    )
+    expect(words(await page(formingStatus()), 'head')).toContain('2 of 3 machines are in sight')
+  })
+
+  it('shows every problem with what to do, and for how long it has been there', async () => {
+    expect(words(await page(busyStatus()), 'problems')).toMatch(
+      /two servers are silent .* for 2 min.*switch them on/,
+    )
+    expect(words(await page(), 'problems')).toBe('Problems None.')
+  })
+
+  it('folds what is only worth knowing, and does not call it a problem', async () => {
+    const info = { code: 'config.differs', severity: 'info', since: '2026-01-02T03:04:05Z' } as const
+    const problems = [{ ...info, message: 'a file differs', hint: '' }]
+    const text = await page({ ...readyStatus(), problems })
+    expect(text).toMatch(/<section id="problems"[^>]* hidden>/)
+    expect(text).toMatch(/<details id="remarks-all"><summary>A remark<\/summary>.*a file differs/s)
+  })
+
+  it('shows what is under way only while something is', async () => {
+    expect(await page()).toContain('<section id="work" aria-labelledby="work-title" hidden>')
+    const busy = await page(busyStatus())
+    expect(busy).toContain('<section id="work" aria-labelledby="work-title">')
+    expect(words(busy, 'work')).toContain('Rollout 3 to 2.1.0: halted, 1 of 4 machines done')
+    expect(words(busy, 'work')).toContain('waiting for rack-2 to answer, for 2 min')
+  })
+
+  it('says whether each app is up, and names apps only to who has a key', async () => {
+    const shown = { status: readyStatus(), health: healthOf(TILL_DOWN, STOCK), history: [] }
+    const all = String(await renderPage(shown, NOW))
+    expect(words(all, 'head')).toContain(
+      '1 of 2 apps is not up. 4 of 4 machines alive 1 of 2 apps up 3 h ago last backup',
+    )
+    expect(all).not.toMatch(/till|stock/)
+    const own = String(await renderPage(shown, NOW, actionLinks('')))
+    expect(words(own, 'head')).toContain('1 of 2 apps is not up: till.')
+    expect(words(own, 'apps')).toContain('till 0 of 1 shop cannot get its image stock 1 of 1')
+  })
+
+  it('names what is at risk or does not answer only to who has a key', async () => {
+    const remarks = {
+      unanswered: ['the Ingress shop/till'],
+      risks: ['rack-2 alone runs shop/stock'],
+      volumes: 2,
+    }
+    const shown = { status: readyStatus(), health: { ...healthOf(STOCK), remarks }, history: [] }
+    const all = String(await renderPage(shown, NOW))
+    expect(words(all, 'head')).toMatch(/apps may not answer from outside.* 2 volumes not in the backup/)
+    expect(all).not.toMatch(/till|stock/)
+    const own = String(await renderPage(shown, NOW, actionLinks('')))
+    expect(words(own, 'apps')).toContain(
+      'no answer the Ingress shop/till at risk rack-2 alone runs shop/stock',
+    )
+  })
+
+  it('shows how full each machine is that answers, and says of others that it is not known', async () => {
+    const text = words(await page(readyStatus(), [], healthOf()), 'machines')
+    expect(text).toMatch(
+      /rack-1 server ready 20 % 50 % 97 % \/var 10.86.0.1 rack-2 server, leader ready not known/,
+    )
+  })
+
+  it('leaves people’s text a text', async () => {
+    const text = await page(busyStatus(), longHistory())
+    expect(text).not.toContain('<img')
+    expect(
+      text.split(MARKUP.replaceAll('&', '&amp;').replaceAll('<', '&lt;').slice(0, 8)).length,
+    ).toBeGreaterThan(10)
+  })
+
+  it('draws no more machines than can be read, and lists all of them', async () => {
+    const nodes = Array.from({ length: 300 }, (_, at) => node(at))
+    const text = await page({ ...readyStatus(), nodes })
+    expect(text).not.toContain('<svg')
+    expect(text.match(/<th scope="row">/g)).toHaveLength(300)
+    expect(await page()).toContain('aria-label="rack-1 has a direct path to 2 of 3 other machines"')
+  })
+})

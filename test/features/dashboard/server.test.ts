@@ -1,0 +1,140 @@
+import { once } from 'node:events'
+import { createServer, request } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { freePort } from '../../../lab/machines/free-port.ts'
+import { startPageServer } from '../../../src/features/dashboard/server.ts'
+import { eventually } from '../../eventually.ts'
+import { FakeDaemon } from '../../host/api/fixtures.ts'
+
+const closing: (() => Promise<void>)[] = []
+afterEach(async () => {
+  for (const close of closing.splice(0)) await close()
+})
+
+function open(port: number, listen: readonly string[] = [], view = new FakeDaemon()) {
+  const page = startPageServer({ view, port, listen, log: () => undefined })
+  closing.push(page.close)
+  return page
+}
+
+const get = (address: string, port: number, path = '/metrics', init = {}) =>
+  fetch(`http://${address}:${port}${path}`, init)
+/** Null if nobody listens. */
+const statusAt = (address: string, port: number) =>
+  get(address, port).then(
+    (answer) => answer.status,
+    () => null,
+  )
+const opened = (address: string, port: number) =>
+  eventually(async () => expect(await statusAt(address, port)).toBe(200))
+const closed = (address: string, port: number) =>
+  eventually(async () => expect(await statusAt(address, port)).toBeNull())
+
+describe('the page', () => {
+  it('is at the address in the mesh, for as long as there is one', async () => {
+    const port = await freePort()
+    const page = open(port)
+    await closed('127.0.0.1', port)
+    page.follow('127.0.0.1')
+    await opened('127.0.0.1', port)
+    page.follow('127.0.0.2')
+    await opened('127.0.0.2', port)
+    await closed('127.0.0.1', port)
+    page.follow(null)
+    await closed('127.0.0.2', port)
+  })
+
+  it('is at the addresses that the configuration names, too', async () => {
+    const port = await freePort()
+    open(port, ['127.0.0.3']).follow('127.0.0.1')
+    await opened('127.0.0.3', port)
+    await opened('127.0.0.1', port)
+  })
+
+  it('shows no words of a command or a manifest, and no token that a machine’s problem quotes', async () => {
+    const [port, view] = [await freePort(), new FakeDaemon()]
+    const rollout = {
+      kind: 'os',
+      number: 9,
+      state: 'running',
+      reason: null,
+      isBack: false,
+      nodes: [],
+    } as const
+    const message = `it printed muster1${'abc'.repeat(20)}\u202e`
+    view.current = {
+      ...view.current,
+      rollout: { ...rollout, command: 'enrol hunter2', target: 'enrol hunter2' },
+      problems: [
+        { code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' },
+        { code: 'app.refused.shop', severity: 'error', since: '', message: 'invalid: hunter2', hint: '' },
+      ],
+    }
+    open(port, ['127.0.0.1'], view)
+    await opened('127.0.0.1', port)
+    for (const path of ['/', '/v1/status']) {
+      const text = await (await get('127.0.0.1', port, path)).text()
+      expect(text).toContain('it printed [secret]')
+      expect(text).not.toMatch(/hunter2|muster1|\u202e/)
+    }
+  })
+
+  it('gives status, history and figures, and neither a secret nor an ear for commands', async () => {
+    const port = await freePort()
+    open(port, ['127.0.0.1'])
+    await opened('127.0.0.1', port)
+    for (const path of ['/v1/status', '/v1/history']) {
+      expect((await get('127.0.0.1', port, path)).status).toBe(200)
+    }
+    for (const path of ['/v1/traffic', '/v1/token', '/v1/kubeconfig', '/v1/settings']) {
+      expect((await get('127.0.0.1', port, path)).status).toBe(404)
+    }
+    const reset = await get('127.0.0.1', port, '/v1/commands/reset', { method: 'POST', body: '{}' })
+    expect(reset.status).toBe(404)
+  })
+
+  it('does not answer a name, which a page of the internet could have pointed at it', async () => {
+    const port = await freePort()
+    open(port, ['127.0.0.1'])
+    await opened('127.0.0.1', port)
+    const sent = request({
+      host: '127.0.0.1',
+      port,
+      path: '/v1/status',
+      headers: { host: 'shop.example' },
+    }).end()
+    const [answer] = await once(sent, 'response')
+    answer.resume()
+    expect(answer.statusCode).toBe(421)
+  })
+
+  it('says which port is taken, and opens once it is free', async () => {
+    const other = createServer().listen(0, '127.0.0.1')
+    await once(other, 'listening')
+    const { port } = other.address() as AddressInfo
+    const page = open(port, ['127.0.0.1'])
+    await eventually(() =>
+      expect(page.problems()).toMatchObject([{ code: 'page.address', severity: 'warning' }]),
+    )
+    expect(page.problems()[0]?.message).toMatch(/another program listens there/)
+    other.close()
+    await opened('127.0.0.1', port)
+    expect(page.problems()).toEqual([])
+  })
+
+  it('refuses an address that asks too often, and answers the others', async () => {
+    const port = await freePort()
+    open(port, ['0.0.0.0'])
+    await opened('127.0.0.1', port)
+    // The clock stands still, so the rate limit does not refill however long the requests take.
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    onTestFinished(() => clock.mockRestore())
+    const statuses = await Promise.all(Array.from({ length: 100 }, () => statusAt('127.0.0.1', port)))
+    expect(statuses.filter((status) => status === 429).length).toBeGreaterThanOrEqual(70)
+    const asked = request({ host: '127.0.0.1', port, path: '/metrics', localAddress: '127.0.0.9' }).end()
+    const [answer] = await once(asked, 'response')
+    answer.resume()
+    expect(answer.statusCode).toBe(200)
+  })
+})

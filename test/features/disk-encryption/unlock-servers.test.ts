@@ -1,0 +1,143 @@
+import { describe, expect, it } from 'vitest'
+import {
+  departureWarnings,
+  diskProblems,
+  lockOutRefusal,
+} from '../../../src/features/disk-encryption/core/lock-out.ts'
+import {
+  type Binding,
+  forgetsKey,
+  type Surroundings,
+  settle,
+  wantedKeepers,
+} from '../../../src/features/disk-encryption/core/unlock-servers.ts'
+
+const TANG = { id: 'http://router', name: 'http://router' }
+const member = (id: string, more = {}) => ({
+  id,
+  name: id,
+  isServer: true,
+  isAlive: true,
+  isPlain: false,
+  rttMs: 1,
+  ...more,
+})
+const around = (more: Partial<Surroundings> = {}): Surroundings => ({
+  self: 'a',
+  others: [member('b'), member('c')],
+  departed: [],
+  tang: [],
+  ...more,
+})
+const bound = (slot: number, id: string, owner = 'a'): Binding => ({
+  slot,
+  keeper: { id, name: id },
+  owner,
+  key: `${slot}`,
+})
+const [B, C, ROUTER] = [bound(8, 'b'), bound(9, 'c'), bound(10, TANG.id)]
+const left = (id: string, why: 'revoked' | 'removed' | 'dead') => ({ departed: [{ id, why }] })
+
+describe('a disk', () => {
+  it('wants the servers, and three agents: those that it has, then the nearest that are encrypted', () => {
+    const agents = [{ isPlain: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
+      member(`${rttMs}`, { isServer: false, rttMs, ...more }),
+    )
+    const wanted = wantedKeepers(around({ others: [...agents, member('b')] }), [bound(8, '5')])
+    expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
+  })
+
+  it('wants no machine beside a named server, and nobody once it is revoked', () => {
+    expect(wantedKeepers(around({ tang: [TANG] }), [B])).toEqual([TANG])
+    expect(wantedKeepers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
+  })
+
+  it('keeps its clear key until a binding holds, to a keeper that has not left meanwhile', () => {
+    const header = { bindings: [B], hasClearKey: true }
+    expect(settle(around(), header, []).hasClearKey).toBe(true)
+    expect(settle(around(left('b', 'removed')), header, [B]).hasClearKey).toBe(true)
+    expect(settle(around(), header, [B]).hasClearKey).toBe(false)
+  })
+
+  const OLD = bound(11, 'c', 'former self')
+  it.each<[string, Partial<Surroundings>, Binding[], Binding[], Binding[], boolean]>([
+    ['changes nothing while all keepers are silent', {}, [B, C], [], [], false],
+    ['keeps a silent keeper', {}, [B, C], [B], [], false],
+    ['changes nothing while it is in no cluster', { others: [] }, [OLD], [], [], false],
+    ['drops what the revocation of its new self would miss', {}, [OLD, B], [B], [OLD], false],
+    ['drops a revoked keeper, even if the other is silent', left('c', 'revoked'), [B, C], [], [C], false],
+    ['opens by itself when its last keeper is revoked', left('b', 'revoked'), [B], [], [B], true],
+    ['drops all when it is revoked', left('a', 'revoked'), [B, C], [B], [B, C], false],
+    ['gets no clear key once it has left', left('a', 'removed'), [], [], [], false],
+    ['keeps the machines until a named server works', { tang: [TANG] }, [B], [], [], false],
+    ['drops them then', { tang: [TANG] }, [B, ROUTER], [ROUTER], [B], false],
+    ['drops a keeper’s older key', {}, [B, bound(12, 'b')], [bound(12, 'b')], [B], false],
+  ])('%s', (_, more, bindings, best, drop, hasClearKey) => {
+    expect(settle(around(more), { bindings, hasClearKey: false }, best)).toEqual({ drop, hasClearKey })
+  })
+})
+
+it('a keeper deletes a key when its owner is revoked, or when it has itself left for good', () => {
+  const cases = [
+    left('b', 'revoked'),
+    left('a', 'removed'),
+    left('b', 'removed'),
+    left('b', 'dead'),
+    left('a', 'dead'),
+    {},
+  ]
+  expect(cases.map((more) => forgetsKey(around(more), 'b'))).toEqual([true, true, false, false, false, false])
+})
+
+const report = (opens: Record<string, boolean>, hasClearKey = false) => ({
+  hasClearKey,
+  takesRecoveryKey: true,
+  fault: null,
+  keepers: Object.entries(opens).map(([id, opens]) => ({ id, name: id, opens })),
+})
+
+it.each([
+  [report({}, true), ['disk.unprotected.a']],
+  [report({ b: false, c: false }), ['disk.locked-out.a']],
+  [report({ b: false, c: true }), ['disk.keeper-fails.a']],
+  [report({ b: true, c: false }), []],
+])('with only b alive, %j shows %j', (given, codes) => {
+  expect(diskProblems('a', given, new Set('b')).map(({ code }) => code)).toEqual(codes)
+})
+
+it.each([
+  ['c opens a too', report({ b: true, c: true }), ['a'], ['a'], false],
+  ['c has just fallen silent', report({ b: true, c: true }), ['a'], null, true],
+  ['c does not open a', report({ b: true, c: false }), ['a'], ['a'], true],
+  ['a is off, and c came later', null, ['a'], [], true],
+  ['a is off, and c has its key', null, ['a'], ['a'], false],
+  ['b is dead anyway', report({ b: true }), null, [], false],
+  ['a opens by itself', report({ b: true }, true), ['a'], [], false],
+])('whether b may leave if %s', (_, ofA, keptByB, keptByC, isRefused) => {
+  const refusal = lockOutRefusal({ id: 'b', name: 'b', report: null, keeps: keptByB }, [
+    { id: 'a', name: 'a', report: ofA, keeps: ofA && [] },
+    { id: 'c', name: 'c', report: null, keeps: keptByC },
+  ])
+  expect(refusal !== null).toBe(isRefused)
+})
+
+it.each([
+  ['only b', report({ b: true }), 'disk of a UNPROTECTED'],
+  ['only b, which is down', report({ b: false }), 'disk of a UNPROTECTED'],
+  ['b and a tang server that fails', report({ b: true, [TANG.id]: false }), 'disk of a UNPROTECTED'],
+  ['b and c, which is down', report({ b: true, c: false }), null],
+  ['only a tang server', report({ [TANG.id]: false }), null],
+  ['unknown machines', 'unknown', 'disk of a could not be checked'],
+] as const)('the warning when b leaves, and a is unlocked by %s', (_, disk, warning) => {
+  const remaining = [
+    { id: 'a', name: 'a', disk },
+    { id: 'c', name: 'c', disk: report({ a: true }) },
+  ]
+  expect(departureWarnings(remaining, 'unencrypted')).toEqual(
+    warning === null ? [] : [expect.stringContaining(warning)],
+  )
+})
+
+it('does not warn about unreachable machines in a cluster without encryption', () => {
+  expect(departureWarnings([{ id: 'a', name: 'a', disk: 'unknown' }], 'unencrypted')).toEqual([])
+})

@@ -1,0 +1,70 @@
+import { beforeEach, describe, expect, it } from 'vitest'
+import { useDaemon } from '../../cli/daemon.ts'
+import { run } from '../../cli/run.ts'
+
+const lab = useDaemon()
+const reset = (words: readonly string[], stdin = '') =>
+  run(['node', 'reset', ...words, '--socket', lab().socket], { stdin, isInteractive: stdin !== '' })
+
+let id: string
+let marks: string[]
+
+beforeEach(async () => {
+  await lab().start()
+  const { daemon } = lab()
+  daemon.current = { ...daemon.current, distribution: { ...daemon.current.distribution, kind: 'k3s' } }
+  id = daemon.current.nodes.find(({ name }) => name === 'rack-2')?.id ?? ''
+  marks = []
+  daemon.prepareResetOf = async (member, mark) => {
+    if (member.id === id && mark !== null) marks.push(mark)
+    return { ok: true, way: 'muster' }
+  }
+  daemon.inquire = async (node, question) => {
+    daemon.questions.push({ node, question })
+    const volume = { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/data/till', createdAt: 0 }
+    return (async function* () {
+      yield volume
+    })()
+  }
+})
+
+describe('muster node reset', () => {
+  it('names the volumes and asks, and after a no has prepared nothing', async () => {
+    const { code, stderr } = await reset(['rack-2'], 'n\n')
+    expect(stderr).toMatch(
+      /ALL ITS DATA IS ERASED.*they are erased with it:\n {2}shop\/till: \/data\/till \(no backup\)\nContinue/s,
+    )
+    expect([code, marks, lab().daemon.orders]).toEqual([1, [], []])
+  })
+
+  it('removes the machine with the mark that it gave it', async () => {
+    expect((await reset(['rack-2', '--why', 'full'], 'y\n')).code).toBe(0)
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { verb: 'remove', node: id }, by: { why: `factory reset ${marks[0]}: full` } },
+    ])
+  })
+
+  it('puts the mark into the command from format level 16 on', async () => {
+    const { daemon } = lab()
+    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: 16 } }
+    await reset(['rack-2', '--yes'])
+    expect(daemon.orders).toMatchObject([{ command: { reset: marks[0] }, by: { why: 'factory reset' } }])
+  })
+
+  it('removes no machine that refuses, and says what works', async () => {
+    lab().daemon.prepareResetOf = async () => ({
+      ok: false,
+      message: 'it cannot',
+      hint: 'run `muster node remove NAME`',
+    })
+    const said = 'run `muster node remove rack-2`'
+    expect(await reset(['rack-2', '--yes'])).toMatchObject({ code: 1, stderr: expect.stringContaining(said) })
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('needs a terminal or --yes, and a machine that exists', async () => {
+    expect((await reset(['rack-2'])).code).toBe(2)
+    expect((await reset(['rakc-2', '--yes'])).stderr).toContain('no machine is called rakc-2')
+    expect(lab().daemon.questions).toEqual([])
+  })
+})

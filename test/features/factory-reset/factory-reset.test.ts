@@ -1,0 +1,141 @@
+import { randomBytes } from 'node:crypto'
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { encodeToken, makeToken, pinToken, type Token } from '../../../src/core/base/token.ts'
+import { MARK_FORGOTTEN } from '../../../src/core/membership/factory-reset.ts'
+import { type FactoryReset, startFactoryReset } from '../../../src/features/factory-reset/factory-reset.ts'
+import { systemShell } from '../../../src/host/os/shell.ts'
+import { rejoinToken } from '../../../src/host/state/rejoin.ts'
+import { readyStatus } from '../../host/api/fixtures.ts'
+
+const MARK = '0badcafe'
+const CLUSTER = 'c'.repeat(64)
+const newToken = (): Token => makeToken(randomBytes(32), 1, 'shop', null)
+const [CONFIGURED, ROTATED] = [newToken(), newToken()]
+const OWN = ['run/cos/active_mode', 'etc/initramfs-tools/scripts/reset', 'dev/disk/by-partlabel/persistent']
+const KAIROS = ['run/cos/active_mode', 'etc/kairos-release']
+
+let root: string
+let removedWith: string | null
+let done: string[]
+let part: FactoryReset | null
+
+const stateDirectory = (): string => join(root, 'usr/local/muster')
+const inOem = (): string[] => readdirSync(join(root, 'oem')).sort()
+
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-factory-reset-'))
+  for (const path of [stateDirectory(), join(root, 'oem')]) mkdirSync(path, { recursive: true })
+  removedWith = null
+  done = []
+  part = null
+})
+afterEach(async () => {
+  await part?.stop()
+  rmSync(root, { recursive: true })
+})
+
+async function start(files: readonly string[], bootId = 'first boot'): Promise<FactoryReset> {
+  await part?.stop()
+  for (const file of files) {
+    mkdirSync(dirname(join(root, file)), { recursive: true })
+    writeFileSync(join(root, file), '')
+  }
+  part = startFactoryReset({
+    root,
+    stateDirectory: stateDirectory(),
+    shell: {
+      ...systemShell({ env: {}, notes: root }),
+      run: async (program, args) => {
+        done.push([program, ...args].join(' '))
+        return { exitCode: 0, stdout: '', stderr: '' }
+      },
+    },
+    bootId,
+    status: () => ({ ...readyStatus(), act: null, turns: [] }),
+    resetMark: () => removedWith,
+    configured: CONFIGURED,
+    // A server that has left knows the cluster's secrets no more.
+    cluster: () => (removedWith === null ? { id: CLUSTER, token: ROTATED } : null),
+    reboot: async () => void done.push('reboot'),
+    log: () => undefined,
+  })
+  return part
+}
+
+async function ordered(files: readonly string[]): Promise<void> {
+  const reset = await start(files)
+  await reset.prepare(MARK)
+  removedWith = MARK
+  await reset.look()
+  await reset.look()
+}
+
+async function tokenOfNewMachine(configured = CONFIGURED): Promise<string | null> {
+  const token = await rejoinToken(configured, { root, stateDirectory: stateDirectory(), isNew: true })
+  return token && encodeToken(token)
+}
+
+describe('a machine that was prepared for a factory reset', () => {
+  it.each([null, MARK_FORGOTTEN, '12345678'])('erases nothing if its removal is %j', async (why) => {
+    const reset = await start(OWN)
+    await reset.prepare(MARK)
+    removedWith = why
+    await reset.look()
+    expect([done, inOem()]).toEqual([[], ['muster-cluster']])
+  })
+
+  it('says so if the plan no longer tells why it was removed', async () => {
+    const reset = await start(OWN)
+    await reset.prepare(MARK)
+    removedWith = MARK_FORGOTTEN
+    await reset.look()
+    expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
+  })
+
+  it('leaves the order and reboots once it has left for this reset, also after a restart', async () => {
+    await (await start(OWN)).prepare(MARK)
+    removedWith = MARK
+    await (await start([], 'second boot')).look()
+    expect([done, inOem()]).toEqual([['reboot'], ['factory-reset', 'muster-cluster', 'muster-rejoin']])
+  })
+
+  it('takes the order back if it has booted without being erased, and does not reboot again', async () => {
+    await ordered(OWN)
+    const reset = await start([], 'second boot')
+    await reset.look()
+    expect([done, inOem()]).toEqual([['reboot'], ['muster-cluster']])
+    expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
+  })
+
+  it('has Kairos do it, and afterwards removes what that needed', async () => {
+    await ordered(KAIROS)
+    expect(done).toEqual(['kairos-agent bootentry --select statereset', 'reboot'])
+    expect(inOem()).toEqual(['95_muster_reset.yaml', 'muster-cluster', 'muster-rejoin'])
+    rmSync(join(stateDirectory(), 'factory-reset'))
+    expect(await tokenOfNewMachine()).not.toBeNull()
+    await (await start([], 'second boot')).look()
+    expect(inOem()).toEqual(['muster-cluster'])
+  })
+
+  it('joins with the newest token, pinned, unless a person has configured another one since', async () => {
+    await ordered(OWN)
+    expect(await rejoinToken(CONFIGURED, { root, stateDirectory: stateDirectory(), isNew: false })).toBeNull()
+    for (const _ of ['first start', 'second start'])
+      expect(await tokenOfNewMachine()).toBe(encodeToken(pinToken(ROTATED, CLUSTER)))
+    expect(await tokenOfNewMachine(newToken())).toBeNull()
+  })
+})
+
+it.each([
+  ['a system with packages', [], /no factory reset.*deletes nothing/],
+  ['the image of 0.1', ['run/cos/active_mode'], /upgrade it/],
+  ['recovery', [...OWN, 'run/cos/recovery_mode'], /boot menu/],
+  ['Kairos on a disk of 0.1', [...KAIROS, 'run/initramfs/cos-state/grub.cfg'], /install it again/],
+])('%s refuses a factory reset, and says what works', async (_, files, said) => {
+  const refusal = await (await start(files)).prepare(MARK).catch(({ message, hint }) => `${message}: ${hint}`)
+  expect(refusal).toMatch(said)
+  expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)
+})

@@ -1,0 +1,115 @@
+/** The objects have the fields of Longhorn 1.12. */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { expect, it, onTestFinished } from 'vitest'
+import { syncLonghornReplicas } from '../../../src/features/longhorn/synchronous-replicas.ts'
+import { volumesToDetach } from '../../../src/features/shutdown/attachments.ts'
+import { giveUp } from '../../../src/host/distribution/failover/mark-failed.ts'
+import { UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
+import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
+import { lackingIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
+
+const metadata = (name: string) => ({ name, namespace: 'shop', resourceVersion: '1', uid: name })
+const STATES = { good: { healthyAt: 'then' }, failed: { healthyAt: 'then', failedAt: 'now' }, rebuilding: {} }
+
+/** Its replicas are on rack-1, rack-2 and so on. */
+const longhorn = (robustness: string, states: readonly (keyof typeof STATES)[], nodeID = 'rack-1') => ({
+  volumes: [
+    {
+      metadata: metadata('pvc-1'),
+      spec: { nodeID },
+      status: { robustness, kubernetesStatus: { namespace: 'shop', pvcName: 'till' } },
+    },
+  ],
+  replicas: states.map((state, i) => ({
+    metadata: {},
+    spec: { volumeName: 'pvc-1', nodeID: `rack-${i + 1}`, ...STATES[state] },
+  })),
+})
+const podWith = (kind: string, claims: readonly string[]) => ({
+  metadata: { ...metadata('till-0'), ownerReferences: [{ kind, controller: true }] },
+  spec: {
+    nodeName: 'rack-1',
+    volumes: claims.map((claimName) => ({ persistentVolumeClaim: { claimName } })),
+  },
+  status: { phase: 'Running' },
+})
+
+function kubernetes(objects: Record<string, object>) {
+  const deletions: unknown[] = []
+  const request = async (method: string, path: string, body?: object | null) => {
+    if (method === 'DELETE') deletions.push(body)
+    const found = method === 'GET' ? objects[/([^/?]+)(\?|$)/.exec(path)?.[1] ?? ''] : {}
+    if (found === undefined) throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'not found', 404)
+    return JSON.stringify(Array.isArray(found) ? { items: found } : found)
+  }
+  return { request, deletions }
+}
+
+it('a rollout waits for the replicas of a volume in use, but not for those that nothing rebuilds', async () => {
+  expect(await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])))).toEqual({
+    short: ['the volume shop/till', 'the volume shop/till on rack-2'],
+    rebuilding: ['the volume shop/till (rebuilding on rack-3)'],
+  })
+  for (const objects of [
+    {},
+    longhorn('healthy', ['good', 'good']),
+    longhorn('unknown', ['good', 'failed'], ''),
+  ])
+    expect(await lackingIn(kubernetes(objects))).toEqual({ short: [], rebuilding: [] })
+})
+
+it.each([
+  ['a StatefulSet moves', 'StatefulSet', ['till'], 'good', UNREACHABLE, 1],
+  ['a Deployment moves', 'ReplicaSet', ['till'], 'good', UNREACHABLE, 1],
+  ['nothing moves before Kubernetes has noticed', 'ReplicaSet', ['till'], 'good', 'gpu', 0],
+  ['a pod stays that also has a local volume', 'ReplicaSet', ['till', 'local'], 'good', UNREACHABLE, 0],
+  ['a pod stays with its last good replica', 'ReplicaSet', ['till'], 'rebuilding', UNREACHABLE, 0],
+  ['an operator’s pod stays', 'Cluster', ['till'], 'good', UNREACHABLE, 0],
+] as const)('in a failover %s', async (_, kind, claims, other, key, count) => {
+  const api = kubernetes({
+    ...longhorn('degraded', ['good', other]),
+    'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
+    pods: [podWith(kind, claims)],
+  })
+  await giveUp(api, { name: 'rack-1', address: '10.86.0.1', hostName: null }, false)
+  expect(api.deletions).toMatchObject(Array(count).fill({ gracePeriodSeconds: 1 }))
+})
+
+it('a shutdown waits for a volume whose pod has ended, unless its machine is away', async () => {
+  const objects = {
+    volumeattachments: [{ spec: { nodeName: 'rack-1', source: { persistentVolumeName: 'pvc-1' } } }],
+    persistentvolumes: [{ metadata: metadata('pvc-1'), spec: { claimRef: metadata('till') } }],
+  }
+  expect(await volumesToDetach(kubernetes(objects), ['rack-1'])).toBe(1)
+  expect(await volumesToDetach(kubernetes(objects), ['rack-2'])).toBe(0)
+  expect(
+    await volumesToDetach(kubernetes({ ...objects, pods: [podWith('DaemonSet', ['till'])] }), ['rack-1']),
+  ).toBe(0)
+})
+
+it('replicas become synchronous, old and new ones, once they are on a file system that can do it', {
+  tags: ['root'],
+}, async () => {
+  const scratch = mkdtempSync('/var/tmp/muster-longhorn-')
+  const replicas = join(scratch, 'replicas')
+  const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: scratch })).stdout
+  await sh('mkdir replicas; mount -t ramfs none replicas')
+  const syncing = syncLonghornReplicas(() => true, replicas)
+  onTestFinished(async () => {
+    await syncing.stop()
+    await sh('umount replicas')
+    rmSync(scratch, { recursive: true })
+  })
+  const soon = { timeout: 60_000 }
+  await expect.poll(syncing.problems, soon).toMatchObject([{ code: 'volume.longhorn-unsynced' }])
+  await sh(
+    'mkdir -p seed/old; : >seed/old/head; mkfs.ext4 -qd seed disk 16M; umount replicas; mount -o loop disk replicas',
+  )
+  await expect.poll(() => sh('lsattr replicas/old/head'), soon).toMatch(/^-*S/)
+  await expect.poll(syncing.problems, soon).toEqual([])
+  mkdirSync(join(replicas, 'new'))
+  writeFileSync(join(replicas, 'new/head'), '')
+  expect(await sh('lsattr replicas/new/head')).toMatch(/^-*S/)
+})

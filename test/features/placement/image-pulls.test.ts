@@ -1,0 +1,91 @@
+import { expect, it } from 'vitest'
+import { fullImageName } from '../../../src/core/status/apps/images.ts'
+import { risksOf } from '../../../src/core/status/apps/risks.ts'
+import {
+  hasRoomForImages,
+  nextPull,
+  PULL_POD,
+  type TriedPulls,
+} from '../../../src/features/placement/core/image-pulls.ts'
+import {
+  claiming,
+  indexOf,
+  kubernetesNode,
+  pod,
+  waiting,
+  workload,
+} from '../../host/observe/health/kubernetes.ts'
+
+function nodeWith(name: string, ...images: string[]) {
+  const node = kubernetesNode(name)
+  return {
+    ...node,
+    status: { ...node.status, images: ['pause', ...images].map((image) => ({ names: [image] })) },
+  }
+}
+const tillWith = (imagePullPolicy: string, more = {}) => ({
+  deployments: [workload('till')],
+  pods: [pod('till', 'rack-1', { spec: { containers: [{ image: 'till:3', imagePullPolicy }], ...more } })],
+  nodes: [nodeWith('rack-1'), nodeWith('rack-2', 'docker.io/library/till:3'), nodeWith('rack-3')],
+})
+const TILL = tillWith('IfNotPresent')
+
+it('an image is pulled where it is missing, and tried again after an hour', async () => {
+  const index = await indexOf(TILL)
+  let tried: TriedPulls = new Map()
+  const machines = [0, 1, 59, 60].map((minutes) => {
+    const next = nextPull(tried, index, true, minutes * 60_000)
+    tried = next.tried
+    return next.action.kind === 'begin' ? next.action.missing.machine : null
+  })
+  expect(machines).toEqual(['rack-3', null, null, 'rack-3'])
+})
+
+const crowdedNode = nodeWith('rack-3', ...Array.from({ length: 49 }, (_, n) => `large-${n}`))
+
+it.each([
+  ['a usual image', TILL, 'begin', 'images are missing on rack-3'],
+  ['an image that is never pulled', tillWith('Never'), 'none', 'images are missing on rack-3'],
+  ['an image that is always pulled', tillWith('Always'), 'none', 'set `imagePullPolicy: IfNotPresent`'],
+  ['a volume', tillWith('IfNotPresent', claiming('data')), 'none', undefined],
+  [
+    'a machine that lists only some images',
+    { ...TILL, nodes: [nodeWith('rack-1'), crowdedNode] },
+    'begin',
+    undefined,
+  ],
+])(
+  'an app with %s is pulled only where that helps, and named only if it is sure to need the registry',
+  async (_, lists, kind, why) => {
+    const index = await indexOf(lists)
+    expect(nextPull(new Map(), index, true, 0).action.kind).toBe(kind)
+    expect(risksOf(index)[1]).toBe(why && `shop/till cannot move without the registry: ${why}`)
+  },
+)
+
+it.each([
+  ['is waited for', waiting('ContainerCreating'), true, [], 'wait'],
+  ['ends with its pod', { phase: 'Failed' }, true, [], 'end'],
+  ['ends if the registry is away', waiting('ErrImagePull'), true, [], 'end'],
+  ['ends with its machine', waiting('ContainerCreating'), true, ['rack-3'], 'end'],
+  ['gives way to a rollout', waiting('ContainerCreating'), false, [], 'end'],
+])('a pull, also of a former leader, %s', async (_, status, mayPull, silent, kind) => {
+  const pulling = pod('pull', 'rack-3', { status, metadata: { name: PULL_POD, ownerReferences: [] } })
+  const index = await indexOf({ ...TILL, pods: [...TILL.pods, pulling] }, ...silent)
+  expect(nextPull(new Map(), index, mayPull, 0).action.kind).toBe(kind)
+})
+
+it('a disk that is 70 % full gets no more images', () => {
+  expect([0.69, 0.7].map((used) => hasRoomForImages({ disks: [{ path: '/', used }] }))).toEqual([true, false])
+})
+
+it.each([
+  ['nginx', 'docker.io/library/nginx:latest'],
+  ['docker.io/nginx:1.27', 'docker.io/library/nginx:1.27'],
+  ['index.docker.io/shop/till:3', 'docker.io/shop/till:3'],
+  ['shop/till:3@sha256:5c2f', 'docker.io/shop/till@sha256:5c2f'],
+  ['registry:5000/till', 'registry:5000/till:latest'],
+  ['localhost/till:3', 'localhost/till:3'],
+])('containerd calls %s %s', (image, name) => {
+  expect(fullImageName(image)).toBe(name)
+})

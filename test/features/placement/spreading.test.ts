@@ -1,0 +1,125 @@
+import { expect, it } from 'vitest'
+import { judgeApps } from '../../../src/core/status/apps/judge.ts'
+import { risksOf } from '../../../src/core/status/apps/risks.ts'
+import { NOT_SPREADING, spreadApps } from '../../../src/features/placement/core/spreading.ts'
+import {
+  ago,
+  claiming,
+  indexOf,
+  kubernetesNode,
+  type Lists,
+  localVolume,
+  pod,
+  UNREACHABLE,
+  UNREADY,
+  workload,
+} from '../../host/observe/health/kubernetes.ts'
+
+/** A higher number is younger. */
+const replica = (app: string, n: number, on = 'rack-1', more: Parameters<typeof pod>[2] = {}) =>
+  pod(app, on, {
+    age: 1_000 - n,
+    ...more,
+    metadata: { name: `${app}-${n}`, uid: `${app}-${n}`, ...more.metadata },
+  })
+const pair = (app: string, more = {}) => [1, 2].map((n) => replica(app, n, 'rack-1', more))
+const othersWith = (key: string) => [
+  kubernetesNode('rack-1'),
+  ...['rack-2', 'rack-3'].map((name) => kubernetesNode(name, 'True', [{ key, effect: 'NoSchedule' }])),
+]
+const noted = (why: string) => ({ metadata: { annotations: { 'muster.dev/not-spread': why } } })
+const CROWDED = { deployments: [workload('shop', 2), workload('till', 2)], pods: pair('shop') }
+
+class Leader {
+  state = NOT_SPREADING
+  now = 0
+
+  /** Looks every ten seconds, and returns what it has done meanwhile. */
+  async sees(seconds: number, lists: Lists = {}, ...silent: string[]): Promise<string[]> {
+    const index = await indexOf({ ...CROWDED, ...lists }, ...silent)
+    const done: string[] = []
+    for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
+      const { state, actions } = spreadApps(this.state, index, this.now)
+      this.state = state
+      done.push(...actions.map((action) => `${action.kind} ${action.pod.name}`))
+    }
+    return done
+  }
+}
+
+it('a pod is evicted once another machine has been back for a minute on end', async () => {
+  const leader = new Leader()
+  expect(await leader.sees(50)).toEqual([])
+  expect(await leader.sees(10, {}, 'rack-2', 'rack-3')).toEqual([])
+  expect(await leader.sees(60)).toEqual([])
+  expect(await leader.sees(10)).toEqual(['evict shop-2'])
+  expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
+})
+
+it('the next app waits for the new pod, but not for ever, and an app never loses a second pod', async () => {
+  const leader = new Leader()
+  expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
+  const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
+  expect(await leader.sees(110, { pods })).toEqual([])
+  expect(new Set(await leader.sees(600, { pods }))).toEqual(new Set(['evict till-2']))
+})
+
+it('an app whose budget refuses is tried again, and holds up no other', async () => {
+  const pods = [...pair('shop', noted('refused')), ...pair('till')]
+  expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
+})
+
+it('where the pod comes back, all leaders give up until another machine becomes ready', async () => {
+  const leader = new Leader()
+  await leader.sees(70)
+  expect(await leader.sees(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([
+    'give-up shop-3',
+  ])
+  const pods = [replica('shop', 1), replica('shop', 3, 'rack-1', noted('came-back'))]
+  expect(await new Leader().sees(3_600, { pods })).toEqual([])
+  expect(risksOf(await indexOf({ ...CROWDED, pods }))[1]).toMatch(/^shop\/shop: .* came to the same machine/)
+  const status = { conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: ago(5) }] }
+  const nodes = [kubernetesNode('rack-1'), { ...kubernetesNode('rack-2'), status }]
+  expect(await new Leader().sees(70, { pods, nodes })).toEqual(['evict shop-3'])
+})
+
+const selecting = {
+  ...workload('shop'),
+  spec: { replicas: 2, template: { spec: { nodeSelector: { scale: 'yes' } } } },
+}
+
+it.each<[string, Lists, string]>([
+  ['one replica', { deployments: [workload('shop')], pods: [replica('shop', 1)] }, 'a second one'],
+  ['a missing replica', { deployments: [workload('shop', 3)] }, 'not ready'],
+  [
+    'a volume',
+    { pods: pair('shop', { spec: claiming('data') }), persistentvolumes: [localVolume('data', 'rack-1')] },
+    'its volume',
+  ],
+  [
+    'a host path',
+    { pods: pair('shop', { spec: { volumes: [{ name: 'v', hostPath: {} }] } }) },
+    'moves no pod',
+  ],
+  ['its own toleration', { pods: pair('shop', { spec: { tolerations: [UNREACHABLE] } }) }, 'moves no pod'],
+  [
+    'a StatefulSet',
+    { deployments: [], statefulsets: [workload('shop', 2)], pods: pair('shop', { kind: 'StatefulSet' }) },
+    'moves no pod',
+  ],
+  ['a node selector', { deployments: [selecting] }, 'no other machine'],
+  [
+    'only cordoned machines beside it',
+    { nodes: othersWith('node.kubernetes.io/unschedulable') },
+    'no other machine',
+  ],
+  ['only machines whose kubelet is not back', { nodes: othersWith('muster.dev/lost') }, 'no other machine'],
+])('an app with %s stays, and its hint says why', async (_, lists, hint) => {
+  expect(await new Leader().sees(600, lists)).toEqual([])
+  const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
+  expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
+})
+
+it('no pod is evicted towards a witness', async () => {
+  expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
+})

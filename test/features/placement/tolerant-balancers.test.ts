@@ -1,0 +1,44 @@
+import { expect, it } from 'vitest'
+import { merge } from '../../../lab/kubernetes/objects.ts'
+import { letBalancersTolerate, repellingKeys } from '../../../src/features/placement/tolerant-balancers.ts'
+
+const TOLERATIONS = 'svccontroller.k3s.cattle.io/tolerations'
+
+it('only the lasting taints count that k3s’ load balancer does not tolerate by itself', () => {
+  const keys = [
+    'witness',
+    'CriticalAddonsOnly',
+    'muster.dev/lost',
+    'node.kubernetes.io/unreachable',
+    'db',
+    'db',
+  ]
+  expect(repellingKeys(keys.map((key) => ({ taints: [{ key, effect: 'NoExecute' }] })))).toEqual([
+    'db',
+    'witness',
+  ])
+})
+
+it('LoadBalancers follow the taints, but a person’s own tolerations stay', async () => {
+  const service = (name: string, type: string, annotations = {}): [string, unknown] => [
+    `/api/v1/namespaces/shop/services/${name}`,
+    { metadata: { name, namespace: 'shop', resourceVersion: '1', annotations }, spec: { type } },
+  ]
+  const services = new Map([
+    service('web', 'LoadBalancer'),
+    service('db', 'ClusterIP'),
+    service('own', 'LoadBalancer', { [TOLERATIONS]: '[]' }),
+  ])
+  const api = {
+    async request(method: string, path: string, body?: object | null) {
+      if (method === 'PATCH') services.set(path, merge(services.get(path), body))
+      return JSON.stringify({ items: [...services.values()] })
+    },
+  }
+  expect(await letBalancersTolerate(api, ['db'])).toEqual(['shop/web'])
+  expect(await letBalancersTolerate(api, ['db'])).toEqual([])
+  expect(await letBalancersTolerate(api, ['gpu'])).toEqual(['shop/web'])
+  expect([...services.values()][0]).toMatchObject({
+    metadata: { annotations: { [TOLERATIONS]: '[{"key":"gpu","operator":"Exists"}]' } },
+  })
+})

@@ -1,0 +1,206 @@
+/** The controller and its client of Kubernetes, over real TLS. */
+import { describe, expect, it, type TestContext } from 'vitest'
+import { until } from '../../../lab/machines/until.ts'
+import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
+import type { HistoryEntry, StatusDocument, StatusRollout } from '../../../src/core/status/status.ts'
+import { startRolloutController } from '../../../src/features/rollout-resource/controller.ts'
+import { type RolloutResource, resourceSchema } from '../../../src/features/rollout-resource/resource.ts'
+import {
+  DEFINITION,
+  DEFINITIONS_PATH,
+  ROLLOUTS_PATH,
+} from '../../../src/features/rollout-resource/resource-definition.ts'
+import { parseKubeconfig } from '../../../src/host/distribution/control-plane.ts'
+import { connectKubernetes } from '../../../src/host/distribution/kubernetes/api.ts'
+import type { CommandIssuer } from '../../../src/host/state/core-driver.ts'
+import { eventually } from '../../eventually.ts'
+import { readyStatus } from '../../host/api/fixtures.ts'
+import { ApiServerDouble } from './api-server.ts'
+
+const IMAGE = `https://files.example/os-v2.img@sha256:${'a'.repeat(64)}`
+const PATIENCE = { timeoutMs: 120_000, everyMs: 50 }
+
+/** What all servers of a cluster agree on. */
+class Cluster {
+  readonly orders: { readonly command: Command; readonly by: CommandIssuer }[] = []
+  readonly history: HistoryEntry[] = []
+  rollout: StatusRollout | null = null
+  index = 7
+  leader = 'a'
+
+  /** Each command once, by its number, like the plan. */
+  order(command: Command, by: CommandIssuer): CommandAnswer {
+    const isKnown = this.orders.some(({ by: { once } }) => JSON.stringify(once) === JSON.stringify(by.once))
+    if (!isKnown) {
+      this.index += 1
+      this.orders.push({ command, by })
+      const { who, why } = by
+      const about = { index: this.index, term: 1, at: null, node: null, text: '', cause: command.verb }
+      this.history.push({ ...about, by: { who, where: 'rack-1', why } })
+      const nodes = [{ name: 'rack-1', role: 'server', state: 'waiting', detail: null }] as const
+      const number = (this.rollout?.number ?? 0) + 1
+      this.rollout = {
+        kind: 'os',
+        number,
+        state: 'running',
+        reason: null,
+        target: 'v2',
+        isBack: false,
+        nodes,
+      }
+    }
+    return { ok: true, message: 'done', hint: null, later: false }
+  }
+}
+
+function serverOf(
+  cluster: Cluster,
+  api: ApiServerDouble,
+  id: string,
+  { onTestFinished }: TestContext,
+): string[] {
+  const said: string[] = []
+  const status = (): StatusDocument => {
+    const document = readyStatus()
+    return {
+      ...document,
+      self: { ...document.self, id, stage: 'ready' },
+      cluster: { ...document.cluster, leader: cluster.leader },
+      distribution: { ...document.distribution, healthy: true },
+      rollout: cluster.rollout,
+    }
+  }
+  const rollouts = startRolloutController({
+    distribution: () => ({ kind: 'k3s', index: cluster.index }),
+    status,
+    history: () => cluster.history,
+    kubeconfig: async () => api.kubeconfig(),
+    order: async (command, by) => cluster.order(command, by),
+    image: async () => ({ ok: false, message: 'no images here', hint: 'none' }),
+    log: (_, event, fields) => void said.push(`${event} ${JSON.stringify(fields)}`),
+  })
+  onTestFinished(() => rollouts.stop())
+  return said
+}
+
+const bodyOf = (name: string, spec: object): object => ({
+  apiVersion: 'cluster.muster/v1alpha1',
+  kind: 'Rollout',
+  metadata: { name },
+  spec: { images: [IMAGE], ...spec },
+})
+
+async function create(api: ApiServerDouble, name: string, spec: object = {}): Promise<void> {
+  const isThere = async (): Promise<boolean> =>
+    (await api.ask('POST', ROLLOUTS_PATH, bodyOf(name, spec))).status === 201
+  await until('the resource is taken', isThere, PATIENCE)
+}
+
+async function untilPhase(api: ApiServerDouble, name: string, phase: string): Promise<RolloutResource> {
+  let last = ''
+  const look = async (): Promise<RolloutResource | null> => {
+    last = (await api.ask('GET', `${ROLLOUTS_PATH}/${name}`)).text
+    const resource = resourceSchema.parse(JSON.parse(last))
+    const { metadata, status } = resource
+    return status.phase === phase && status.observedGeneration === metadata.generation ? resource : null
+  }
+  return until(`${name} is ${phase}`, look, { ...PATIENCE, describe: () => last })
+}
+
+describe('a server that leads a Kubernetes', () => {
+  it('makes Rollouts known, and carries out each once, whoever leads', async (test) => {
+    await using api = await ApiServerDouble.start()
+    const cluster = new Cluster()
+    const said = serverOf(cluster, api, 'a', test)
+    serverOf(cluster, api, 'b', test)
+    await create(api, 'os', { why: 'a new kernel' })
+    const { status, spec } = await untilPhase(api, 'os', 'Running')
+    expect(status).toMatchObject({ rollout: 1, done: '0/1', target: 'v2' })
+    expect(spec).toMatchObject({ healthDeadline: '10m', state: 'Running' })
+    expect(cluster.orders).toMatchObject([
+      { command: { verb: 'upgrade' }, by: { who: 'Kubernetes, Rollout os (1)', why: 'a new kernel' } },
+    ])
+
+    cluster.leader = 'b'
+    api.store.forget()
+    api.breakConnections()
+    cluster.rollout = cluster.rollout && { ...cluster.rollout, state: 'halted', reason: 'rack-1: died' }
+    expect((await untilPhase(api, 'os', 'Halted')).status.message).toContain('rack-1: died')
+    expect(cluster.orders).toHaveLength(1)
+
+    await api.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    await until('it is told to go on', () => cluster.orders.length === 2, PATIENCE)
+    expect(cluster.orders[1]).toMatchObject({
+      command: { verb: 'rollout', to: 'resume' },
+      by: { who: 'Kubernetes, Rollout os (2)' },
+    })
+    expect(said.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
+  })
+})
+
+describe('a watch', () => {
+  async function listed(server: ApiServerDouble, { onTestFinished }: TestContext) {
+    const { server: url, credentials } = parseKubeconfig(server.kubeconfig())
+    const api = connectKubernetes(url, credentials)
+    onTestFinished(api.close)
+    await api.request('POST', DEFINITIONS_PATH, DEFINITION)
+    const version: string = JSON.parse(await eventually(() => api.request('GET', ROLLOUTS_PATH))).metadata
+      .resourceVersion
+    await create(server, 'os')
+    const leaving = new AbortController()
+    return { leaving, watch: (path = ROLLOUTS_PATH) => api.watch(path, version, leaving.signal) }
+  }
+  const event = (type: string) => ({ value: { type, object: { metadata: { name: 'os' } } } })
+
+  it('tells each change since the list, until the caller leaves', async (test) => {
+    await using server = await ApiServerDouble.start()
+    const { watch, leaving } = await listed(server, test)
+    const events = watch()
+    expect(await events.next()).toMatchObject(event('ADDED'))
+    await server.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    expect(await events.next()).toMatchObject(event('MODIFIED'))
+    await server.ask('DELETE', `${ROLLOUTS_PATH}/os`)
+    expect(await events.next()).toMatchObject(event('DELETED'))
+    const last = events.next()
+    leaving.abort()
+    expect(await last).toMatchObject({ done: true })
+    expect(await Array.fromAsync(watch())).toEqual([])
+  })
+
+  it('ends if the connection breaks, the server refuses, or the version is too old', async (test) => {
+    await using server = await ApiServerDouble.start()
+    const { watch } = await listed(server, test)
+    const events = watch()
+    expect(await events.next()).toMatchObject(event('ADDED'))
+    server.breakConnections()
+    expect(await events.next()).toMatchObject({ done: true })
+    expect(await Array.fromAsync(watch('/apis/none/v1/things'))).toEqual([])
+    server.store.forget()
+    expect(await Array.fromAsync(watch())).toEqual([])
+  })
+})
+
+describe('the API server', () => {
+  it('refuses by the definition what is wrong, and counts as a generation what is not status', async (test) => {
+    await using api = await ApiServerDouble.start()
+    const cluster = new Cluster()
+    serverOf(cluster, api, 'a', test)
+    await create(api, 'os', { state: 'Paused' })
+    const { metadata } = await untilPhase(api, 'os', 'Paused')
+    expect(metadata.generation).toBe(1)
+    expect(cluster.orders).toEqual([])
+    const path = `${ROLLOUTS_PATH}/os`
+    const wrong = await api.ask('POST', ROLLOUTS_PATH, bodyOf('wrong', { canary: -1 }))
+    expect(wrong).toMatchObject({ status: 422, text: expect.stringContaining('spec.canary') })
+    const strict = `${ROLLOUTS_PATH}?fieldValidation=Strict`
+    const mistyped = await api.ask('POST', strict, bodyOf('mistyped', { canaries: 1 }))
+    expect(mistyped).toMatchObject({ status: 400, text: expect.stringContaining('canaries') })
+    const stale = { metadata: { resourceVersion: '1' }, spec: { canary: 2 } }
+    expect((await api.ask('PATCH', path, stale)).status).toBe(409)
+    // Nobody may write status through the main resource.
+    const both = await api.ask('PATCH', path, { spec: { canary: 2 }, status: { phase: 'Done' } })
+    const changed = resourceSchema.parse(JSON.parse(both.text))
+    expect(changed.metadata.generation).toBe(2)
+    expect(changed.status.phase).not.toBe('Done')
+  })
+})

@@ -1,0 +1,81 @@
+import { describe, expect, it } from 'vitest'
+import { SHUT_DOWN, startApps, stopApps } from '../../../src/features/shutdown/apps.ts'
+import { APPS_WAIT_MS, mayStartApps } from '../../../src/features/shutdown/core/return.ts'
+import type { KubernetesApi, KubernetesNode } from '../../../src/host/distribution/kubernetes/api.ts'
+import { CORDONED } from '../../../src/host/distribution/kubernetes/nodes/drain.ts'
+import type { Pod } from '../../../src/host/distribution/kubernetes/nodes/pods.ts'
+import { node, readyStatus } from '../../host/api/fixtures.ts'
+
+const pod = (namespace: string, name: string): Pod => ({
+  namespace,
+  name,
+  uid: name,
+  isLeaving: false,
+  isOver: false,
+  isMirror: false,
+  controller: 'ReplicaSet',
+})
+
+function kubernetes(nodes: readonly Partial<KubernetesNode>[], pods: Record<string, Pod[]>) {
+  const changes: unknown[] = []
+  const webhooks = [{ clientConfig: { service: { namespace: 'longhorn-system' } } }, { clientConfig: {} }]
+  const api: Partial<KubernetesApi> = {
+    nodes: async () => nodes.map((each) => ({ ready: true, ...each }) as KubernetesNode),
+    pods: async (name) => pods[name] ?? [],
+    request: async (_, path) => JSON.stringify({ items: path.includes('webhook') ? [{ webhooks }, {}] : [] }),
+    patchNode: async (name, patch) => void changes.push([name, patch]),
+    delete: async (path) => changes.push(path) > 0,
+  }
+  return { api: api as KubernetesApi, changes }
+}
+
+describe('the apps', () => {
+  it('stop once every Node is cordoned, but not those that others need, nor those on dead machines', async () => {
+    const { api, changes } = kubernetes(
+      [{ name: 'on' }, { name: 'dead' }, { name: 'kept', isCordoned: true }],
+      {
+        on: [pod('default', 'web'), pod('kube-system', 'dns'), pod('longhorn-system', 'engine')],
+        dead: [pod('default', 'database')],
+      },
+    )
+    expect(await stopApps(api, ['on', 'kept'], new Set())).toBe(1)
+    const cordon = (mark: string) => ({
+      metadata: { annotations: { [SHUT_DOWN]: mark } },
+      spec: { unschedulable: true },
+    })
+    expect(changes).toEqual([
+      ['on', cordon('on')],
+      ['dead', cordon('absent')],
+      '/api/v1/namespaces/default/pods/web',
+    ])
+  })
+
+  it('count as stopped although a pod that tolerates the cordon is back', async () => {
+    const pods = { on: [pod('default', 'web')] }
+    const { api } = kubernetes([{ name: 'on' }], pods)
+    const asked = new Set<string>()
+    await stopApps(api, ['on'], asked)
+    pods.on = [pod('default', 'web-again')]
+    expect(await stopApps(api, ['on'], asked)).toBe(0)
+  })
+
+  it('start when all machines that were on are ready, or after two minutes', () => {
+    const status = {
+      ...readyStatus(),
+      nodes: [node(0), node(1, { stage: 'meshing' }), node(2, { alive: false })],
+    }
+    expect(mayStartApps(['rack-1', 'rack-2'], status, 0)).toBe(false)
+    expect(mayStartApps(['rack-1', 'rack-3'], status, 0)).toBe(false)
+    expect(mayStartApps(['rack-1', 'removed'], status, 0)).toBe(true)
+    expect(mayStartApps(['rack-1', 'rack-3'], status, APPS_WAIT_MS)).toBe(true)
+  })
+
+  it('do not start on a machine that is being drained', async () => {
+    const { api, changes } = kubernetes(
+      [{ name: 'drained', annotations: { [SHUT_DOWN]: 'on', [CORDONED]: '' } }],
+      {},
+    )
+    await startApps(api, await api.nodes())
+    expect(changes).toEqual([['drained', { metadata: { annotations: { [SHUT_DOWN]: null } } }]])
+  })
+})

@@ -1,0 +1,36 @@
+import { expect, test } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import { stayingOn } from '../../../src/core/shutdown/order.ts'
+import {
+  afterCall,
+  answerToCall,
+  mayOrder,
+  orderFor,
+  UNCALLED,
+} from '../../../src/features/shutdown/core/calls.ts'
+import { GOING, ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
+
+const REPORT = { boot: 'theirs', now: 7_000, stage: null, isServing: false, stays: null }
+
+test('only a server of the plan may give the order', () => {
+  const plan = planWith(['server', 'agent'].map((role) => ({ id: role, name: role, role })))
+  expect(['server', 'agent', 'stranger'].filter((id) => mayOrder(plan, id as NodeId))).toEqual(['server'])
+  expect(mayOrder(null, 'server' as NodeId)).toBe(false)
+})
+
+test('the first call asks for the member’s time, and the second follows at once with the order in that time', () => {
+  expect(orderFor(UNCALLED, GOING)).toBeNull()
+  const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
+  expect([callee.answer, againMs]).toEqual(['awaited', 0])
+  expect(orderFor(callee, GOING)).toEqual({ ...ORDER, boot: 'theirs', until: TIMEOUT_MS + 5_000 })
+  const told = afterCall(callee, REPORT, 2_000).callee
+  expect(told).toMatchObject({ answer: 'given', said: REPORT })
+  expect(afterCall(told, null, 9_000).callee).toEqual({ ...told, answer: 'none' })
+})
+
+test('a member says why it stays on, but only to a call with the order', () => {
+  expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
+  expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
+  expect(answerToCall(null, ORDER, false).stays).toBe('it does not know that server')
+  expect(answerToCall(stayingOn(GOING, 'Access denied', 0), ORDER, true).stays).toBe('Access denied')
+})

@@ -1,0 +1,103 @@
+import { beforeEach, describe, expect, it } from 'vitest'
+import { no } from '../../../src/core/plan/commands.ts'
+import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { laptop, startMember } from '../../cli/remote-member.ts'
+import { type CliRunOptions, documentOf, run } from '../../cli/run.ts'
+
+const lab = useDaemon()
+const type = (words: string[], surroundings?: CliRunOptions) =>
+  run(['shutdown', ...words, '--socket', lab().socket], surroundings)
+
+const progress = (
+  stage: ShutdownProgress['stage'],
+  agent: ShutdownProgress['machines'][number]['state'],
+): ShutdownProgress => ({
+  stage,
+  remarks: { apps: 'the apps have stopped: 2 pods', backup: stage === 'off' ? 'the backup is today' : null },
+  machines: [
+    { name: 'rack-1', role: 'server', state: 'going', why: null },
+    { name: 'rack-4', role: 'agent', state: agent, why: null },
+  ],
+})
+
+beforeEach(async () => {
+  lab().daemon.shutdownProgress = [progress('agents', 'going'), progress('off', 'off')]
+  await lab().start()
+})
+
+describe('muster shutdown', () => {
+  it('asks first, and names the machines', async () => {
+    expect((await type([])).code).toBe(2)
+    const declined = await type([], { isInteractive: true, stdin: 'n\n' })
+    expect(declined.stderr).toContain('powers off rack-1, rack-2, rack-3, rack-4 within 5m')
+    expect([declined.code, lab().daemon.shutdowns]).toEqual([1, []])
+    expect((await type([], { isInteractive: true, stdin: 'y\n' })).code).toBe(0)
+  })
+
+  it('tells each step once', async () => {
+    const { code, stdout } = await type(['--yes', '--timeout', '2m', '--why', 'UPS'])
+    expect(lab().daemon.shutdowns).toMatchObject([{ timeoutMs: 120_000, why: 'UPS' }])
+    expect(stdout.split('\n').slice(1, 5)).toEqual([
+      'the apps have stopped: 2 pods',
+      'powering off the agents: rack-4',
+      'the backup is today',
+      'powering off the servers: rack-1',
+    ])
+    expect(code).toBe(0)
+  })
+
+  it.each(['9s', '2h', 'soon'])('refuses the timeout %s', async (timeout) => {
+    expect((await type(['--yes', '--timeout', timeout])).code).toBe(2)
+  })
+
+  it('fails if a machine stays on, but only mentions one that was silent', async () => {
+    lab().daemon.shutdownProgress = [progress('off', 'older')]
+    expect(await type(['--yes'])).toMatchObject({
+      code: 1,
+      stdout: expect.stringContaining('rack-4 stays on'),
+    })
+    expect(documentOf(await type(['--yes', '--json']))).toMatchObject({ ok: false, stage: 'off' })
+    lab().daemon.shutdownProgress = [progress('off', 'silent')]
+    expect(await type(['--yes'])).toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining('rack-4 did not answer'),
+    })
+  })
+
+  it('fails if the server refuses, or falls silent too early', async () => {
+    lab().daemon.shutdownProgress = [progress('agents', 'going')]
+    expect(await type(['--yes'])).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('go on by themselves'),
+    })
+    lab().daemon.answer = no('only a server can shut the cluster down', 'run it on rack-1')
+    expect(await type(['--yes'])).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('run it on rack-1'),
+    })
+  })
+
+  it('works with --cluster for an operator, and not for a reader', async () => {
+    const [member, here] = [await startMember(), laptop(lab().directory)]
+    const key = await here.newKey('key.pem')
+    member.daemon.shutdownProgress = [progress('off', 'off')]
+    member.lets({ readers: [key.id] })
+    const added = await here.type([
+      'context',
+      'add',
+      'shop',
+      member.address,
+      '--key',
+      key.file,
+      '--member',
+      member.id,
+    ])
+    expect(added.code, added.stderr).toBe(0)
+    const words = ['--cluster', 'shop', 'shutdown', '--yes']
+    expect((await here.type(words)).stderr).toContain('you cannot do this with a reader’s key')
+    member.lets({ operators: [key.id] })
+    expect((await here.type(words)).code).toBe(0)
+    expect(member.daemon.shutdowns).toHaveLength(1)
+  })
+})

@@ -1,0 +1,36 @@
+/** PATH has only doubles, so nothing here can reach this computer's own programs. */
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { powerSwitch } from '../../../src/features/shutdown/power-off.ts'
+
+let root: string
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-power-'))
+  for (const name of ['systemctl', 'poweroff', 'own'])
+    writeFileSync(join(root, name), `#!/bin/sh\necho ${name} "$@" >>${root}/ran\n`, { mode: 0o755 })
+})
+afterEach(() => rmSync(root, { recursive: true }))
+
+const ran = (): string => readFileSync(join(root, 'ran'), 'utf8')
+const limits = (): string[] => globSync(join(root, 'run/**/*.conf')).map((path) => readFileSync(path, 'utf8'))
+
+it('gives systemd no more time than is left, and takes that back if the machine stays on', async () => {
+  mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
+  const power = powerSwitch({ PATH: root }, root)
+  expect(await power.off(30_000)).toBeNull()
+  expect(ran()).toBe('systemctl daemon-reload\nsystemctl poweroff --ignore-inhibitors\n')
+  expect(limits().sort().join()).toMatch(/DefaultTimeoutStopSec=10\n.*JobTimeoutSec=15\n/s)
+  await power.off(3_600_000)
+  expect(limits().join()).toContain('DefaultTimeoutStopSec=90\n')
+  await power.undo()
+  expect(limits()).toEqual([])
+})
+
+it('runs `poweroff` elsewhere, or the program that a person names, and tells why that fails', async () => {
+  await powerSwitch({ PATH: root }, root).off(30_000)
+  await powerSwitch({ PATH: root, MUSTER_POWEROFF: 'own' }, root).off(30_000)
+  expect(ran()).toBe('poweroff\nown\n')
+  expect(await powerSwitch({ PATH: root, MUSTER_POWEROFF: 'missing' }, root).off(30_000)).toContain('ENOENT')
+})

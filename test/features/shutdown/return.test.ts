@@ -1,0 +1,64 @@
+import { expect, test } from 'vitest'
+import type { ShutdownRecord } from '../../../src/core/shutdown/order.ts'
+import type { StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
+import {
+  APPS_WAIT_MS,
+  areAllBack,
+  mayStartApps,
+  shutdownProblems,
+} from '../../../src/features/shutdown/core/return.ts'
+import { formed, statusIn } from '../../core/cast.ts'
+import { GOING } from '../../core/shutdown/fixtures.ts'
+
+const stage = await formed({ count: 1 })
+const status = statusIn(stage, stage.actor(0))
+const BACK: ShutdownRecord = { ...GOING, phase: 'returning' }
+
+/** The shutdown powered off a. The other one was off before. */
+const seeing = (a: Partial<StatusNode> = {}): StatusDocument => ({
+  ...status,
+  nodes: status.nodes.flatMap((node) => [
+    { ...node, id: 'a', name: 'a', alive: true, stage: 'ready', ...a },
+    { ...node, id: 'b', name: 'b', alive: false },
+  ]),
+})
+
+test('all are back when there is a leader, and those that were on are ready', () => {
+  expect([areAllBack(BACK, seeing()), mayStartApps(['a'], seeing(), 0)]).toEqual([true, true])
+  expect(areAllBack(BACK, { ...seeing(), cluster: { ...status.cluster, leader: null } })).toBe(false)
+})
+
+test.each([{ alive: false }, { stage: 'joining' }] as const)(
+  'the apps wait two minutes for a machine with %j',
+  (a) => {
+    expect(areAllBack(BACK, seeing(a))).toBe(false)
+    expect([APPS_WAIT_MS - 1, APPS_WAIT_MS].map((ms) => mayStartApps(['a'], seeing(a), ms))).toEqual([
+      false,
+      true,
+    ])
+  },
+)
+
+test.each<[string, ShutdownRecord | null, StatusDocument | null]>([
+  ['', null, null],
+  ['', { ...BACK, phase: 'over' }, null],
+  ['root is shutting the cluster down', GOING, null],
+  ['root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
+  ['this machine did not power off with the cluster: denied', { ...BACK, failure: 'denied' }, null],
+  ['the cluster is starting after a shutdown', BACK, null],
+  ['the cluster is starting after a shutdown, and waits for a', BACK, seeing({ alive: false })],
+])('people read "%s"', (text, record, seen) => {
+  expect(
+    shutdownProblems(record, seen)
+      .map(({ message }) => message)
+      .join(),
+  ).toBe(text)
+})
+
+test.each([
+  [null, 'power on the other machines;'],
+  [seeing({ alive: false }), 'power on a;'],
+  [seeing({ stage: 'joining' }), 'all machines are on'],
+])('people are asked to power on only what is off (%#)', (seen, hint) => {
+  expect(shutdownProblems(BACK, seen)[0]?.hint).toContain(hint)
+})

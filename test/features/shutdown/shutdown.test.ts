@@ -1,0 +1,292 @@
+/** Rule 15, on machines that call each other in memory. Their clocks move only when a test says so. */
+import { afterEach, describe, expect, it } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import { OVERDUE_MS, RETURN_MS, recordAt, type ShutdownRecord } from '../../../src/core/shutdown/order.ts'
+import type { StatusDocument } from '../../../src/core/status/status.ts'
+import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
+import { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
+import { ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
+import { node, readyStatus } from '../../host/api/fixtures.ts'
+
+interface Machine {
+  readonly index: number
+  daemon: Shutdown | null
+  disk: ShutdownRecord | null
+  boots: number
+  uptimeMs: number
+  /** What `poweroff` says. `ignored`: it succeeds, and nothing happens. */
+  fault: string | null
+  backUp(): Promise<string>
+  /** Its questions to the agent wait for this. */
+  wayToAgent?: Promise<void>
+}
+
+let machines: Machine[] = []
+let happened: string[] = []
+let kind: 'etcd' | 'k3s' = 'etcd'
+afterEach(() => {
+  for (const each of machines) cut(each)
+})
+
+const at = (index: number): Machine => machines[index] ?? expect.fail('there are four')
+const idOf = (index: number) => node(index).id as NodeId
+const nameOf = ({ index }: Machine): string => node(index).name
+const codesOf = ({ daemon }: Machine): string[] => daemon?.problems().map(({ code }) => code) ?? []
+const isAllOff = (): boolean => machines.every(({ daemon }) => daemon === null)
+const pass = (ms: number): void => {
+  for (const each of machines) each.uptimeMs += ms
+}
+
+function cut(machine: Machine): void {
+  machine.daemon?.stop()
+  machine.daemon = null
+}
+
+function statusOf({ index }: Machine): StatusDocument {
+  const nodes = machines.map((each) =>
+    node(each.index, {
+      role: each.index < 3 ? 'server' : 'agent',
+      alive: each.daemon !== null || each.index === index,
+    }),
+  )
+  const { id, name, role, address } = nodes[index] ?? node(index)
+  const ready = readyStatus()
+  const distribution = { ...ready.distribution, kind }
+  return { ...ready, self: { id, name, role, address, stage: 'ready' }, nodes, distribution }
+}
+
+function startDaemon(machine: Machine): void {
+  const uptime = () => ({ boot: `boot ${machine.boots}`, now: machine.uptimeMs })
+  machine.daemon = new Shutdown(
+    {
+      status: () => statusOf(machine),
+      uptime,
+      id: idOf(machine.index),
+      plan: () =>
+        planWith(machines.map(({ index }) => node(index, { role: index < 3 ? 'server' : 'agent' }))),
+      async call(id, order) {
+        await new Promise(setImmediate)
+        if (id === node(3).id) await machine.wayToAgent
+        const { daemon } = machines.find(({ index }) => node(index).id === id) ?? {}
+        if (!daemon || machine.daemon === null) return null
+        return daemon.answer(order, idOf(machine.index))
+      },
+      async withApi() {
+        if (machine.disk?.phase === 'going') happened.push('apps')
+        throw new Error('no API server answers')
+      },
+      backUp: () => machine.backUp(),
+      async keep(record) {
+        machine.disk = record
+      },
+      power: {
+        async off() {
+          if (machine.fault !== null) return machine.fault === 'ignored' ? null : machine.fault
+          happened.push(nameOf(machine))
+          setImmediate(() => cut(machine))
+          return null
+        },
+        undo: async () => undefined,
+      },
+      onHold: () => undefined,
+      log: () => undefined,
+    },
+    machine.disk && recordAt(machine.disk, uptime()),
+  )
+}
+
+function boot(...those: Machine[]): void {
+  for (const each of those) {
+    cut(each)
+    each.boots += 1
+    each.uptimeMs = 1_000 * each.index
+    startDaemon(each)
+  }
+}
+
+/** Three servers, and an agent. */
+function cluster(distribution: typeof kind = 'etcd'): void {
+  happened = []
+  kind = distribution
+  const backUp = async (): Promise<string> => {
+    happened.push('backup')
+    return 'shop-12-today'
+  }
+  const blank = { daemon: null, disk: null, boots: 0, uptimeMs: 0, fault: null, backUp }
+  machines = [0, 1, 2, 3].map((index) => ({ ...blank, index }))
+  boot(...machines)
+}
+
+async function shutDown(server: Machine, timeoutMs = TIMEOUT_MS): Promise<ShutdownProgress | undefined> {
+  const begun = server.daemon?.begin({ who: 'root', why: 'UPS', timeoutMs })
+  if (begun === undefined || 'ok' in begun) throw new Error(begun?.message)
+  return (await Array.fromAsync(begun)).at(-1)
+}
+
+/** The shutdown stands at its backup from then on. */
+async function untilBackupHangs(): Promise<void> {
+  const begun = Promise.withResolvers<void>()
+  for (const each of machines)
+    each.backUp = () => {
+      begun.resolve()
+      return new Promise(() => undefined)
+    }
+  void shutDown(at(0))
+  await begun.promise
+}
+
+describe('a shutdown', () => {
+  it('stops the apps only once the server that does so has heard from every machine', async () => {
+    cluster('k3s')
+    const way = Promise.withResolvers<void>()
+    at(0).wayToAgent = way.promise
+    void shutDown(at(1))
+    await expect.poll(() => at(0).disk?.stage).toBe('apps')
+    expect(happened).toEqual([])
+    way.resolve()
+    await expect.poll(() => happened).toContain('apps')
+  })
+
+  it('powers off the agents, makes one backup, and powers off the servers', async () => {
+    cluster()
+    expect(await shutDown(at(1))).toMatchObject({
+      stage: 'off',
+      remarks: { backup: 'the backup is shop-12-today' },
+    })
+    await expect.poll(isAllOff).toBe(true)
+    expect(happened.slice(0, 2)).toEqual(['rack-4', 'backup'])
+    expect(happened).toHaveLength(5)
+  })
+
+  it('is one, if each server’s UPS orders it', async () => {
+    cluster()
+    await Promise.all([0, 1, 2].map((index) => shutDown(at(index))))
+    await expect.poll(isAllOff).toBe(true)
+    expect(happened.toSorted()).toEqual(['backup', 'rack-1', 'rack-2', 'rack-3', 'rack-4'])
+  })
+
+  it('needs no quorum', async () => {
+    cluster()
+    for (const index of [1, 2]) cut(at(index))
+    const last = await shutDown(at(0))
+    expect(last?.machines.map(({ state }) => state)).toEqual(['going', 'silent', 'silent', 'off'])
+    expect(happened).toEqual(['rack-4', 'rack-1'])
+  })
+
+  it('leaves the servers the last quarter of the time, whatever hangs', async () => {
+    cluster()
+    await untilBackupHangs()
+    pass(0.75 * TIMEOUT_MS)
+    await expect.poll(isAllOff).toBe(true)
+    expect(at(0).disk?.remarks.backup).toBe('no backup was complete in time')
+  })
+
+  it('is hurried by a second order with less time', async () => {
+    cluster()
+    await untilBackupHangs()
+    void shutDown(at(2), 10_000)
+    await expect.poll(() => at(0).disk?.timeoutMs).toBe(10_000)
+    pass(7_500)
+    await expect.poll(isAllOff).toBe(true)
+  })
+
+  it('goes on without the server that began it, and after a restart of a daemon', async () => {
+    cluster()
+    await untilBackupHangs()
+    for (const each of machines) each.backUp = async () => 'the-second'
+    for (const index of [0, 1]) cut(at(index))
+    startDaemon(at(1))
+    await expect.poll(isAllOff).toBe(true)
+    expect(at(2).disk?.remarks.backup).toBe('the backup is the-second')
+  })
+
+  it('names machines that refuse to power off', async () => {
+    cluster()
+    at(0).fault = 'Access denied'
+    expect((await shutDown(at(0)))?.machines).toMatchObject([
+      { state: 'stays', why: 'Access denied' },
+      {},
+      {},
+      { state: 'off' },
+    ])
+    expect(codesOf(at(0))).toEqual(['shutdown.failed'])
+  })
+
+  it('is not for an agent to order, here or by a call', () => {
+    cluster()
+    expect(at(3).daemon?.begin({ who: 'root', why: null, timeoutMs: TIMEOUT_MS })).toMatchObject({
+      ok: false,
+    })
+    expect(at(0).daemon?.answer(ORDER, idOf(3)).stage).toBeNull()
+    expect(at(0).daemon?.answer(ORDER, idOf(1)).stage).not.toBeNull()
+  })
+})
+
+describe('an old order', () => {
+  it('means nothing to another boot, or after its end', () => {
+    cluster()
+    boot(at(3))
+    expect(at(3).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
+    pass(TIMEOUT_MS)
+    expect(at(2).daemon?.answer(ORDER, idOf(0)).stage).toBeNull()
+  })
+
+  it('leaves a machine on that is back before the others are off, and that stays quiet', async () => {
+    cluster()
+    await untilBackupHangs()
+    boot(at(3))
+    await expect.poll(() => at(3).daemon?.problems()[0]?.code).toBe('shutdown.returning')
+    const again = { ...ORDER, ids: at(0).disk?.ids ?? [], boot: 'boot 2' }
+    expect(at(3).daemon?.answer(again, idOf(0)).stage).toBeNull()
+    pass(0.75 * TIMEOUT_MS)
+    await expect
+      .poll(() => machines.map(({ daemon }) => daemon !== null))
+      .toEqual([false, false, false, true])
+    expect(at(3).daemon?.isQuiet('machines')).toBe(true)
+  })
+
+  it('is dropped by a server that stood still until long after it', async () => {
+    cluster()
+    await untilBackupHangs()
+    pass(TIMEOUT_MS + OVERDUE_MS)
+    await expect.poll(() => at(0).disk?.failure).toContain('too late')
+    expect(happened).toEqual(['rack-4'])
+  })
+})
+
+describe('the quiet after a shutdown', () => {
+  const areQuiet = (): boolean[] => machines.flatMap(({ daemon }) => daemon?.isQuiet('machines') ?? [])
+
+  it('ends when all are back, and later for the apps, which have to start', async () => {
+    cluster()
+    await shutDown(at(0))
+    await expect.poll(isAllOff).toBe(true)
+    boot(...machines)
+    await expect.poll(areQuiet).toEqual([false, false, false, false])
+    expect(at(0).daemon?.isQuiet('apps')).toBe(true)
+    pass(RETURN_MS)
+    expect(at(0).daemon?.isQuiet('apps')).toBe(false)
+  })
+
+  it('ends after ten minutes if some stay away', async () => {
+    cluster()
+    await shutDown(at(0))
+    await expect.poll(isAllOff).toBe(true)
+    boot(at(0), at(1))
+    await expect.poll(() => at(0).daemon?.problems()[0]?.message).toContain('waits for rack-3, rack-4')
+    expect(areQuiet()).toEqual([true, true])
+    pass(RETURN_MS)
+    await expect.poll(areQuiet).toEqual([false, false])
+  })
+
+  it('ends if no machine went off at all', async () => {
+    cluster()
+    for (const each of machines) each.fault = 'ignored'
+    void shutDown(at(0))
+    await expect.poll(() => at(3).disk?.stage).toBe('off')
+    pass(0.75 * TIMEOUT_MS)
+    await expect.poll(() => machines.every(({ disk }) => disk?.stage === 'off')).toBe(true)
+    pass(TIMEOUT_MS + OVERDUE_MS)
+    await expect.poll(areQuiet).toEqual([false, false, false, false])
+  })
+})

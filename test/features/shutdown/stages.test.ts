@@ -1,0 +1,115 @@
+/** The order has 100 s, and the server that decides is m. */
+import { describe, expect, test } from 'vitest'
+import type { ShutdownStage } from '../../../src/core/shutdown/order.ts'
+import {
+  advance,
+  isWorker,
+  mayStopApps,
+  type ShutdownPeer,
+  type ShutdownView,
+  stateOfPeer,
+} from '../../../src/features/shutdown/core/stages.ts'
+import { GOING } from '../../core/shutdown/fixtures.ts'
+
+const said = (stage: ShutdownStage | null, more = {}) => ({
+  said: { stage, isServing: true, stays: null, ...more },
+})
+const server = (changes: Partial<ShutdownPeer> = {}): ShutdownPeer => ({
+  ...{ id: 'a', name: 'a', role: 'server', alive: true, answer: 'given' },
+  ...said('announce'),
+  ...changes,
+})
+const agent = (changes: Partial<ShutdownPeer> = {}) => server({ role: 'agent', ...changes })
+const UNTOLD = { answer: 'awaited', said: null } as const
+const GONE = { answer: 'none', alive: false } as const
+const STAYS = said(null, { stays: 'Access denied' })
+
+const viewOf = (peers: ShutdownPeer[], changes: Partial<ShutdownView> = {}): ShutdownView => ({
+  self: { id: 'm', role: 'server', isServing: true },
+  peers,
+  hasApps: true,
+  hasDatastore: true,
+  ...changes,
+})
+const from = (stage: ShutdownStage, seconds: number, ...view: Parameters<typeof viewOf>) =>
+  advance({ ...GOING, stage }, viewOf(...view), 1_000 * seconds)
+
+test.each<[string, Partial<ShutdownPeer>]>([
+  ['on', UNTOLD],
+  ['going', { answer: 'none' }],
+  ['going', { alive: false }],
+  ['off', GONE],
+  ['silent', { ...GONE, said: null }],
+  ['stays', STAYS],
+])('a member is %s with %j', (state, changes) => {
+  expect(stateOfPeer(server(changes))).toBe(state)
+})
+
+describe('a server', () => {
+  test.each<[ShutdownStage, number, ShutdownPeer]>([
+    ['announce', 10, agent(UNTOLD)],
+    ['apps', 40, server()],
+    ['agents', 55, agent()],
+    ['backup', 70, server()],
+    ['servers', 75, server()],
+    ['servers', 75, server(UNTOLD)],
+  ])('waits in the stage %s for at most %i s', (stage, seconds, peer) => {
+    expect(from(stage, seconds - 0.01, [peer]).stage).toBe(stage)
+    expect(from(stage, seconds + 0.01, [peer]).stage).not.toBe(stage)
+  })
+
+  test.each<[ShutdownStage, ShutdownStage, ShutdownPeer]>([
+    ['announce', 'apps', server()],
+    ['agents', 'backup', server()],
+    ['servers', 'off', server(said('servers'))],
+  ])('goes from %s to %s without waiting for machines that are gone or stay on', (stage, next, peer) => {
+    expect(from(stage, 0, [peer, agent(GONE), agent(STAYS)]).stage).toBe(next)
+  })
+
+  test('without a majority of the servers neither stops apps nor backs up, whatever agents are on', () => {
+    expect(from('apps', 0, [server(GONE), server()]).stage).toBe('apps')
+    expect(from('apps', 0, [server(GONE), agent(STAYS)])).toMatchObject({
+      stage: 'off',
+      remarks: { apps: expect.stringContaining('too few'), backup: expect.stringContaining('too few') },
+    })
+  })
+
+  test('begins no backup in its last five seconds', () => {
+    expect(from('agents', 66, []).remarks.backup).toBe('no backup: there was no time')
+  })
+
+  test.each([0, 90])(
+    'has nothing to wait for or to say after %i s, without apps and a datastore',
+    (seconds) => {
+      expect(from('announce', seconds, [], { hasApps: false, hasDatastore: false })).toEqual({
+        ...GOING,
+        stage: 'off',
+      })
+    },
+  )
+})
+
+test('an agent powers off in its stage, or when the apps’ time is over', () => {
+  const self = { id: 'm', role: 'agent', isServing: false } as const
+  const records = [
+    from('apps', 39, [], { self }),
+    from('apps', 40, [], { self }),
+    from('agents', 0, [], { self }),
+  ]
+  expect(records.map(({ stage }) => stage)).toEqual(['apps', 'off', 'off'])
+})
+
+describe('the work is done', () => {
+  test('by the first server that answers, has the order, and serves', () => {
+    const unfit = [{ id: 'z' }, { answer: 'none' } as const, STAYS, said('apps', { isServing: false })]
+    expect(isWorker(viewOf(unfit.map(server)))).toBe(true)
+    expect(isWorker(viewOf([server()]))).toBe(false)
+    expect(isWorker(viewOf([], { self: { id: 'm', role: 'server', isServing: false } }))).toBe(false)
+  })
+
+  test('once that server has heard from all, or has waited for a tenth of the time', () => {
+    const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(GOING, viewOf([peer]), now)
+    expect([may(agent(), 0), may(agent(UNTOLD), 10_000)]).toEqual([true, true])
+    expect([may(server(), 0), may(agent(UNTOLD), 9_999)]).toEqual([false, false])
+  })
+})

@@ -1,0 +1,88 @@
+import { beforeEach, expect, it } from 'vitest'
+import { parseTime } from '../../../src/features/volumes/cli/text.ts'
+import type { ListedVolume, VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { run } from '../../cli/run.ts'
+
+const lab = useDaemon()
+const muster = (line: string, stdin = '') =>
+  run([...line.split(' '), '--socket', lab().socket], { isInteractive: stdin !== '', stdin })
+
+const BACKUP = { at: Date.UTC(2025, 0), kind: 'unfit', bytes: 41e6 } as const
+let till: ListedVolume
+let ordered: VolumeRequest[]
+
+beforeEach(async () => {
+  await lab().start()
+  const { daemon } = lab()
+  ordered = []
+  till = {
+    claim: 'shop/till',
+    machine: 'rack-2',
+    isAlive: true,
+    path: '/storage/till',
+    isScheduled: true,
+    backup: { ...BACKUP, pausedMs: 0, misfit: 'it is too large' },
+    places: ['rack-3'],
+    problems: [],
+    order: null,
+    outcome: { id: '1', ok: true, message: 'shop/till is on rack-3', hint: '' },
+  }
+  daemon.localVolumes = () => ({
+    ok: true,
+    volumes: [till],
+    unsaved: [{ name: 'shop/logs', why: 'it is a hostPath' }],
+  })
+  daemon.orderVolume = (request) => {
+    if (!request.dryRun) ordered.push(request)
+    const backup = {
+      ...BACKUP,
+      id: 'a'.repeat(64),
+      machine: '',
+      volume: '',
+      cluster: '',
+      server: '',
+      store: 'server',
+      place: 'rack-3',
+    } as const
+    return { ok: true, id: '1', from: 'rack-2', to: 'rack-3', backup, pods: ['till-0'], warnings: [] }
+  }
+})
+
+it('list calls a live copy so, and names what is not saved', async () => {
+  expect((await muster('volume list')).stdout).toMatch(
+    /shop\/till +rack-2 +41 MB +\d+ days ago +live, may be corrupt +rack-3\nnot saved: shop\/logs: it is a hostPath/,
+  )
+})
+
+it('restore says first how old the backup is, and then takes the very one that was agreed to', async () => {
+  expect((await muster('volume restore shop/till', 'n\n')).stderr).toMatch(
+    /^The backup is \d+ days old.*\nIt is a live copy/,
+  )
+  expect([
+    (await muster('volume restore shop/till')).code,
+    (await muster('volume restore ../x --yes')).code,
+    ordered,
+  ]).toEqual([2, 2, []])
+  expect((await muster('volume restore shop/till', 'y\n')).stdout).toBe('shop/till is on rack-3\n')
+  expect(ordered).toMatchObject([{ at: BACKUP.at, to: 'rack-3' }])
+})
+
+it('node remove offers to move the volumes, and removes nothing if that fails', async () => {
+  till = { ...till, outcome: { id: '1', ok: false, message: 'there is no room', hint: 'make some' } }
+  expect((await muster('node remove rack-2', 'y\n')).stderr).toMatch(
+    /Move it to another machine first.*there is no room/s,
+  )
+  expect([ordered, lab().daemon.orders]).toMatchObject([[{ kind: 'move', claim: 'shop/till' }], []])
+  expect((await muster('node revoke rack-2', 'n\n')).stderr).not.toContain('Move it')
+})
+
+it('--at takes ages and times as people write them', () => {
+  const read = (text: string) =>
+    new Date(parseTime(text, new Date('2026-12-20T12:00Z'))).toISOString().slice(8, 19)
+  expect(
+    ['3h', '2 days ago', '2026-12-20T07:30:18Z', '2026-12-20 08:30+01:00', '2026-12-19 UTC'].map(read),
+  ).toEqual(['20T09:00:00', '18T12:00:00', '20T07:30:18', '20T07:30:59', '19T23:59:59'])
+  for (const text of ['', '7', 'noon', '2026-02-30', '2026-12-20 25:00'])
+    expect(() => read(text)).toThrow('is not a time')
+})

@@ -1,0 +1,238 @@
+import { describe, expect, it } from 'vitest'
+import { homeFor, keeperOf, nextJob } from '../../../src/features/volumes/core/jobs.ts'
+import { COMMAND, HOW, PAUSE, policyOf } from '../../../src/features/volumes/core/policy.ts'
+import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
+import {
+  type LocalVolume,
+  type Order,
+  recordSchema,
+  type Site,
+  type VolumeRecord,
+} from '../../../src/features/volumes/core/record.ts'
+import {
+  chooseSnapshot,
+  expiredSnapshots,
+  type Snapshot,
+} from '../../../src/features/volumes/core/snapshots.ts'
+
+const HOUR = 3_600_000
+const NOW = Date.UTC(2026, 11, 20, 12)
+
+/** a, b and c are servers, and d is an agent. */
+const site = (self: string, silent = '', more: Partial<Site> = {}): Site => ({
+  cluster: 'ours',
+  self,
+  isLeader: self === 'a',
+  machines: [...'abcd'].map((id) => ({
+    id,
+    name: id,
+    isServer: id !== 'd',
+    isReady: true,
+    alive: !silent.includes(id),
+  })),
+  everyMs: HOUR,
+  now: NOW,
+  ...more,
+})
+const on = (machine: string, record: Partial<VolumeRecord> | null = null, annotations = {}): LocalVolume => ({
+  name: 'pvc-1',
+  claim: 'shop/till',
+  machine,
+  path: '/storage/till',
+  policy: policyOf(annotations),
+  object: {},
+  record: record && {
+    ...recordSchema.parse({ volume: 'pvc-1', claim: 'shop/till', cluster: 'ours', since: 0 }),
+    ...record,
+  },
+})
+const savedAgo = (hours: number, misfit: string | null = null): Partial<VolumeRecord> => ({
+  keeper: 'b',
+  triedAt: NOW - hours * HOUR,
+  backup: {
+    at: NOW - hours * HOUR,
+    kind: misfit === null ? 'consistent' : 'unfit',
+    bytes: 1,
+    pausedMs: 1,
+    misfit,
+  },
+})
+const jobs = (volume: LocalVolume, silent = '', more: Partial<Site> = {}): string =>
+  [...'abc']
+    .flatMap((self) => {
+      const job = silent.includes(self) ? null : nextJob(volume, site(self, silent, more))
+      return job === null ? [] : `${self}: ${job}`
+    })
+    .join(', ')
+
+describe('a backup', () => {
+  it('is made by one other server, at once and then every hour', () => {
+    expect([on('a'), on('c'), on('a', savedAgo(0.9)), on('a', savedAgo(1))].map((one) => jobs(one))).toEqual([
+      'b: back up',
+      'a: back up',
+      '',
+      'b: back up',
+    ])
+  })
+
+  it('goes where the last one went while that server lives, and to its own machine only as the last resort', () => {
+    expect(['', 'b', 'ab'].map((silent) => keeperOf(on('c', savedAgo(1)), site('c', silent))?.id)).toEqual([
+      'b',
+      'a',
+      'c',
+    ])
+  })
+
+  it('goes to a witness only while no other server can take it', () => {
+    const keeper = (silent: string) => {
+      const machines = site('a', silent).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
+      return keeperOf(on('a', savedAgo(1)), site('a', silent, { machines }))?.id
+    }
+    expect([keeper(''), keeper('c')]).toEqual(['c', 'b'])
+  })
+
+  it('comes early after a failure, after its server has left, and after a clock was ahead', () => {
+    for (const more of [{ fault: { message: '', hint: '' } }, { keeper: 'gone' }, savedAgo(-48)])
+      expect(jobs(on('a', { ...savedAgo(0.1), ...more }))).toBe('b: back up')
+  })
+
+  it('is not made if it is switched off, or the machine is silent', () => {
+    expect(
+      jobs(on('a', null, { [HOW]: 'none' })) +
+        jobs(on('d'), 'd') +
+        jobs(on('a'), '', { everyMs: 0 }) +
+        jobs(on('a'), '', { everyMs: null }),
+    ).toBe('')
+  })
+
+  it('is not made of a volume that is not back after a fire: the leader restores that', () => {
+    expect(jobs(on('a', { cluster: 'burnt' }), '', { everyMs: null })).toBe('a: recover')
+    expect(jobs(on('a', { cluster: 'burnt' }))).toBe('a: recover')
+  })
+})
+
+it.each([
+  ['ordered', 0, '', 'b: carry out'],
+  ['ordered', 1, '', 'a: undo, b: undo, c: undo'],
+  ['prepare', 0, '', 'b: undo'],
+  ['stop', 0, 'b', 'a: undo, c: undo'],
+  ['swap', 0, 'b', 'a: finish, c: finish'],
+  ['bind', 0, '', 'b: finish'],
+] as const)('an order that b left at %s, %d h ago, with "%s" silent: %s', (step, hours, silent, expected) => {
+  const order: Order = {
+    id: '',
+    kind: 'restore',
+    step,
+    by: 'b',
+    at: NOW - hours * HOUR,
+    cluster: 'ours',
+    to: 'd',
+    snapshot: null,
+    object: {},
+    progress: '',
+  }
+  expect(jobs(on('d', { order }), silent)).toBe(expected)
+})
+
+it('volumes of one lost machine stay together, and those of two stay apart', () => {
+  const [second, other] = [on('x'), on('y')]
+  const all = [on('a', { cameFrom: 'x' }), second, other]
+  expect([second, other].map((one) => homeFor(one, all, ['a', 'b']))).toEqual(['a', 'b'])
+  // It is on its way from x, and shared y with the other only long ago.
+  const order: Order = {
+    id: '',
+    kind: 'restore',
+    step: 'prepare',
+    by: 'a',
+    at: NOW,
+    cluster: 'ours',
+    to: 'a',
+    snapshot: null,
+    object: {},
+    progress: '',
+  }
+  expect(homeFor(other, [on('x', { cameFrom: 'y', order }), other], ['a', 'b'])).toBe('b')
+  expect(homeFor(on('a'), [], ['a'])).toBeNull()
+})
+
+it.each([
+  [{}, { kind: 'paused', pauseMs: 2_000 }, false],
+  [{ [PAUSE]: '10s' }, { kind: 'paused', pauseMs: 10_000 }, false],
+  [{ [PAUSE]: '1h' }, { kind: 'paused', pauseMs: 2_000 }, true],
+  [{ [HOW]: 'false' }, { kind: 'paused', pauseMs: 2_000 }, true],
+  [{ [HOW]: 'Live\n' }, { kind: 'live' }, false],
+  [{ [COMMAND]: 'dump' }, { kind: 'dump', command: 'dump' }, false],
+  [{ [COMMAND]: 'dump', [HOW]: 'none' }, null, false],
+])('the annotations %j mean %j', (annotations, method, isMistake) => {
+  expect(policyOf(annotations)).toEqual({ method, mistake: isMistake ? expect.any(String) : null })
+})
+
+describe('of many backups', () => {
+  const made = (hours: number, more: Partial<Snapshot> = {}): Snapshot => ({
+    id: '',
+    at: NOW - hours * HOUR,
+    kind: 'consistent',
+    bytes: 1,
+    machine: 'a',
+    volume: 'pvc-1',
+    cluster: 'ours',
+    ...more,
+  })
+  const hourly = (count: number, more: Partial<Snapshot> = {}) =>
+    Array.from({ length: count }, (_, hours) => made(hours, more))
+
+  it('a restore takes the newest sound one of this cluster, unless a person says otherwise', () => {
+    const all = [made(4), made(3), made(2, { kind: 'unfit' }), made(1, { cluster: 'drill' })]
+    const chosen = (hours: number | null, live = false) =>
+      chooseSnapshot(all, { at: hours && NOW - hours * HOUR, live }, 'ours')
+    expect([chosen(null), chosen(null, true), chosen(4), chosen(5)]).toEqual([all[1], all[2], all[0], null])
+  })
+
+  it('a day of hours, a week of days and eight weeks stay, if they are thinned out daily', () => {
+    let kept: Snapshot[] = []
+    for (const [count, next] of hourly(2_401).reverse().entries()) {
+      const gone = count % 24 === 0 ? expiredSnapshots([...kept, next]) : []
+      kept = [next, ...kept].filter((one) => !gone.includes(one))
+    }
+    const ages = kept.map(({ at }) => (NOW - at) / HOUR)
+    expect(ages).toEqual([...Array(24).keys(), 37, 61, 85, 109, 133, 253, 421, 589, 757, 925, 1_093])
+  })
+
+  it('no sound one gives way to unfit ones, or within eight weeks to those of a new volume', () => {
+    const [old, recent] = [made(3_000), made(30.5)]
+    expect(expiredSnapshots([old, ...hourly(2_000, { kind: 'unfit' })])).not.toContain(old)
+    expect(expiredSnapshots([recent, ...hourly(31, { volume: 'pvc-2' })])).not.toContain(recent)
+    expect(expiredSnapshots([old, ...hourly(1, { volume: 'pvc-2' })])).toEqual([old])
+  })
+})
+
+it('problems name their cure, and go with it', () => {
+  const codes = (volume: LocalVolume, more: Partial<Site> = {}) =>
+    volumeProblems([volume], site('a', '', more)).map(({ code }) => code)
+  expect([codes(on('d', savedAgo(1.6))), codes(on('d', savedAgo(1.4)))]).toEqual([
+    ['volume.late.shop/till'],
+    [],
+  ])
+  expect(volumeProblems([on('d', savedAgo(2))], site('a', 'd'))[0]?.hint).toContain(
+    'muster volume restore shop/till',
+  )
+  const unfit = savedAgo(0, 'it is too large')
+  expect([codes(on('d', unfit)), codes(on('d', unfit, { [HOW]: 'live' }))]).toEqual([
+    ['volume.unfit.shop/till'],
+    [],
+  ])
+  expect([codes(on('d'), { everyMs: null }), codes(on('d'), { everyMs: 0 })]).toEqual([
+    ['volume.unscheduled'],
+    [],
+  ])
+  const fault = { message: 'it is full', hint: 'make room' }
+  const copy = { place: 'b', fault: null, checkedAt: NOW, damage: null }
+  const saved = (more: Partial<VolumeRecord>) => codes(on('d', { ...savedAgo(0), copies: [copy], ...more }))
+  expect(saved({})).toEqual([])
+  expect(saved({ fault })).toEqual(['volume.failed.shop/till'])
+  expect(saved({ copies: [{ ...copy, fault }] })).toEqual(['volume.not-copied.shop/till'])
+  expect(saved({ copies: [{ ...copy, damage: 'rot' }] })).toEqual(['volume.damaged.shop/till'])
+  expect(saved({ cluster: 'burnt', fault })).toEqual(['volume.not-restored.shop/till'])
+  expect(codes(on('d', null, { [HOW]: 'lvie' }))).toEqual(['volume.annotation.shop/till'])
+  expect(volumeProblems([], site('a', '', { everyMs: null }))).toEqual([])
+})

@@ -1,0 +1,307 @@
+/** Whoever adds a problem plays it below or in another test, or writes down why nobody can. */
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import type { ProblemRow } from '../../src/core/base/problem.ts'
+import { PROBLEMS } from '../../src/core/base/problem-table.ts'
+import { CONFIG_PLAYS } from './config-scenarios.ts'
+import { type HintMachine, MACHINE_PLAYS, machineAt } from './scenarios.ts'
+
+const ROOT = join(import.meta.dirname, '../..')
+
+const PLAYS = { ...MACHINE_PLAYS, ...CONFIG_PLAYS }
+
+/** By the test. */
+const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
+  'test/core/shared-address/lease.test.ts': ['address.dhcp'],
+  'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
+  'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
+  'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],
+  'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
+  'test/core/rollouts/command-rollout.test.ts': ['act.no-reboot'],
+  'test/boot/encrypted-tang.test.ts': ['disk.locked-out.NAME', 'disk.unprotected.NAME'],
+  'test/core/status/hints.test.ts': [
+    'datastore.orphan',
+    'founding.datastore-found',
+    'founding.expect-differs',
+    'founding.machines-missing',
+    'leader.none',
+    'node.pending',
+    'secrets.exposed',
+    'server.no-spare',
+    'state.other-machine',
+  ],
+  'test/features/volumes/decisions.test.ts': ['volume.late.NAME', 'volume.unfit.NAME', 'volume.unscheduled'],
+  'test/features/longhorn/longhorn.test.ts': ['volume.longhorn-unsynced'],
+  'test/k3s/app-images.test.ts': ['app.no-image.NAME'],
+  'test/k3s/volumes.test.ts': [
+    'volume.annotation.NAME',
+    'volume.damaged.NAME',
+    'volume.failed.NAME',
+    'volume.not-copied.NAME',
+    'volume.not-restored.NAME',
+  ],
+  'test/features/backups/backups.test.ts': ['backup.not-copied.NAME'],
+  'test/host/distribution/etcd/contract.ts': [
+    'datastore.address-missing',
+    'datastore.keeps-failing',
+    'datastore.member-removed',
+    'datastore.no-quorum',
+    'datastore.no-space',
+    'datastore.port-taken',
+    'datastore.stale-member',
+  ],
+  'test/host/net/mesh/mesh.slow.test.ts': [
+    'mesh.no-ip',
+    'mesh.no-wg',
+    'mesh.no-wireguard',
+    'mesh.range-overlap',
+  ],
+  'test/features/dashboard/server.test.ts': ['page.address'],
+  'test/host/observe/preflight/neighbours.test.ts': ['clock.differs.NAME'],
+  'test/host/observe/preflight/preflight.test.ts': ['mesh.range-taken'],
+  'test/host/api/remote/https-server.test.ts': ['remote.address'],
+  'test/features/shutdown/shutdown.test.ts': ['shutdown.failed', 'shutdown.returning'],
+  'test/k3s/app-checks.ts': ['app.refused.NAME'],
+  'test/k3s/changes.test.ts': ['KIND.not-fetched', 'KIND.unknown-flag'],
+  'test/lab/address.slow.test.ts': [
+    'address.contested',
+    'address.no-network',
+    'address.own',
+    'address.taken',
+  ],
+  'test/lab/copies.slow.test.ts': ['node.cloned', 'node.cloned.NAME'],
+  'test/lab/damaged.slow.test.ts': ['datastore.damaged'],
+  'test/lab/faults.slow.test.ts': ['mesh.port-taken', 'store.failed'],
+  'test/lab/firewall.slow.test.ts': [
+    'firewall.mesh',
+    'firewall.mesh-here',
+    'firewall.udp',
+    'firewall.udp-here',
+  ],
+  'test/core/rollouts/apps-wait.test.ts': ['rollout.apps'],
+  'test/k3s/bad-images.test.ts': ['ingress.unreachable'],
+  'test/lab/offline.slow.test.ts': ['datastore.not-fetched'],
+  'test/lab/rollout.slow.test.ts': ['os.fell-back', 'os.halted'],
+  'test/releases/first.test.ts': ['release.too-old'],
+}
+
+/** By the reason why no test plays them. */
+const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
+  'it ends by itself, or tells what is so, and nothing need be done': [
+    'shutdown.under-way',
+    'KIND.file-aside',
+    'KIND.interface-missing',
+    'KIND.learner-waits',
+    'KIND.no-agent-secret',
+    'KIND.no-authority',
+    'KIND.no-server',
+    'KIND.not-invited',
+    'KIND.server-unreachable',
+    'KIND.token-not-rotated',
+    'config.differs',
+    'config.network-name',
+    'datastore.change-refused',
+    'datastore.cluster-id-kept',
+    'datastore.etcd-slow',
+    'datastore.moved-aside',
+    'datastore.no-member-reachable',
+    'datastore.not-answering',
+    'founding.far',
+    'k3s.on-its-way',
+    'members.pods-range',
+    'os.datastore-returns',
+    'rendezvous.alone',
+    'server.waited-for',
+    'servers.far',
+    'spares.far',
+  ],
+  'it answers a command, and says where or when to give that instead': [
+    'KIND.no-address',
+    'KIND.not-a-server',
+    'KIND.not-serving-yet',
+    'KIND.snapshot-failed',
+    'KIND.snapshot-missing',
+    'datastore.no-kubernetes',
+    'datastore.no-tool',
+    'datastore.not-saved',
+    'datastore.nothing-to-save',
+    'datastore.restore-failed',
+    'k3s.former-token',
+  ],
+  'it takes a k3s or k0s that runs: their own words are read in test/host/distribution, and provoked in test/k3s and test/k0s':
+    [
+      'KIND.bad-argument',
+      'KIND.ca-mismatch',
+      'KIND.certificates',
+      'KIND.clock',
+      'KIND.duplicate-name',
+      'KIND.former-address',
+      'KIND.keeps-failing',
+      'KIND.never-began',
+      'KIND.newer-files',
+      'KIND.no-artefact',
+      'KIND.no-endpoint',
+      'KIND.node-password',
+      'KIND.not-ready',
+      'KIND.other-settings',
+      'KIND.port-taken',
+      'KIND.reset-failed',
+      'KIND.service-manager',
+      'KIND.token-mismatch',
+      'KIND.token-refused',
+      'datastore-lost',
+      'distribution.no-server',
+      'distribution.not-ready.NAME',
+      'distribution.version.NAME',
+      'failover.not-told',
+      'k0s.no-balancer',
+      'k0s.old-network',
+      'KIND.old-release',
+      'k3s.pods-cut-off',
+      'rollout.few-servers',
+      'rollout.halted',
+    ],
+  'it takes a kernel, a clock, a disk or a device that a test cannot change': [
+    'KIND.clock-past',
+    'address.not-set',
+    'disk.keys-failed',
+    'disk.not-encrypted',
+    'disk.not-grown',
+    'disk.recovery-fails.NAME',
+    'disk.small',
+    'k3s.no-vxlan',
+    'mesh.failed',
+    'mesh.name-taken',
+    'mesh.no-tun',
+    'mesh.not-permitted',
+    'mesh.userspace-failed',
+    'names.unwritten',
+    'state.ephemeral',
+    'state.no-fingerprint',
+    'watchdog.none',
+    'watchdog.off',
+  ],
+  'it takes other machines or networks than a test has: the tests of its part provoke it': [
+    'disk.keeper-fails.NAME',
+    'CODE.NAME',
+    'act.ghost',
+    'act.long',
+    'backup.too-old',
+    'backup.unscheduled',
+    'config.fault',
+    'config.unread',
+    'content.checksum',
+    'content.file',
+    'content.no-space',
+    'content.nobody-has',
+    'content.origin',
+    'era.full',
+    'era.proposed',
+    'errand.halted',
+    'errand.paused',
+    'events.untold',
+    'founding.held',
+    'founding.unanswered',
+    'genesis.conflict',
+    'genesis.not-given',
+    'genesis.pinned-missing',
+    'mesh.unreachable',
+    'network.loopback-only',
+    'network.no-address',
+    'network.no-interface',
+    'network.no-mdns-socket',
+    'network.peer-refused',
+    'network.peer-unreachable',
+    'network.relay-port-taken',
+    'node.silent.NAME',
+    'node.stopped.NAME',
+    'os.kept-on-trial',
+    'os.not-staged',
+    'os.others-reboot',
+    'os.paused',
+    'os.stray-trial',
+    'os.unhealthy',
+    'peer.unanswered',
+    'release.too-new',
+    'rendezvous.shut',
+    'rendezvous.unkept',
+    'rendezvous.unmet',
+    'rendezvous.unreached',
+    'rollout.paused',
+    'server.not-replaced',
+    'token.former',
+    'token.former-there',
+    'token.refused',
+  ],
+  'only a change to muster ends it': ['bug.PART'],
+  'a person has to find out first which machine is right: its hint says how, and no command is right for all':
+    [
+      'datastore.backup-missing',
+      'datastore.failed',
+      'datastore.no-data',
+      'datastore.wrong-cluster',
+      'node.removed',
+      'node.revoked',
+      'plan.conflict',
+      'reset.failed',
+      'state.damaged',
+      'state.restored',
+    ],
+}
+
+/** Without the words in capitals, which only a running cluster can fill in. */
+const fixedPartOf = (row: string): string => row.replace(/^(KIND|CODE)\.|\.(NAME|PART)$/g, '')
+
+describe('a problem', () => {
+  const listed: readonly string[] = [
+    ...Object.keys(PLAYS),
+    ...Object.values(PLAYED_ELSEWHERE).flat(),
+    ...Object.values(NOT_PLAYED).flat(),
+  ]
+
+  it('has a cure that a test plays, or a reason why nobody can', () => {
+    expect(
+      Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
+      'play its hint in scenarios.ts or config-scenarios.ts, or list it in PLAYED_ELSEWHERE or NOT_PLAYED of this file',
+    ).toEqual([])
+  })
+
+  it('is listed here only once', () => {
+    expect(listed.filter((row, i) => listed.indexOf(row) !== i)).toEqual([])
+  })
+
+  it.each(Object.entries(PLAYED_ELSEWHERE))('is played by %s, as is said here', (file, rows) => {
+    const text = readFileSync(join(ROOT, file), 'utf8')
+    expect(rows.filter((row) => !text.includes(fixedPartOf(row)))).toEqual([])
+  })
+})
+
+describe('is gone once its hint was followed:', () => {
+  let machine: HintMachine
+  let deferred: (() => void)[]
+  beforeEach(async () => {
+    deferred = []
+    machine = await machineAt(mkdtempSync(join(tmpdir(), 'muster-hints-')), deferred)
+  })
+  afterEach(() => {
+    for (const undo of deferred) undo()
+    rmSync(machine.root, { recursive: true })
+  })
+
+  /** These hints name a program that a minimal system lacks. */
+  const tags: Record<string, string[]> = {
+    'datastore.foreign-data': ['systemd'],
+    'listen.port-taken': ['iproute2'],
+  }
+
+  for (const [row, play] of Object.entries(PLAYS))
+    it(row, { tags: tags[row] ?? [] }, async () => {
+      const { look, follow } = await play(machine)
+      const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
+      expect(problem?.hint, 'it does not appear').toBeTruthy()
+      await follow(problem?.hint ?? '')
+      expect(await look()).toEqual([])
+    })
+})

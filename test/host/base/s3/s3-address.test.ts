@@ -1,0 +1,38 @@
+import { expect, it } from 'vitest'
+import { possibleBuckets, regionIn } from '../../../../src/host/base/s3/s3-address.ts'
+
+const readings = (address: string): string[] =>
+  possibleBuckets(address).map(({ endpoint, bucket, prefix, isByHost }) =>
+    [isByHost ? 'host' : 'path', endpoint, bucket, prefix].join(' '),
+  )
+
+it('AWS’ hosts tell which bucket an address means', () => {
+  expect(readings('https://backups.s3.eu-central-1.amazonaws.com/shop-12')).toEqual([
+    'host https://s3.eu-central-1.amazonaws.com backups shop-12/',
+  ])
+  expect(readings('https://my.backups.s3.amazonaws.com')).toEqual([
+    'host https://s3.amazonaws.com my.backups ',
+  ])
+  expect(readings('https://s3.dualstack.eu-west-1.amazonaws.com/backups/a/b')).toEqual([
+    'path https://s3.dualstack.eu-west-1.amazonaws.com backups a/b/',
+  ])
+  expect(
+    ['backups.s3.eu-central-1', 's3-us-gov-west-1', 's3'].map((host) =>
+      regionIn(`https://${host}.amazonaws.com/a`),
+    ),
+  ).toEqual(['eu-central-1', 'us-gov-west-1', null])
+})
+
+it('other addresses mean what they always did, and else what only the provider can tell', () => {
+  expect(readings('https://s3.example.org:9000/backups/shop%2012')).toEqual([
+    'path https://s3.example.org:9000 backups shop 12/',
+    'host https://s3.example.org:9000 backups shop 12/',
+  ])
+  expect(readings('https://backups.fsn1.example.org/shop-12')).toEqual([
+    'path https://backups.fsn1.example.org shop-12 ',
+    'host https://backups.fsn1.example.org shop-12 ',
+    'host https://fsn1.example.org backups shop-12/',
+  ])
+  expect(readings('http://[::1]:9000/backups')).toEqual(['path http://[::1]:9000 backups '])
+  expect(readings('https://s3.example.org/')).toEqual([])
+})

@@ -1,0 +1,93 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { keysRemark, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
+import { temporary } from '../../../features/backups/fixtures.ts'
+
+function file(text: string | Buffer): string {
+  const path = join(temporary(), 'keys')
+  writeFileSync(path, text)
+  return path
+}
+
+const ID = 'AKIAIOSFODNN7EXAMPLE'
+const SECRET = 'wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY'
+const KEYS = { id: ID, secret: SECRET, sessionToken: null }
+const TOKEN = 'IQoJb3JpZ2luX2VjEXAMPLE=='
+const WITH_TOKEN = { ...KEYS, sessionToken: TOKEN }
+const plain = `aws_access_key_id = ${ID}\naws_secret_access_key = ${SECRET}\n`
+
+describe('the keys of a bucket are taken as people and AWS’ tools write them:', () => {
+  it.each([
+    ['two lines', plain, KEYS],
+    ['names of variables', `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}`, KEYS],
+    [
+      'with colons and comments',
+      `# mine\naws_access_key_id: ${ID}  # old\naws_secret_access_key: ${SECRET}`,
+      KEYS,
+    ],
+    ['an environment', `export AWS_ACCESS_KEY_ID="${ID}"\nexport AWS_SECRET_ACCESS_KEY='${SECRET}'\n`, KEYS],
+    ['saved on Windows', `\uFEFF${plain.replaceAll('\n', '\r\n')}`, KEYS],
+    ['saved by PowerShell', Buffer.from(`\uFEFF${plain}`, 'utf16le'), KEYS],
+    [
+      '~/.aws/credentials',
+      `[default]\n${plain}aws_session_token = ${TOKEN}\n[other]\naws_access_key_id = x\n`,
+      WITH_TOKEN,
+    ],
+    ['a profile without keys before', `[profile a]\nregion = eu-central-1\n\n[b]\n${plain}`, KEYS],
+    ['a console’s table', `\uFEFFAccess key ID,Secret access key\r\n${ID},${SECRET}\r\n`, KEYS],
+    [
+      'an older one',
+      `User name,Password,Access key ID,Secret access key,Console login link\nshop,,${ID},${SECRET},`,
+      KEYS,
+    ],
+    ['saved by a spreadsheet', `sep=;\n"Access key ID";"Secret access key"\n"${ID}";"${SECRET}"\n`, KEYS],
+    [
+      'create-access-key',
+      JSON.stringify({ AccessKey: { UserName: 'shop', AccessKeyId: ID, SecretAccessKey: SECRET } }),
+      KEYS,
+    ],
+    [
+      'export-credentials',
+      JSON.stringify({ Version: 1, AccessKeyId: ID, SecretAccessKey: SECRET, SessionToken: TOKEN }),
+      WITH_TOKEN,
+    ],
+    ['PowerShell', `$Env:AWS_ACCESS_KEY_ID="${ID}"\n$Env:AWS_SECRET_ACCESS_KEY="${SECRET}"\n`, KEYS],
+    ['cmd', `set AWS_ACCESS_KEY_ID=${ID}\r\nset AWS_SECRET_ACCESS_KEY=${SECRET}\r\n`, KEYS],
+    ['fish', `set -gx AWS_ACCESS_KEY_ID ${ID}\nset -gx AWS_SECRET_ACCESS_KEY ${SECRET}\n`, KEYS],
+    [
+      'another provider’s, with signs in them',
+      'aws_access_key_id = shop\naws_secret_access_key = a;b#c,d"e\n',
+      { id: 'shop', secret: 'a;b#c,d"e', sessionToken: null },
+    ],
+  ])('%s', (_, text, keys) => {
+    const path = file(text)
+    expect(readKeys(path)).toEqual(keys)
+    expect(keysRemark(path)).toBeNull()
+  })
+})
+
+describe('of keys that cannot be used a person hears the cause:', () => {
+  it.each([
+    [`aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
+    ['', /lacks aws_access_key_id and aws_secret_access_key$/],
+    ['aws_access_key_id = two words\naws_secret_access_key = x', /lacks aws_access_key_id$/],
+    ['[default]\nsso_session = shop\nsso_role_name = admin\n', /says how to get keys, but contains none/],
+    [Buffer.from([0xc3, 0x28, 0x0a]), /is not a text file/],
+  ])('%j', (text, cause) => {
+    const path = file(text)
+    expect(() => readKeys(path)).toThrow(cause)
+    expect(() => keysRemark(path)).toThrow(cause)
+  })
+
+  it('that the file is missing, or no file', () => {
+    expect(() => readKeys('/nowhere/keys')).toThrow(/cannot be read: ENOENT/)
+    expect(() => readKeys('/dev')).toThrow(/not a file of keys/)
+  })
+})
+
+it('a person hears which of several profiles counts, and of a token that is missing', () => {
+  const several = file(`[work]\n${plain}[home]\n${plain}`)
+  expect(keysRemark(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
+  expect(keysRemark(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)
+})

@@ -1,0 +1,309 @@
+import { createHash } from 'node:crypto'
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { objectsIn } from '../../../../lab/kubernetes/deploy.ts'
+import { millis } from '../../../../src/core/base/ids.ts'
+import type { KubernetesKind } from '../../../../src/core/base/settings.ts'
+import type { ManifestsOrder } from '../../../../src/core/plan/orders.ts'
+import {
+  clearManifests,
+  manifestDirectory,
+  manifestPath,
+} from '../../../../src/host/distribution/manifests/files.ts'
+import { startManifestGuard } from '../../../../src/host/distribution/manifests/guard.ts'
+import { ManifestKeeper } from '../../../../src/host/distribution/manifests/manifest-reconciler.ts'
+import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
+
+function disk(kind: KubernetesKind) {
+  const root = mkdtempSync(join(tmpdir(), 'muster manifests '))
+  onTestFinished(() => rmSync(root, { recursive: true }))
+  const directory = manifestDirectory(kind, root)
+  const write = (name: string, text: string): void => {
+    mkdirSync(dirname(manifestPath(directory, name)), { recursive: true })
+    writeFileSync(manifestPath(directory, name), text)
+  }
+  /** What the program makes of it: applies the text, leaves the objects alone, or, for k0s, deletes them. */
+  const seen = (name: string): string => {
+    const path = manifestPath(directory, name)
+    try {
+      const text = readFileSync(path, 'utf8')
+      return objectsIn(text).length > 0 ? text : 'deleted'
+    } catch {
+      return kind === 'k0s' && !existsSync(path) ? 'deleted' : 'left alone'
+    }
+  }
+  return { root, directory, write, seen }
+}
+
+async function server(
+  kind: KubernetesKind,
+  before: (made: ReturnType<typeof disk>) => void = () => undefined,
+) {
+  const made = disk(kind)
+  before(made)
+  const quiet = { log: () => undefined, count: () => undefined }
+  const content = await startContent({
+    ...{ ...quiet, directory: join(made.root, 'content') },
+    ...{ bytesPerSecond: null, origin: { caFile: null, env: {} } },
+  })
+  const logged: string[] = []
+  const keeper = new ManifestKeeper({
+    log: (_, event) => logged.push(event),
+    expected: kind,
+    dataDirectory: made.root,
+    content,
+  })
+  let renewing: NodeJS.Timeout | undefined
+  onTestFinished(async () => {
+    clearInterval(renewing)
+    await keeper.stop()
+    await content.stop()
+  })
+  const order = async (texts: Readonly<Record<string, string>>, more: Partial<ManifestsOrder> = {}) => {
+    const planned = await Promise.all(
+      Object.entries(texts).map(([name, text]) => content.adoptText(name, text)),
+    )
+    const renew = (): void => {
+      const until = millis(performance.now() + 60_000)
+      keeper.apply({ kind, planned, isWanted: true, due: Object.keys(texts), until, ...more })
+    }
+    clearInterval(renewing)
+    renewing = setInterval(renew, 1_000)
+    renew()
+  }
+  return { ...made, keeper, content, order, logged }
+}
+
+const [ONE, TWO] = ['kind: One', 'kind: Two']
+
+describe('a keeper that finds its app on the disk, and no other text in the store', () => {
+  const [shop, bar, till] = [named('shop', ONE), named('bar', TWO), named('till', '')]
+
+  function named(name: string, text: string) {
+    return { name, url: null, sha256: createHash('sha256').update(text).digest('hex') }
+  }
+
+  function started() {
+    const { root, write, seen } = disk('k0s')
+    write('shop', ONE)
+    const content = {
+      withhold: () => undefined,
+      find: vi.fn<Content['find']>(async () => null),
+      ensure: vi.fn<Content['ensure']>(() => new Promise(() => undefined)),
+    }
+    const keeper = new ManifestKeeper({ log: () => undefined, expected: 'k0s', dataDirectory: root, content })
+    onTestFinished(() => keeper.stop())
+    const order = (planned: ManifestsOrder['planned'], due = planned.map(({ name }) => name)): void =>
+      keeper.apply({ kind: 'k0s', planned, isWanted: true, due, until: millis(performance.now() + 600_000) })
+    /** Whether each download was called off. */
+    const downloads = () =>
+      content.ensure.mock.calls.map(([{ name }, options]) => [name, options?.signal?.aborted])
+    return { content, order, seen, downloads }
+  }
+
+  test('downloads each text once, for as long as the plan has it', async () => {
+    const { content, order, downloads } = started()
+    content.find.mockResolvedValueOnce('in the store')
+    order([shop, bar, till], ['bar', 'till'])
+    await expect.poll(downloads).toEqual([
+      ['bar', false],
+      ['till', false],
+    ])
+    order([till, named('new', 'new')])
+    await expect.poll(downloads).toEqual([
+      ['bar', true],
+      ['till', false],
+      ['new', false],
+    ])
+  })
+
+  test('removes nothing by an order that another has overtaken', async () => {
+    const { order, seen, downloads } = started()
+    order([])
+    // The first pass begins here, and reads the directory.
+    await Promise.resolve()
+    order([shop, bar])
+    await expect.poll(downloads).not.toEqual([])
+    expect(seen('shop')).toBe('left alone')
+  })
+
+  test('tries a failed download again without another order', async () => {
+    const { content, order, downloads } = started()
+    content.ensure.mockRejectedValueOnce(new Error('no route'))
+    order([bar])
+    await expect.poll(downloads).toHaveLength(2)
+  })
+
+  test('has its guard withdraw what is no longer due, while a pass hangs', async () => {
+    const { content, order, seen } = started()
+    const stalled = Promise.withResolvers<null>()
+    onTestFinished(() => stalled.resolve(null))
+    content.find.mockResolvedValueOnce(null).mockReturnValue(stalled.promise)
+    const orderAndSee = (due: string[]): string => {
+      order([shop, bar], due)
+      return seen('shop')
+    }
+    orderAndSee(['shop'])
+    await expect.poll(() => [orderAndSee(['shop']), content.find.mock.calls.length]).toEqual([ONE, 2])
+    await expect.poll(() => orderAndSee([])).toBe('left alone')
+  })
+})
+
+describe.each(['k3s', 'k0s'] as const)('%s', (kind) => {
+  test('gets what is due, follows a change, and keeps files that are not muster’s', async () => {
+    const { directory, order, seen } = await server(kind)
+    await order({ shop: ONE, bar: ONE })
+    await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, ONE])
+    writeFileSync(join(directory.path, 'traefik.yaml'), ONE)
+    await order({ shop: TWO })
+    await expect.poll(() => seen('shop')).toBe(TWO)
+    await order({})
+    await expect.poll(() => readdirSync(directory.path)).toEqual(['traefik.yaml'])
+  })
+
+  test('loses the former version at once, even if the new one is not due, or is nowhere', async () => {
+    const { order, seen } = await server(kind)
+    for (const more of [{ due: [] }, { planned: [{ name: 'shop', url: null, sha256: 'a'.repeat(64) }] }]) {
+      await order({ shop: ONE })
+      await expect.poll(() => seen('shop')).toBe(ONE)
+      await order({ shop: TWO }, more)
+      await expect.poll(() => seen('shop')).toBe('left alone')
+    }
+  })
+
+  test('deletes nothing by a plan that may be old', async () => {
+    const { order, seen } = await server(kind)
+    await order({ shop: ONE })
+    await expect.poll(() => seen('shop')).toBe(ONE)
+    await order({}, { until: null })
+    await expect.poll(() => seen('shop')).toBe('left alone')
+  })
+
+  test('has none from an earlier daemon, and none once this one has stopped', async () => {
+    const { keeper, order, seen } = await server(kind, ({ write }) => write('shop', ONE))
+    await expect.poll(() => seen('shop')).toBe('left alone')
+    await order({ shop: TWO })
+    await expect.poll(() => seen('shop')).toBe(TWO)
+    await keeper.stop()
+    expect(seen('shop')).toBe('left alone')
+  })
+
+  test('has none once the daemon’s end of the guard closes', async () => {
+    const { directory, write, seen } = disk(kind)
+    for (const name of ['shop', 'bar']) write(name, ONE)
+    startManifestGuard(directory).release()
+    await expect.poll(() => [seen('shop'), seen('bar')]).toEqual(['left alone', 'left alone'])
+  })
+
+  test('starts with an empty directory', async () => {
+    const { directory, write } = disk(kind)
+    write('shop', ONE)
+    await clearManifests(directory)
+    expect(readdirSync(directory.path)).toEqual([])
+  })
+})
+
+test('the guard withdraws the manifests of a daemon that renews nothing', async () => {
+  const { directory, write, seen } = disk('k3s')
+  write('shop', ONE)
+  const guard = startManifestGuard(directory)
+  await expect.poll(() => guard.isRunning).toBe(false)
+  expect(seen('shop')).toBe('left alone')
+})
+
+test('a manifest that cannot be fetched is a problem on a server, and an agent fetches none', async () => {
+  const { root, keeper, content, order, directory } = await server('k3s')
+  const planned = [
+    { name: 'shop', url: `file://${root.replaceAll(' ', '%20')}/gone`, sha256: 'a'.repeat(64) },
+  ]
+  await order({}, { planned })
+  await expect.poll(() => keeper.problems()).toMatchObject([{ code: 'k3s.not-fetched' }])
+  await order({}, { planned, isWanted: false })
+  await expect.poll(() => [keeper.problems(), content.facts()]).toEqual([[], []])
+  expect(existsSync(directory.path)).toBe(false)
+})
+
+test('a manifest is written once, however long its lease is renewed', async () => {
+  const { order, seen, logged } = await server('k3s')
+  await order({ shop: ONE, bar: TWO })
+  await expect.poll(() => [seen('shop'), seen('bar')]).toEqual([ONE, TWO])
+  // A guard that is begun later, and never renewed, outlasts the first lease.
+  const clock = startManifestGuard(disk('k3s').directory)
+  await expect.poll(() => clock.isRunning).toBe(false)
+  await order({ shop: ONE, bar: TWO, till: ONE })
+  await expect.poll(() => [seen('till'), logged.length]).toEqual([ONE, 3])
+})
+
+test('an order that is over, or has been overtaken, places nothing', async () => {
+  const { keeper, content, order, seen, logged } = await server('k3s')
+  const [one, two, bar] = [
+    await content.adoptText('shop', ONE),
+    await content.adoptText('shop', TWO),
+    await content.adoptText('bar', ONE),
+  ]
+  const given = {
+    kind: 'k3s',
+    isWanted: true,
+    due: ['shop'],
+    until: millis(performance.now() + 600_000),
+  } as const
+  const { find } = content
+  vi.spyOn(content, 'find').mockImplementationOnce((sha256) => {
+    keeper.apply({ ...given, planned: [two, bar] })
+    return find(sha256)
+  })
+  keeper.apply({ ...given, planned: [one] })
+  await expect.poll(() => [seen('shop'), logged.length]).toEqual([TWO, 1])
+  await order({ shop: TWO }, { until: millis(0) })
+  await expect.poll(() => seen('shop')).toBe('left alone')
+  expect(logged).toHaveLength(1)
+})
+
+test('an order that comes while the daemon stops places nothing', async () => {
+  const { keeper, content, logged } = await server('k3s')
+  const planned = [await content.adoptText('shop', ONE)]
+  const stopped = keeper.stop()
+  keeper.apply({
+    kind: 'k3s',
+    planned,
+    isWanted: true,
+    due: ['shop'],
+    until: millis(performance.now() + 600_000),
+  })
+  await stopped
+  expect(logged).toEqual([])
+})
+
+test('a directory that refuses is a problem, and is tried again without another order', async () => {
+  const { keeper, content, directory, logged } = await server('k3s')
+  mkdirSync(dirname(directory.path), { recursive: true })
+  writeFileSync(directory.path, '')
+  const planned = [await content.adoptText('shop', ONE)]
+  keeper.apply({
+    kind: 'k3s',
+    planned,
+    isWanted: true,
+    due: ['shop'],
+    until: millis(performance.now() + 600_000),
+  })
+  await expect.poll(() => keeper.problems()).toHaveLength(1)
+  rmSync(directory.path)
+  await expect.poll(() => [keeper.problems(), logged]).toEqual([[], ['manifest.placed']])
+})
+
+test('a machine without Kubernetes touches no file', async () => {
+  const { content } = await server('k3s')
+  const { root, write, seen } = disk('k0s')
+  write('shop', ONE)
+  const keeper = new ManifestKeeper({ log: () => undefined, expected: 'etcd', dataDirectory: root, content })
+  await keeper.stop()
+  expect([seen('shop'), keeper.problems()]).toEqual([ONE, []])
+})
+
+test('a machine without Kubernetes stops although its kind has no directory for manifests', async () => {
+  const { content } = await server('k3s')
+  const keeper = new ManifestKeeper({ log: () => undefined, expected: 'none', dataDirectory: null, content })
+  await expect(keeper.stop()).resolves.toBeUndefined()
+})

@@ -1,0 +1,196 @@
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { nodeId } from '../../../../src/core/base/ids.ts'
+import type { StatusDocument } from '../../../../src/core/status/status.ts'
+import { type InquiryRouter, startInquiryRouter } from '../../../../src/host/net/rpc/peers.ts'
+import { type AnswerInquiry, INQUIRY, type InquiryQuestion } from '../../../../src/host/net/rpc/protocol.ts'
+import { eventually } from '../../../eventually.ts'
+import { node, readyStatus } from '../../api/fixtures.ts'
+import { makePeers, type TestPeer, type TestPeers } from '../p2p/peers.ts'
+
+const LOGS: InquiryQuestion = { about: 'logs', of: 'muster', ageMs: null, lines: 10, follow: false }
+
+interface Machine {
+  readonly peer: TestPeer
+  readonly inquiries: InquiryRouter
+}
+
+let peers: TestPeers
+const members = new Set<string>()
+const logged: string[] = []
+const machines: Machine[] = []
+
+beforeEach(() => {
+  peers = makePeers()
+})
+afterEach(async () => {
+  for (const { inquiries } of machines.splice(0)) inquiries.stop()
+  await peers.end()
+  members.clear()
+  logged.length = 0
+})
+
+/** rack-1, rack-2 … `answer` is about the machine itself. */
+async function machine(answer: AnswerInquiry, answerMs = 60_000): Promise<Machine> {
+  const others = [...machines]
+  const peer = await peers.start({ peers: machines.map((other) => other.peer.address) })
+  members.add(peer.id)
+  const inquiries = startInquiryRouter({
+    status: (): StatusDocument => ({
+      ...readyStatus(),
+      self: { ...readyStatus().self, id: peer.id },
+      nodes: machines.map(({ peer: { id } }, index) => node(index, { id })),
+    }),
+    isMember: (id) => members.has(id),
+    answer,
+    log: (_, event, { about, message }) => logged.push([event, about ?? message].join(' ').trim()),
+    answerMs,
+  })
+  await inquiries.join(peer.network)
+  const made = { peer, inquiries }
+  machines.push(made)
+  for (const other of others)
+    await eventually(() => expect(other.peer.network.connected()).toContain(peer.id))
+  return made
+}
+
+const words = (...all: string[]): AnswerInquiry =>
+  async function* () {
+    yield* all
+  }
+
+async function answered(from: Machine, to: string | null, question = LOGS): Promise<unknown[]> {
+  const items: unknown[] = []
+  for await (const item of await from.inquiries.ask(to, question, new AbortController().signal))
+    items.push(item)
+  return items
+}
+
+describe('a question about a machine', () => {
+  it('is answered by that machine, by its name or ID, and by this one without any', async () => {
+    const one = await machine(words('I am one'))
+    const two = await machine(words('I', 'am', 'two'))
+    expect(await answered(one, 'rack-2')).toEqual(['I', 'am', 'two'])
+    expect(await answered(one, two.peer.id)).toEqual(['I', 'am', 'two'])
+    expect(await answered(one, null)).toEqual(['I am one'])
+    await expect(answered(one, 'rack-9')).rejects.toMatchObject({ code: 'MUSTER_E_NO_NODE' })
+  })
+
+  it('is answered completely, however long the answer and however slow the reader', async () => {
+    const long = Array.from({ length: 400 }, (_, n) => `${n} ${'x'.repeat(10_000)}`)
+    const one = await machine(words())
+    await machine(words(...long))
+    expect(await answered(one, 'rack-2')).toEqual(long)
+  })
+
+  it('names a machine that is silent', async () => {
+    const one = await machine(words())
+    const two = await machine(words())
+    await two.peer.network.stop()
+    await eventually(() => expect(one.peer.network.connected()).not.toContain(two.peer.id))
+    await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 does not answer')
+  })
+
+  it('of a later release is named as such', async () => {
+    const one = await machine(words())
+    await machine(words('something'))
+    const later = { about: 'weather' } as unknown as InquiryQuestion
+    await expect(answered(one, 'rack-2', later)).rejects.toThrow('rack-2 runs an older muster')
+  })
+
+  it('from a machine that is no member has no answer, also where it was one a moment ago', async () => {
+    const one = await machine(words())
+    let isAsked = false
+    await machine(async function* (_, signal) {
+      isAsked = true
+      yield 'first'
+      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+    })
+    const seen: unknown[] = []
+    const following = (async () => {
+      const items = await one.inquiries.ask('rack-2', LOGS, new AbortController().signal)
+      for await (const item of items) seen.push(item)
+    })()
+    following.catch(() => undefined)
+    await eventually(() => expect(seen).toEqual(['first']))
+    members.delete(one.peer.id)
+    await expect(following).rejects.toThrow('rack-2 stopped in the middle of its answer')
+    isAsked = false
+    await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 does not answer')
+    expect(isAsked).toBe(false)
+  })
+
+  it('ends on the other machine, too, when the person disconnects', async () => {
+    const one = await machine(words())
+    let ended = false
+    await machine(async function* (_, signal) {
+      yield 'first'
+      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+      ended = true
+    })
+    const leaving = new AbortController()
+    for await (const item of await one.inquiries.ask('rack-2', LOGS, leaving.signal)) {
+      expect(item).toBe('first')
+      leaving.abort()
+    }
+    await eventually(() => expect(ended).toBe(true))
+  })
+
+  it('is rate limited for each machine', async () => {
+    const one = await machine(words())
+    await machine(words('two'))
+    const three = await machine(words())
+    const refusals: string[] = []
+    while (refusals.length === 0) {
+      const some = await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
+      refusals.push(...some.flatMap((each) => (each.status === 'rejected' ? [String(each.reason)] : [])))
+    }
+    expect(refusals[0]).toContain('rack-2: it is already answering too many requests')
+    await Promise.allSettled(Array.from({ length: 6 }, () => answered(one, 'rack-2')))
+    expect(logged.filter((line) => line === 'inquiry.refused')).toHaveLength(1)
+    expect(await answered(three, 'rack-2')).toEqual(['two'])
+  })
+
+  it('that no person asked is not logged, unless it fails', async () => {
+    const one = await machine(words())
+    await machine(async function* ({ about }) {
+      yield 'first'
+      if (about === 'support') throw new Error('the disk is gone')
+    })
+    await answered(one, 'rack-2', { about: 'told', ids: [] })
+    expect(logged).toEqual([])
+    await expect(answered(one, 'rack-2', { about: 'support' })).rejects.toThrow('it failed to answer')
+    expect(logged).toEqual(['inquiry.answered support', 'inquiry.failed the disk is gone'])
+  })
+
+  it('has a time limit, unless it follows a log', async () => {
+    const one = await machine(words())
+    await machine(async function* (question, signal) {
+      yield 'first'
+      await new Promise((resolve) => {
+        signal.addEventListener('abort', resolve)
+        if ('follow' in question && question.follow) setTimeout(resolve, 500)
+      })
+      yield 'last'
+    }, 100)
+    await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 stopped in the middle of its answer')
+    expect(await answered(one, 'rack-2', { ...LOGS, follow: true })).toEqual(['first', 'last'])
+  })
+
+  it('that is garbage ends its stream, and nothing else', async () => {
+    const one = await machine(words('one'))
+    const two = await machine(words())
+    for (const bytes of [Buffer.from([5, 1, 2, 3, 4, 5]), Buffer.alloc(100_000, 0xff), Buffer.from([0])]) {
+      const stream = await two.peer.network.streams.open(
+        nodeId(one.peer.id),
+        INQUIRY.protocol,
+        8,
+        AbortSignal.timeout(10_000),
+      )
+      const closed = new Promise((resolve) => stream.addEventListener('close', resolve))
+      stream.send(bytes)
+      await stream.close()
+      await closed
+    }
+    expect(await answered(two, 'rack-1')).toEqual(['one'])
+  })
+})

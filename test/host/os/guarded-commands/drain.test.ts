@@ -1,0 +1,75 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { DrainError, type NodeDrainer } from '../../../../src/host/distribution/node-drainer.ts'
+import { startErrandDrain } from '../../../../src/host/os/guarded-commands/drain.ts'
+
+function machine(drain: NodeDrainer['drain'] = async () => true) {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-errand-drain-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const node = { act: 7 as number | null, isCordoned: false, looks: 0 }
+  const start = () => {
+    const part = startErrandDrain({
+      mark: join(directory, 'emptied'),
+      drainer: {
+        drain: (signal) => {
+          node.isCordoned = true
+          return drain(signal)
+        },
+        uncordon: async () => {
+          node.isCordoned = false
+        },
+      },
+      heldAct: () => {
+        node.looks += 1
+        return node.act
+      },
+      pollMs: 5,
+    })
+    onTestFinished(part.stop)
+    return part
+  }
+  return { node, start }
+}
+
+it('keeps a machine drained through its reboot, and no longer than it holds the act', async () => {
+  const { node, start } = machine()
+  const before = start()
+  expect(before.ask(7)).toMatchObject({ ok: false, later: true })
+  await expect.poll(() => before.ask(7).ok).toBe(true)
+  await before.stop()
+
+  node.looks = 0
+  start()
+  await expect.poll(() => node.looks).toBeGreaterThan(2)
+  expect(node.isCordoned).toBe(true)
+  node.act = null
+  await expect.poll(() => node.isCordoned).toBe(false)
+})
+
+it('says which pods stay, and what to do', async () => {
+  const { start } = machine(() =>
+    Promise.reject(new DrainError('shop/till-0 did not leave', 'mend its budget')),
+  )
+  const part = start()
+  await expect
+    .poll(() => part.ask(7))
+    .toEqual({ ok: false, later: false, message: 'shop/till-0 did not leave', hint: 'mend its budget' })
+})
+
+it('stops draining when the act ends first', async () => {
+  const { node, start } = machine(
+    (signal) => new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
+  )
+  start().ask(7)
+  expect(node.isCordoned).toBe(true)
+  node.act = null
+  await expect.poll(() => node.isCordoned).toBe(false)
+})
+
+it('drains for no act but this machine’s own', () => {
+  const { node, start } = machine()
+  expect(start().ask(8)).toMatchObject({ ok: false, later: false })
+  expect(node.isCordoned).toBe(false)
+})

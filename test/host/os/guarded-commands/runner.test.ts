@@ -1,0 +1,196 @@
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import type { ErrandOrder } from '../../../../src/core/plan/command-rollout.ts'
+import type { CommandAnswer } from '../../../../src/core/plan/commands.ts'
+import {
+  type ErrandRunner,
+  type ErrandRunnerOptions,
+  startErrandRunner,
+} from '../../../../src/host/os/guarded-commands/runner.ts'
+import { startHealthChecks } from '../../../../src/host/os/rollout-step/health-checks.ts'
+import { eventually } from '../../../eventually.ts'
+
+const YES: CommandAnswer = { ok: true, message: 'go', hint: null, later: false }
+const NOT_YET: CommandAnswer = { ok: false, message: 'not yet', hint: null, later: true }
+
+let directory = ''
+let parts: ErrandRunner[] = []
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-errand-order-'))
+  parts = []
+})
+afterEach(() => {
+  for (const part of parts) part.stop()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+const note = (name = 'note'): string => join(directory, name)
+const order = (text: string, changes: Partial<ErrandOrder> = {}): ErrandOrder => ({
+  attempt: 7,
+  words: ['/bin/sh', '-c', text],
+  reboots: false,
+  drains: false,
+  process: null,
+  hasBooted: false,
+  ...changes,
+})
+
+/** As a daemon does. Records its reports. */
+function start(options: Partial<ErrandRunnerOptions> = {}) {
+  const verdicts: (readonly [number, string | null])[] = []
+  const asked: string[] = []
+  const part = startErrandRunner({
+    directory: join(directory, 'errand'),
+    env: { PATH: process.env.PATH },
+    takesSignedOnly: false,
+    begin: async ({ process: name }) => {
+      asked.push(name)
+      return YES
+    },
+    onVerdict: (attempt, fault) => void verdicts.push([attempt, fault]),
+    withoutSecrets: (text) => text.replaceAll('hunter2', '[secret]'),
+    drain: async () => undefined,
+    watchHealth: () => startHealthChecks({ commands: [], timeoutMs: 5_000, env: {} }),
+    pollMs: 20,
+    isGoingDown: async () => false,
+    ...options,
+  })
+  parts.push(part)
+  return { part, verdicts, asked }
+}
+
+it('runs once it may begin, and tells that it succeeded', async () => {
+  const { part, verdicts, asked } = start()
+  part.apply(order(`echo "$DEBIAN_FRONTEND" >>${note()}`))
+  // The plan changed for another reason, and names the process.
+  part.apply(order('', { process: asked[0] ?? '' }))
+  await expect.poll(() => verdicts).toEqual([[7, null]])
+  expect(readFileSync(note(), 'utf8')).toBe('noninteractive\n')
+})
+
+it('tells how a command failed and what it said last, without colours and secrets', async () => {
+  const { part, verdicts } = start()
+  part.apply(order(`printf '\\033[31mE: lock\\033[0m\\nkey hunter2 ${'x'.repeat(20)}'; exit 100`))
+  await expect.poll(() => verdicts).toHaveLength(1)
+  expect(verdicts[0]?.[1]).toBe(`the command exited with code 100: E: lock key [secret] ${'x'.repeat(20)}`)
+})
+
+it.each([
+  ['with its last words', ''],
+  ['before it ends', 'until [ -e "$0.1" ]; do sleep 0.02; done;'],
+])('tells what a command said last whose output was rotated %s', async (_when, wait) => {
+  const { part, verdicts } = start()
+  const script = `head -c 4194300 /dev/zero | tr '\\0' x; echo ' E: disk full'; ${wait} exit 1`
+  part.apply(order('', { words: ['/bin/sh', '-c', script, join(directory, 'errand/7.log')] }))
+  await eventually(() => expect(verdicts).toHaveLength(1))
+  expect(verdicts[0]?.[1]).toMatch(/x E: disk full$/)
+})
+
+it('does not begin before it may, and never once its turn is over', async () => {
+  const { part, verdicts, asked } = start({
+    begin: async ({ process: name }) => {
+      asked.push(name)
+      return NOT_YET
+    },
+  })
+  part.apply(order(`echo began >${note()}`))
+  await expect.poll(() => asked).toHaveLength(1)
+  part.apply(null)
+  const [pid = ''] = asked[0]?.split(' ') ?? []
+  await expect.poll(() => existsSync(`/proc/${pid}/fd/3`)).toBe(false)
+  expect(existsSync(note())).toBe(false)
+  expect(verdicts).toEqual([])
+})
+
+it('goes on while the daemon is updated, and the next one tells how it ended', async () => {
+  const first = start()
+  first.part.apply(order(`while [ ! -e ${note('go')} ]; do sleep 0.05; done; echo late; exit 3`))
+  await expect.poll(() => first.asked).toHaveLength(1)
+  first.part.stop()
+  const next = start()
+  next.part.apply(order('', { process: first.asked[0] ?? '' }))
+  writeFileSync(note('go'), '')
+  await expect.poll(() => next.verdicts).toEqual([[7, 'the command exited with code 3: late']])
+  expect(first.verdicts).toEqual([])
+})
+
+it.each([
+  ['came to its end before the boot', '0', false, null],
+  ['was ended by the shutdown that it asked for', '143', false, null],
+  ['failed before the boot', '100', true, 'the command exited with code 100'],
+  ['is said to reboot, and did', null, true, null],
+  ['lost its power half way', null, false, 'the command did not finish'],
+])('after a boot, a command that %s is judged by what it left', async (_, code, reboots, fault) => {
+  const { part, verdicts } = start()
+  part.apply(order('true'))
+  await expect.poll(() => verdicts).toHaveLength(1)
+  const path = join(directory, 'errand/7.code')
+  if (code === null) rmSync(path)
+  else writeFileSync(path, `${code}\n`)
+  const next = start()
+  next.part.apply(order('', { process: '1 1', hasBooted: true, reboots }))
+  await expect.poll(() => next.verdicts).toHaveLength(1)
+  expect(next.verdicts[0]?.[1]).toEqual(fault === null ? null : expect.stringContaining(fault))
+})
+
+it('is through only once the machine’s own checks pass, and says which one does not', async () => {
+  const watch = () =>
+    startHealthChecks({ commands: [`test -e ${note('up')}`], timeoutMs: 5_000, env: {}, pauseMs: 10 })
+  const { part, verdicts } = start({ watchHealth: watch })
+  part.apply(order(`echo ran >${note()}`))
+  await expect.poll(() => existsSync(note())).toBe(true)
+  expect(verdicts).toEqual([])
+  writeFileSync(note('up'), '')
+  await expect.poll(() => verdicts).toEqual([[7, null]])
+  rmSync(note('up'))
+  // The check has failed before the runner's patience begins, however long its shell takes to start.
+  const failing = watch()
+  await expect.poll(() => failing.failure()).toContain('test -e')
+  const sick = start({ watchHealth: () => failing, patienceMs: 50 })
+  sick.part.apply(order('true', { attempt: 8 }))
+  await expect.poll(() => sick.verdicts).toEqual([[8, expect.stringContaining('test -e')]])
+})
+
+it('empties the machine first where that is asked for', async () => {
+  const did: string[] = []
+  const { part, verdicts } = start({
+    drain: async () => void did.push(existsSync(note()) ? 'too late' : 'empty'),
+  })
+  part.apply(order(`echo ran >${note()}`, { drains: true }))
+  await expect.poll(() => verdicts).toEqual([[7, null]])
+  expect(did).toEqual(['empty'])
+})
+
+it('that cannot be emptied runs nothing, and says why', async () => {
+  const { part, verdicts, asked } = start({
+    drain: () => Promise.reject(new Error('shop/till-0 did not leave')),
+  })
+  part.apply(order(`echo ran >${note()}`, { drains: true }))
+  await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('till-0 did not leave')]])
+  expect(asked).toEqual([])
+})
+
+it('says nothing while the machine goes down', async () => {
+  let isGoingDown = true
+  let asked = 0
+  const { part, verdicts } = start({
+    isGoingDown: async () => {
+      asked += 1
+      return isGoingDown
+    },
+  })
+  part.apply(order('', { process: '1 1' }))
+  await expect.poll(() => asked).toBeGreaterThan(2)
+  expect(verdicts).toEqual([])
+  isGoingDown = false
+  await expect.poll(() => verdicts).toHaveLength(1)
+})
+
+it('does not run on a machine that takes only what is signed', async () => {
+  const { part, verdicts, asked } = start({ takesSignedOnly: true })
+  part.apply(order(`echo began >${note()}`))
+  await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('os.keys')]])
+  expect(asked).toEqual([])
+})

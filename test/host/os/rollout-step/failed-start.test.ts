@@ -1,0 +1,57 @@
+import { beforeEach, expect, test } from 'vitest'
+import { failureOf } from '../../../../src/cli/framework/failure.ts'
+import { ConfigError, NOWHERE } from '../../../../src/config/config-error.ts'
+import { DEFAULT_POLICY } from '../../../../src/core/plan/os.ts'
+import { judgeFailedStart } from '../../../../src/host/os/rollout-step/failed-start.ts'
+import { NEW, TwoSlotMachine } from '../two-slots.ts'
+
+const UNKNOWN = new ConfigError([{ ...NOWHERE, key: 'muster.remote', message: 'unknown key', hint: 'x' }])
+const LATE_MS = DEFAULT_POLICY.healthDeadlineMs
+
+let machine: TwoSlotMachine
+beforeEach(() => {
+  machine = new TwoSlotMachine()
+  machine.armed = { attempt: 7, digest: NEW }
+  machine.boot()
+})
+
+const judge = (upMs: number, engine = async (): Promise<TwoSlotMachine | null> => machine) =>
+  judgeFailedStart(UNKNOWN, {
+    engine,
+    upMs,
+    againMs: 1,
+    reboot: async () => void machine.calls.push('reboot'),
+  })
+
+test('a configuration that it refuses: it is started again while the image has time, and says both', async () => {
+  const judged = await judge(LATE_MS - 1)
+  expect(machine.calls).toEqual([])
+  const failure = failureOf(judged)
+  // With exit code 2 the service would not restart.
+  expect(failure?.exitCode).toBe(1)
+  expect(failure?.explanations.map(({ message }) => message)).toEqual([
+    'muster.remote: unknown key',
+    expect.stringMatching(/on trial, and has 10 minutes/),
+  ])
+})
+
+test('after that time the machine boots what ran before, and its fallback names the reason', async () => {
+  await judge(LATE_MS)
+  expect(machine.calls).toEqual(['rollback 7', 'reboot'])
+  expect(machine.fallback?.evidence).toMatch(/does not start: .*unknown key/s)
+  // The order to reboot got lost.
+  await judge(LATE_MS)
+  expect(machine.calls).toEqual(['rollback 7', 'reboot', 'reboot'])
+})
+
+test('a machine that is on no trial keeps its error, and so does one without slots', async () => {
+  expect(await judge(LATE_MS, async () => null)).toBeNull()
+  await machine.confirm(7)
+  expect(await judge(LATE_MS)).toBeNull()
+})
+
+test('slots that cannot be read yet are looked at again', async () => {
+  const judged = await judge(LATE_MS, () => Promise.reject(new Error('the service starts')))
+  expect(failureOf(judged)?.exitCode).toBe(1)
+  expect(machine.calls).toEqual([])
+})

@@ -1,0 +1,108 @@
+import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
+import { until } from '../../../../lab/machines/until.ts'
+import {
+  type HealthChecks,
+  type HealthChecksOptions,
+  startHealthChecks,
+} from '../../../../src/host/os/rollout-step/health-checks.ts'
+import { eventually } from '../../../eventually.ts'
+
+let health: HealthChecks | null = null
+
+const start = (commands: readonly string[], changes: Partial<HealthChecksOptions> = {}): HealthChecks => {
+  health = startHealthChecks({ commands, timeoutMs: 10_000, env: {}, pauseMs: 5, ...changes })
+  return health
+}
+
+const tells = (what: unknown) =>
+  vi.waitFor(() => expect(health?.failure()).toEqual(what), { timeout: 60_000 })
+
+afterEach(() => health?.stop())
+
+/** By a word of its command line. */
+async function runs(word: string): Promise<boolean> {
+  const lines = (await readdir('/proc'))
+    .filter((name) => /^\d+$/.test(name))
+    .map((pid) => readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => ''))
+  return (await Promise.all(lines)).some((line) => line.includes(word))
+}
+
+describe('the checks of a machine’s own', () => {
+  test('are well where there are none, and not before they have run where there are some', async () => {
+    expect(start([]).failure()).toBeNull()
+    expect(start(['true', 'true']).failure()).toBe('its checks have not run yet')
+    await tells(null)
+  })
+
+  test('tell the first that fails, with its last words', async () => {
+    start(['true', 'echo some; echo words >&2; exit 3', 'echo never; exit 4'])
+    await tells('echo some; echo words >&2; exit 3 exited with code 3: some words')
+  })
+
+  test('are looked at again and again', async () => {
+    const directory = await mkdtemp(join(tmpdir(), 'health-'))
+    try {
+      start([`test -e ${directory}/well`])
+      await tells(`test -e ${directory}/well exited with code 1`)
+      await writeFile(`${directory}/well`, '')
+      await tells(null)
+      await rm(`${directory}/well`)
+      await tells(`test -e ${directory}/well exited with code 1`)
+    } finally {
+      await rm(directory, { recursive: true })
+    }
+  })
+
+  test('that hang are ended with all that they started', async () => {
+    const mark = `31${process.pid}.5`
+    // Only the child has the mark in its command line, so the shell has printed its output when the mark appears.
+    const command = 'echo waiting; sleep $MARK & wait'
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+    start([command], { timeoutMs: 200, pauseMs: 60_000, env: { MARK: mark } }).failure()
+    // Unlike vi.waitFor, `until` does not advance the fake clock.
+    await until('the child has started', () => runs(mark))
+    vi.advanceTimersByTime(200)
+    vi.useRealTimers()
+    await tells(`${command} does not finish within 0.2 s: waiting`)
+    await eventually(async () => expect(await runs(mark)).toBe(false))
+  })
+
+  test('end at once with what they leave in the background, which holds nothing up', async () => {
+    const mark = `32${process.pid}.5`
+    start([`sleep ${mark} & true`], { pauseMs: 60_000 })
+    await tells(null)
+    await eventually(async () => expect(await runs(mark)).toBe(false))
+  })
+
+  test('say little, however much they print', async () => {
+    start(['yes a long line of words | head -c 3000000; exit 1'])
+    await vi.waitFor(() => expect(health?.failure()).toMatch(/exited with code 1/), { timeout: 60_000 })
+    expect(health?.failure()?.length).toBeLessThan(400)
+  })
+
+  test('that flee from their group hold nothing up either', async () => {
+    start(['setsid sleep 3 & echo gone; exit 1'], { pauseMs: 60_000 })
+    await tells('setsid sleep 3 & echo gone; exit 1 exited with code 1: gone')
+  })
+
+  test('that the system cannot start are told, and tried again', async () => {
+    const env: Record<string, string> = { LARGE: 'x'.repeat(4_000_000) }
+    start(['true'], { env })
+    await tells(expect.stringMatching(/^true does not run: .*E2BIG/))
+    delete env.LARGE
+    await tells(null)
+  })
+
+  test('end with the daemon', async () => {
+    const mark = `33${process.pid}.5`
+    start([`sleep ${mark}`])
+    health?.failure()
+    await eventually(async () => expect(await runs(mark)).toBe(true))
+    await health?.stop()
+    expect(await runs(mark)).toBe(false)
+  })
+})

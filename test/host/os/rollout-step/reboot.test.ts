@@ -1,0 +1,42 @@
+import { mkdirSync, mkdtempSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { rebootMachine } from '../../../../src/host/os/rollout-step/reboot.ts'
+import { failedWith } from '../engines/fake.ts'
+import { RaucDouble, TalosDouble } from '../engines/fakes.ts'
+
+let root: string
+beforeEach(() => {
+  root = mkdtempSync(join(tmpdir(), 'muster-reboot-'))
+})
+afterEach(() => rm(root, { recursive: true }))
+
+it.each([
+  ['systemd', 'run/systemd/system', 'systemctl reboot'],
+  ['OpenRC', 'run/openrc', 'reboot'],
+  ['neither, such as RancherOS', 'run', 'reboot'],
+])('with %s', async (_, sign, command) => {
+  mkdirSync(join(root, sign), { recursive: true })
+  const machine = new RaucDouble(false)
+  Object.assign(machine.programs, { systemctl: () => '', reboot: () => '' })
+  await rebootMachine(await machine.engine(), machine.shell, root)
+  expect(machine.called).toEqual([command])
+  Object.assign(machine.programs, {
+    systemctl: () => failedWith('denied'),
+    reboot: () => failedWith('denied'),
+  })
+  const refused = rebootMachine(await machine.engine(), machine.shell, root)
+  await expect(refused).rejects.toThrow(`${command} exited with code 1: denied`)
+  await machine.remove()
+})
+
+it('reboots Talos through talosctl', async () => {
+  const machine = new TalosDouble()
+  const engine = await machine.engine()
+  machine.called.length = 0
+  await rebootMachine(engine, machine.shell, root)
+  expect(machine.called).toEqual(['talosctl -n 10.0.0.2 reboot --wait=false'])
+  await machine.remove()
+})

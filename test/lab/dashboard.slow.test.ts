@@ -1,0 +1,106 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { useDaemon } from '../cli/daemon.ts'
+import { type ServedPage, servePage } from '../cli/visitor.ts'
+import { eventually } from '../eventually.ts'
+import { type Browser, startBrowser } from '../features/dashboard/browser.ts'
+import { busyStatus, longHistory, MARKUP } from '../features/dashboard/busy.ts'
+import { node, readyStatus } from '../host/api/fixtures.ts'
+
+const lab = useDaemon()
+let page: ServedPage
+let browser: Browser
+beforeEach(async () => {
+  lab().daemon.current = { ...busyStatus(), nodes: [node(0), node(1, { name: MARKUP })] }
+  lab().daemon.history = longHistory
+  await lab().start()
+  page = await servePage(['--socket', lab().socket])
+  browser = await startBrowser()
+})
+afterEach(async () => {
+  await browser.close()
+  await page.stop()
+})
+
+const focused = () => browser.ask<string>('document.activeElement?.textContent ?? ""')
+/** By the keyboard alone. */
+const reach = async (name: string, times = 1) => {
+  for (let found = 0; found < times; ) {
+    await browser.press('Tab')
+    if ((await focused()) === name) found += 1
+  }
+}
+
+describe('muster page in a browser', () => {
+  it('gives an order by keyboard, without a script, and leaves people’s text a text', async () => {
+    await browser.withoutScripts()
+    await browser.open(page.address())
+    await browser.see('Machines')
+    expect(await browser.ask('document.images.length')).toBe(0)
+    await reach('change', 2)
+    await browser.press('Enter')
+    await reach('revoke')
+    await browser.press('Enter')
+    await browser.see(`${MARKUP} is shut out for ever, and from now on`)
+    await reach('')
+    await browser.type(`he wrote ${MARKUP}`)
+    await browser.press('Enter')
+    await browser.see(/^done$/m)
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { verb: 'revoke', node: MARKUP }, by: { why: `he wrote ${MARKUP}` } },
+    ])
+  })
+
+  it('follows the cluster, and the keyboard stays where it was', async () => {
+    await browser.open(page.address())
+    await browser.see('Machines')
+    await reach('change')
+    await browser.press('Enter')
+    await reach('remove')
+    lab().daemon.current = { ...readyStatus(), nodes: [node(0, { stage: 'leaving' }), node(1)] }
+    await browser.see('leaving')
+    expect(await focused()).toBe('remove')
+  })
+
+  it.each([['light'], ['dark']] as const)('fits a phone, in %s', async (scheme) => {
+    await browser.resize(360, scheme)
+    await browser.open(page.address())
+    await browser.see('Machines')
+    await eventually(async () =>
+      expect(await browser.ask('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360),
+    )
+    const [red = 0] = await browser.ask<number[]>(
+      'getComputedStyle(document.body).backgroundColor.match(/\\d+/g).map(Number)',
+    )
+    expect(red > 128).toBe(scheme === 'light')
+  })
+
+  it('does nothing for another site, on this machine or not, that knows even its token', async () => {
+    await browser.open(page.address())
+    await browser.see('Machines')
+    await browser.click('remove', '#machines')
+    await browser.see('leaves the cluster for good')
+    const form = await browser.ask<string>('document.querySelector("form").outerHTML')
+    const home = new URL(page.address())
+    const other = createServer((_, answer) => {
+      const aimed = form.replace('action="', `action="${home.origin}`)
+      answer.setHeader('content-type', 'text/html').end(`another site ${aimed}`)
+    }).listen(0, '127.0.0.1')
+    await once(other, 'listening')
+    try {
+      for (const host of ['127.0.0.1', 'localhost']) {
+        await browser.open(`http://${host}:${(other.address() as AddressInfo).port}/`)
+        await browser.see('another site')
+        await browser.click('Continue')
+        await eventually(async () => expect(await browser.ask('location.origin')).toBe(home.origin))
+        await browser.see(/Not open|Forbidden/)
+      }
+    } finally {
+      other.close()
+      other.closeAllConnections()
+    }
+    expect(lab().daemon.orders).toEqual([])
+  })
+})
