@@ -4,7 +4,7 @@ import type { Command } from 'commander'
 import packageJson from '../package.json' with { type: 'json' }
 import { wholeCommand } from '../src/cli/command.ts'
 import { bashScript, zshScript } from '../src/cli/completion/bash-and-zsh.ts'
-import { verbsOf } from '../src/cli/completion/completion-words.ts'
+import { subcommandsOf } from '../src/cli/completion/completion-words.ts'
 import { fishScript } from '../src/cli/completion/fish.ts'
 import { processIo } from '../src/cli/terminal/io.ts'
 
@@ -24,7 +24,7 @@ const program = await wholeCommand(packageJson.version, io)
 
 /** @param prefix decides where zsh looks */
 export function manualFiles(prefix: string): Made[] {
-  const verbs = verbsOf(program)
+  const verbs = subcommandsOf(program)
   const zsh = prefix === '/usr' ? 'vendor-completions' : 'site-functions'
   return [
     ...allHelp().map(({ path, about, help }) => {
@@ -41,7 +41,7 @@ export function manualFiles(prefix: string): Made[] {
 }
 
 export const allHelp = (): { path: string; about: string; help: string }[] =>
-  verbsOf(program).map(({ path, about }) => ({ path, about, help: helpOf(path) }))
+  subcommandsOf(program).map(({ path, about }) => ({ path, about, help: helpOf(path) }))
 
 function helpOf(path: string): string {
   const found = path

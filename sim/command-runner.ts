@@ -3,15 +3,15 @@
  * does: how, for how many milliseconds, and whether it succeeds.
  */
 
-import { ERRAND_ASK_MS } from '../src/core/base/timing.ts'
+import { GUARDED_COMMAND_ASK_MS } from '../src/core/base/timing.ts'
 import type { Effect } from '../src/core/events.ts'
-import type { ErrandOrder } from '../src/core/plan/command-rollout.ts'
+import type { GuardedCommandOrder } from '../src/core/plan/command-rollout.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'
 import type { World } from './world.ts'
 
-export interface ErrandRunnerPart {
-  order(order: ErrandOrder | null): void
+export interface GuardedCommandRunnerPart {
+  order(order: GuardedCommandOrder | null): void
   answered(effect: Extract<Effect, { kind: 'answer' }>): void
   stopped(power: boolean): void
   runs(process: string): boolean
@@ -23,13 +23,13 @@ const REBOOT_MS = [3_000, 10_000, 30_000] as const
 const CUT_SHORT = 'it did not come to its end'
 
 interface Turn {
-  readonly order: ErrandOrder
+  readonly order: GuardedCommandOrder
   readonly process: string
   isRunning: boolean
   request: string | null
 }
 
-export function createErrandRunnerPart(world: World, machine: Machine): ErrandRunnerPart {
+export function createGuardedCommandRunnerPart(world: World, machine: Machine): GuardedCommandRunnerPart {
   const random = randomFrom(world.seed, `orders ${machine.index}`)
   const { counters } = world
   /** Results on disk, by attempt. */
@@ -49,10 +49,10 @@ export function createErrandRunnerPart(world: World, machine: Machine): ErrandRu
       const request = `order ${machine.index} ${asked}`
       one.request = request
       const { attempt, reboots } = one.order
-      machine.expectAnswer(request, ERRAND_ASK_MS + LATE_MS)
+      machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
       machine.handle({ kind: 'errand.begin', request, attempt, process: one.process, reboots })
     }
-    later(ERRAND_ASK_MS + LATE_MS, one, () => ask(one))
+    later(GUARDED_COMMAND_ASK_MS + LATE_MS, one, () => ask(one))
   }
 
   const run = (one: Turn): void => {
@@ -86,7 +86,7 @@ export function createErrandRunnerPart(world: World, machine: Machine): ErrandRu
   }
 
   /** A daemon that is off hears it after its next start. */
-  const tell = ({ attempt, hasBooted, words: [how] }: ErrandOrder): void => {
+  const tell = ({ attempt, hasBooted, words: [how] }: GuardedCommandOrder): void => {
     if (machine.state === null) return
     const isExpected = hasBooted && how === 'reboots'
     const fault = codes.has(attempt) ? (codes.get(attempt) ?? null) : isExpected ? null : CUT_SHORT

@@ -26,7 +26,7 @@
  */
 
 import { growingModel, leavingModel, planModel } from './explore/beginnings.ts'
-import { foundingModel } from './explore/bootstrap.ts'
+import { bootstrapModel } from './explore/bootstrap.ts'
 import { castOf, createCores } from './explore/cores.ts'
 import type { Model, ModelBounds } from './explore/model.ts'
 import { rivalsModel } from './explore/rivals.ts'
@@ -57,8 +57,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const bounds: ModelBounds = { terms, crashes: wholeNumber('crashes', values.crashes, 0) }
   const cast = await castOf(6)
   const models = [
-    foundingModel(3, 2, bounds),
-    foundingModel(3, 3, bounds),
+    bootstrapModel(3, 2, bounds),
+    bootstrapModel(3, 3, bounds),
     planModel(cast.slice(0, 4), bounds),
     leavingModel(cast.slice(0, 3), bounds),
     growingModel(cast.slice(0, 3), 1, bounds),

@@ -3,26 +3,26 @@
  * and the host. Some people lose patience, or just disappear.
  */
 
-import { COMMAND_WAIT_MS, ERRAND_ASK_MS } from '../src/core/base/timing.ts'
+import { COMMAND_WAIT_MS, GUARDED_COMMAND_ASK_MS } from '../src/core/base/timing.ts'
 import type { Effect } from '../src/core/events.ts'
-import { createErrandRunnerPart, type ErrandRunnerPart } from './command-runner.ts'
+import { createGuardedCommandRunnerPart, type GuardedCommandRunnerPart } from './command-runner.ts'
 import type { Fault } from './faults/list.ts'
 import type { Machine } from './machine.ts'
 import { randomFrom } from './random.ts'
 import type { World } from './world.ts'
 
-export type ErrandFault = Extract<Fault, { kind: 'errand' }>
+export type GuardedCommandFault = Extract<Fault, { kind: 'errand' }>
 
 export interface GuardedCommandPart {
   /** The kernel's boot ID, new with each boot. */
   bootId(): string
   started(): void
   stopped(power: boolean): void
-  run(fault: ErrandFault, calmAt: number): void
+  run(fault: GuardedCommandFault, calmAt: number): void
   answered(effect: Extract<Effect, { kind: 'answer' }>): void
   watch(process: string): void
   readonly isRunning: boolean
-  readonly orders: ErrandRunnerPart
+  readonly orders: GuardedCommandRunnerPart
   readonly boots: number
 }
 
@@ -31,8 +31,8 @@ const LOOK_MS = 500
 const LATE_MS = 45_000
 const REBOOT_MS = [3_000, 10_000, 30_000] as const
 
-interface Errand {
-  readonly fault: ErrandFault
+interface GuardedCommand {
+  readonly fault: GuardedCommandFault
   readonly process: string
   readonly until: number
   readonly calmAt: number
@@ -44,30 +44,30 @@ interface Errand {
 export function createGuardedCommandPart(world: World, machine: Machine): GuardedCommandPart | null {
   if (!world.hasErrands) return null
   const random = randomFrom(world.seed, `errand ${machine.index}`)
-  const orders = createErrandRunnerPart(world, machine)
+  const orders = createGuardedCommandRunnerPart(world, machine)
   const { counters } = world
   let boots = 0
   let isPowered = false
   let errands = 0
-  let errand: Errand | null = null
+  let errand: GuardedCommand | null = null
   let watched: string | null = null
   /** With exit codes, if known. */
   const ended = new Map<string, number | null>()
 
   const told = (text: string): void => world.trace?.machine(machine, text)
-  const isCurrent = (one: Errand): boolean => errand === one
-  const later = (ms: number, one: Errand, run: () => void): void =>
+  const isCurrent = (one: GuardedCommand): boolean => errand === one
+  const later = (ms: number, one: GuardedCommand, run: () => void): void =>
     world.at(world.now + ms, () => {
       if (isCurrent(one)) run()
     })
 
   /** As the command reads it from the daemon's status. */
-  const ownAct = (): number | null => {
+  const ownLock = (): number | null => {
     const act = machine.state?.durable.certified?.plan.act
     return act?.kind === 'run' && act.node === machine.keys.id ? act.attempt : null
   }
 
-  const ask = (one: Errand): void => {
+  const ask = (one: GuardedCommand): void => {
     if (leaves(one)) return
     one.step = 'asks'
     errands += 1
@@ -78,9 +78,9 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     else again(one, request, COMMAND_WAIT_MS + LATE_MS, () => ask(one))
   }
 
-  const begin = (one: Errand): void => {
+  const begin = (one: GuardedCommand): void => {
     if (leaves(one)) return
-    const attempt = ownAct()
+    const attempt = ownLock()
     if (machine.state === null || machine.paused || attempt === null) {
       later(RETRY_MS, one, () => (attempt === null && machine.state !== null ? ask(one) : begin(one)))
       return
@@ -90,32 +90,32 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     one.step = 'waits'
     one.request = request
     one.attempt = attempt
-    machine.expectAnswer(request, ERRAND_ASK_MS + LATE_MS)
+    machine.expectAnswer(request, GUARDED_COMMAND_ASK_MS + LATE_MS)
     const { process, fault } = one
-    again(one, request, ERRAND_ASK_MS + LATE_MS, () => begin(one))
+    again(one, request, GUARDED_COMMAND_ASK_MS + LATE_MS, () => begin(one))
     machine.handle({ kind: 'errand.begin', request, attempt, process, reboots: fault.how === 'reboots' })
   }
 
   /** A daemon that dies answers nothing, so the command asks the next one. */
-  const again = (one: Errand, request: string, ms: number, run: () => void): void =>
+  const again = (one: GuardedCommand, request: string, ms: number, run: () => void): void =>
     later(ms, one, () => {
       if (one.request === request) run()
     })
 
   /** Then nothing may be held, whether or not the daemon hears of it. */
-  const leaves = (one: Errand): boolean => {
+  const leaves = (one: GuardedCommand): boolean => {
     if (world.now < one.until) return false
     // The command was not permitted, and its process ends with the code for that.
     if (one.step === 'waits') ended.set(one.process, 125)
     errand = null
-    const attempt = ownAct()
+    const attempt = ownLock()
     if (attempt !== null && one.fault.says) machine.handle({ kind: 'errand.cancel', attempt })
     counters.add('errands given up')
     told('nobody waits for an act any more')
     return true
   }
 
-  const run = (one: Errand): void => {
+  const run = (one: GuardedCommand): void => {
     one.step = 'runs'
     one.request = null
     const { fault } = one
@@ -126,7 +126,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     later(Math.min(fault.ms, Math.max(0, one.calmAt - world.now)), one, () => finish(one))
   }
 
-  const finish = (one: Errand): void => {
+  const finish = (one: GuardedCommand): void => {
     const { how } = one.fault
     if (how === 'reboots') {
       if (machine.state === null) {
@@ -142,7 +142,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     look()
   }
 
-  const gone = (one: Errand, code: number | null): void => {
+  const gone = (one: GuardedCommand, code: number | null): void => {
     if (one.step === 'runs') ended.set(one.process, code)
     errand = null
   }

@@ -6,8 +6,8 @@
 
 import { assertNever, type Digest, type NodeId } from '../src/core/base/ids.ts'
 import { COMMAND_WAIT_MS } from '../src/core/base/timing.ts'
-import { eraStatement } from '../src/core/generations/generation.ts'
-import type { EraProposal, RecoverySurvey } from '../src/core/generations/survey.ts'
+import { generationStatement } from '../src/core/generations/generation.ts'
+import type { GenerationProposal, RecoverySurvey } from '../src/core/generations/survey.ts'
 import { type Command, commandStatement, type OrderedCommand } from '../src/core/plan/commands.ts'
 import type { Plan } from '../src/core/plan/plan.ts'
 import type { Keys } from './crypto.ts'
@@ -173,10 +173,10 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     machine.handle({ kind: 'survey', request, from: null, who: OPERATOR, why: 'because' })
   }
 
-  const agree = (machine: Machine, { id, kind, survivors }: EraProposal, isSigned: boolean): void => {
+  const agree = (machine: Machine, { id, kind, survivors }: GenerationProposal, isSigned: boolean): void => {
     const signer = isSigned && kind === 'new' ? keys : null
     const operator =
-      signer === null ? null : { operator: signer.id, signature: signer.crypto.sign(eraStatement(id)) }
+      signer === null ? null : { operator: signer.id, signature: signer.crypto.sign(generationStatement(id)) }
     world.oracles.eras.agreed(id, signer === null ? machine.keys.id : null)
     given += 1
     machine.expectAnswer(`recovery ${given}`, LATE_MS)

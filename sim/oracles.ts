@@ -3,12 +3,12 @@ import type { NodeId } from '../src/core/base/ids.ts'
 import type { Durable } from '../src/core/state.ts'
 import type { Machine } from './machine.ts'
 import { type AddressOracle, createAddressOracle } from './oracles/addresses.ts'
-import { createFoundingOracle } from './oracles/bootstrap.ts'
+import { createBootstrapOracle } from './oracles/bootstrap.ts'
 import { type BoundsOracle, createBounds } from './oracles/bounds.ts'
 import { type Copies, createCopies } from './oracles/copies.ts'
 import { createDatastoreOracle } from './oracles/datastores.ts'
 import { createFailoverOracle, type FailoverOracle } from './oracles/failover.ts'
-import { createEraOracle, type EraOracle } from './oracles/generations.ts'
+import { createGenerationOracle, type GenerationOracle } from './oracles/generations.ts'
 import { createInitialLevelOracle, type InitialLevelOracle } from './oracles/initial-level.ts'
 import { createLevelOracle, type LevelOracle } from './oracles/levels.ts'
 import { createManifestOracle, type ManifestOracle } from './oracles/manifests.ts'
@@ -39,8 +39,8 @@ export interface Oracles extends Required<Omit<Oracle, 'persisted'>> {
   /** The machine took steps, and all effects are done. */
   settled(machine: Machine): void
   watch(): void
-  readonly founding: ReturnType<typeof createFoundingOracle>
-  readonly eras: EraOracle
+  readonly founding: ReturnType<typeof createBootstrapOracle>
+  readonly eras: GenerationOracle
   readonly levels: LevelOracle
   readonly initialLevel: InitialLevelOracle
   readonly addresses: AddressOracle
@@ -57,10 +57,10 @@ export function createOracles(
 ): Oracles {
   const copies = createCopies(report, world)
   const { violate } = copies
-  const founding = createFoundingOracle(violate, liars, leastExpect, world, copies)
+  const founding = createBootstrapOracle(violate, liars, leastExpect, world, copies)
   const replication = createReplicationOracle(violate)
   const people = createPeople(violate, world)
-  const eras = createEraOracle(violate)
+  const eras = createGenerationOracle(violate)
   const plans = createPlanOracle(violate, replication, liars, copies, people, eras)
   const datastores = createDatastoreOracle(violate, plans, world, copies)
   const records = createRecordOracle(violate)

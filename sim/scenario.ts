@@ -8,7 +8,7 @@ import type { NetworkPlan } from './network.ts'
 import { CLUSTER } from './ordinary.ts'
 import type { MachinePlan, Schedule } from './schedule.ts'
 
-export interface Story {
+export interface Scenario {
   readonly seed?: number
   readonly expect: number
   readonly machines: readonly Partial<MachinePlan>[]
@@ -41,7 +41,7 @@ const QUIET_NETWORK: NetworkPlan = {
   noticeMs: [20],
 }
 
-export function scheduleOf(story: Story): Schedule {
+export function scheduleOf(story: Scenario): Schedule {
   const { expect, machines, faults = [], servers = 'auto', distribution = 'etcd' } = story
   return {
     seed: story.seed ?? 1,

@@ -30,7 +30,7 @@ export interface OsPart {
   readonly isCutOff: boolean
   /** How long after its hours the machine was last told to go down into an image. */
   readonly lateMs: number
-  faultOf(os: OsRollout): string | null
+  errorOf(os: OsRollout): string | null
 }
 
 const LOOK_MS = 500
@@ -352,7 +352,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     get isCutOff() {
       return heal !== null
     },
-    faultOf: ({ target, isBack }) => {
+    errorOf: ({ target, isBack }) => {
       const digests = target.images.map(({ digest }) => digest)
       // An image on trial only needs a reboot to be given up.
       const isStuck = disk.armed === null && !isReversible()

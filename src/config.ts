@@ -15,7 +15,7 @@ import {
 } from './config/cluster/network-token.ts'
 import { readCluster, readSettings } from './config/cluster/settings.ts'
 import { unsetSettings } from './config/cluster/unset-settings.ts'
-import { ConfigError, type ConfigFault, locationText, NOWHERE } from './config/config-error.ts'
+import { ConfigError, type ConfigIssue, locationText, NOWHERE } from './config/config-error.ts'
 import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
 import {
@@ -37,11 +37,11 @@ import type { ClusterSettings, Settings } from './core/base/settings.ts'
 import { deriveKeys, type Token } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
-export { ConfigError, type ConfigFault } from './config/config-error.ts'
+export { ConfigError, type ConfigIssue } from './config/config-error.ts'
 export { encryptionOf, keepClearCopy } from './config/machine/at-boot.ts'
 export {
-  carriedFault,
-  EXPOSURE_CURE,
+  carriedError,
+  EXPOSURE_HINT,
   exposureIn,
   keepCarried,
   machineOutline,
@@ -53,14 +53,14 @@ export { isKairos } from './config/reading/config-files.ts'
 
 export interface NodeConfig extends HostSettings {
   readonly token: Token
-  /** What earlier releases read out of the same file, if it differs; see {@link asFounded}. */
+  /** What earlier releases read out of the same file, if it differs; see {@link asBootstrapped}. */
   readonly formerTokens: readonly Token[]
   readonly settings: Settings
   readonly warnings: readonly HostProblem[]
   /** Those warnings that concern the cluster's settings; a daemon does not show them. */
   readonly advice: readonly HostProblem[]
   /** They prevent founding a cluster or, with a pinned token, joining one. Thrown unless `mayBeMember`. */
-  readonly newcomerFaults: readonly ConfigFault[]
+  readonly newcomerErrors: readonly ConfigIssue[]
   /** For all other machines. */
   readonly manifests: readonly LocalManifest[]
   /** Cluster-wide settings that no file names, such as `admission`, `k3s.flannel`. */
@@ -78,7 +78,7 @@ export interface ConfigInputs {
   readonly flags: HostFlags
   /** Of the default places; for tests. */
   readonly root?: string
-  /** {@link NodeConfig.newcomerFaults} do not stop a member. */
+  /** {@link NodeConfig.newcomerErrors} do not stop a member. */
   readonly mayBeMember?: boolean
   /** Other machines have the files that it names. */
   readonly isForOthers?: boolean
@@ -108,8 +108,8 @@ function read(inputs: ConfigInputs, needsToken: true): NodeConfig
 function read(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
 function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
   const { files, env, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
-  const faults: ConfigFault[] = []
-  const foundingFaults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
+  const foundingFaults: ConfigIssue[] = []
   const warnings: HostProblem[] = []
   const advice: HostProblem[] = []
   const brought: LocalManifest[] = []
@@ -174,7 +174,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     ...host,
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
-    newcomerFaults: inOrder(settings.pin === null ? foundingFaults : beside).map((fault) =>
+    newcomerErrors: inOrder(settings.pin === null ? foundingFaults : beside).map((fault) =>
       explained(fault, texts),
     ),
     manifests: brought,
@@ -187,24 +187,24 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   }
 }
 
-const isOfManifest = ({ key }: ConfigFault): boolean =>
+const isOfManifest = ({ key }: ConfigIssue): boolean =>
   key?.startsWith('muster.distribution.manifests') === true
 
 /** For a member: with the token that its cluster was founded with. */
-export function asFounded(config: NodeConfig, networkId: string | null): NodeConfig {
+export function asBootstrapped(config: NodeConfig, networkId: string | null): NodeConfig {
   const token = config.formerTokens.find((each) => deriveKeys(each).networkId === networkId)
   if (token === undefined) return config
   return { ...config, token, settings: { ...config.settings, networkId: deriveKeys(token).networkId } }
 }
 
-function inOrder(faults: readonly ConfigFault[]): ConfigFault[] {
+function inOrder(faults: readonly ConfigIssue[]): ConfigIssue[] {
   const files = [...new Set(faults.map(({ file }) => file))]
   const rank = (file: string | null): number => (file === null ? files.length : files.indexOf(file))
   return faults.toSorted((a, b) => rank(a.file) - rank(b.file) || (a.line ?? 0) - (b.line ?? 0))
 }
 
 /** Adds a hint about characters that only look right. What breaks YAML may stand in the line beside. */
-function explained(fault: ConfigFault, texts: ReadonlyMap<string, string>): ConfigFault {
+function explained(fault: ConfigIssue, texts: ReadonlyMap<string, string>): ConfigIssue {
   const { file, line, key, hint } = fault
   const lines = (file === null ? undefined : texts.get(file))?.split('\n')
   if (lines === undefined || line === null) return fault
@@ -222,7 +222,7 @@ function tokenText(
   documents: readonly ConfigDocument[],
   muster: MergedConfig,
   kairos: KairosReading,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
   const { token, token_file } = muster.values
@@ -249,7 +249,7 @@ function tokenText(
 }
 
 /** At the place where a token was probably meant to be. */
-function missingToken(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigFault {
+function missingToken(documents: readonly ConfigDocument[], kairos: KairosReading): ConfigIssue {
   const mistyped = kairos.meant('p2p.network_token')
   if (mistyped !== null) {
     return {

@@ -4,7 +4,7 @@
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net'
 import manifest from '../package.json' with { type: 'json' }
-import { fromVerbOn } from './cli/framework/argv.ts'
+import { fromSubcommandOn } from './cli/framework/argv.ts'
 
 // Of a name with IPv4 and IPv6 Node gives up each address after 250 ms. Over a satellite, or between continents, none
 // has answered by then, and the name was never reached.
@@ -15,7 +15,7 @@ const commit = process.env.MUSTER_COMMIT
 const build = commit ? `${manifest.version}+${commit}` : manifest.version
 
 const argv = process.argv.slice(2)
-const { runCommand } = await (fromVerbOn(argv)[0] === 'up'
+const { runCommand } = await (fromSubcommandOn(argv)[0] === 'up'
   ? import('./cli/daemon.ts')
   : import('./cli/command.ts'))
 process.exitCode = await runCommand(argv, build)

@@ -107,7 +107,7 @@ export async function makeSite(
     '-object',
     `filter-dump,id=dump-${id},netdev=${id},file=${at(`${machine.boots}-${id}.pcap`)}`,
   ]
-  const bareCard = (address: string, index: number) => [
+  const bareInterface = (address: string, index: number) => [
     ...['-netdev', `socket,id=bare${index},connect=127.0.0.1:${bare.port}`],
     ...['-device', `virtio-net-pci,netdev=bare${index},mac=52:54:00:00:${address}`],
     ...capture(`bare${index}`),
@@ -130,7 +130,11 @@ export async function makeSite(
     async bootWith(cards) {
       door = CARDS[cards].lan
       await machine.cutPower()
-      await machine.powerOn([...lan.card(door), ...capture('lan'), ...CARDS[cards].bare.flatMap(bareCard)])
+      await machine.powerOn([
+        ...lan.card(door),
+        ...capture('lan'),
+        ...CARDS[cards].bare.flatMap(bareInterface),
+      ])
     },
     async waitFor(script) {
       const describe = () => machine.console.slice(-3_000)

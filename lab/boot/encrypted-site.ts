@@ -16,7 +16,7 @@ const LAN = `ip link set lo up; ip link add lan type bridge mcast_snooping 0; ip
 for name in ${NAMES.join(' ')}; do ip tuntap add cable-$name mode tap; ip link set cable-$name master lan up; done
 echo ready; exec sleep infinity`
 
-const cardOf = (name: string): string => `52:54:00:00:00:0${name}`
+const interfaceOf = (name: string): string => `52:54:00:00:00:0${name}`
 
 export class Box {
   readonly qemu: QemuMachine
@@ -95,7 +95,7 @@ export class EncryptedSite implements AsyncDisposable {
     this.#settings ??= await builder.settings(machines, {}, muster)
     const keys = {
       image: { virtual: true, files: 'files' },
-      hostname: Object.fromEntries(NAMES.map((each) => [cardOf(each), each])),
+      hostname: Object.fromEntries(NAMES.map((each) => [interfaceOf(each), each])),
       users: [{ name: 'anna', ssh_authorized_keys: [this.read('ssh.pub')] }],
       ...top,
     }
@@ -110,7 +110,7 @@ export class EncryptedSite implements AsyncDisposable {
     const shell = new SerialShell(this.path(`${name}.shell`))
     const card = [
       ...['-netdev', `tap,id=lan,ifname=cable-${name},script=no,downscript=no`],
-      ...['-device', `virtio-net-pci,netdev=lan,mac=${cardOf(name)}`],
+      ...['-device', `virtio-net-pci,netdev=lan,mac=${interfaceOf(name)}`],
     ]
     const qemu = await QemuMachine.on(this.directory, this.path(`${image}.img`), {
       ...{
@@ -140,7 +140,7 @@ export class EncryptedSite implements AsyncDisposable {
         ' ',
       ),
       ...['--dhcp-range=192.0.2.0,static', '--local=/test/', '--host-record=tang.shop.test,192.0.2.1'],
-      ...NAMES.map((name) => `--dhcp-host=${cardOf(name)},${this.addressOf(name)}`),
+      ...NAMES.map((name) => `--dhcp-host=${interfaceOf(name)},${this.addressOf(name)}`),
     )
   }
 

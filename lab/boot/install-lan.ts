@@ -56,7 +56,7 @@ export class InstallLan implements AsyncDisposable {
   }
 
   /** MAC address of a machine. The small Kairos-like system derives its IP address from the end. */
-  static cardOf(number: number): string {
+  static interfaceOf(number: number): string {
     return `52:54:00:00:00:${10 + number}`
   }
 
@@ -71,7 +71,7 @@ export class InstallLan implements AsyncDisposable {
     const lan = ['-netdev', `tap,id=lan,ifname=tap${number},script=no,downscript=no`]
     // OVMF has its own network stack, so the card needs none. A blank disk it passes over by itself. Given a bootindex, it
     // deletes all boot entries but QEMU's, and so the one that the installer writes.
-    return [...lan, '-device', `virtio-net-pci,netdev=lan,mac=${InstallLan.cardOf(number)},${option}`]
+    return [...lan, '-device', `virtio-net-pci,netdev=lan,mac=${InstallLan.interfaceOf(number)},${option}`]
   }
 
   /** The process whose network namespace machines and laptop share. */

@@ -9,7 +9,7 @@ import { block, commandsIn } from '../manual/pages.ts'
 import type { Checks } from './checks.ts'
 import { type Clone, PAGE, PROJECT } from './clone.ts'
 
-export interface StoryOptions {
+export interface ScenarioOptions {
   /** Of the faults only the kill. */
   readonly isShort: boolean
   readonly hasPods: boolean
@@ -22,8 +22,8 @@ const AGENTS = ['node-4', 'node-5']
 const OUTAGE_MAX_MS = 15_000
 const WAITING = { timeoutMs: 300_000, everyMs: 2_000 }
 
-export async function playPage(checks: Checks, clone: Clone, options: StoryOptions): Promise<void> {
-  const story = new Story(clone, options)
+export async function playPage(checks: Checks, clone: Clone, options: ScenarioOptions): Promise<void> {
+  const story = new Scenario(clone, options)
   const more: Claim[] = [
     ['k3s was downloaded once', () => story.downloadedOnce()],
     ['a machine without its cable changes nothing, and comes back', () => story.pullCable()],
@@ -58,14 +58,14 @@ const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`
 const identities = ({ cluster, nodes }: StatusDocument): string[] =>
   nodes.map(({ id, name, address }) => `${cluster.id} ${id} ${name} ${address}`).sort()
 
-class Story {
+class Scenario {
   readonly #clone: Clone
-  readonly #options: StoryOptions
+  readonly #options: ScenarioOptions
   #agents: readonly string[] = []
   #pageAddress = ''
   #outageMs = Number.NaN
 
-  constructor(clone: Clone, options: StoryOptions) {
+  constructor(clone: Clone, options: ScenarioOptions) {
     this.#clone = clone
     this.#options = options
   }

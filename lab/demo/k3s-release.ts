@@ -3,7 +3,7 @@
  * machines, because they have no way out of the lab.
  */
 import { join } from 'node:path'
-import { ConfigError, type ConfigFault } from '../../src/config/config-error.ts'
+import { ConfigError, type ConfigIssue } from '../../src/config/config-error.ts'
 import { proxiesIn } from '../../src/config/local/host-settings.ts'
 import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
@@ -31,7 +31,7 @@ export async function withBinary(k3s: K3s, narrator: Narrator): Promise<K3s> {
 }
 
 async function download(say: (line: string) => void): Promise<string> {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const source = readReleaseSource(process.env, faults)
   if (faults.length > 0) throw new ConfigError(faults)
   const arch = ownArchitecture()

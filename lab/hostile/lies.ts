@@ -11,7 +11,7 @@ import type { Random } from '../../sim/random.ts'
 import {
   type Digest,
   digest,
-  eraTag,
+  generationTag,
   MAX_TERM,
   type NodeId,
   type Term,
@@ -144,7 +144,7 @@ export function createLies(
     }),
     () => ({
       kind: 'lead',
-      era: eraTag(era()),
+      era: generationTag(era()),
       term: later(),
       planIndex: 99,
       view: null,

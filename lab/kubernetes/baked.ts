@@ -10,7 +10,7 @@ const Baked = z.object({
 
 export type Baked = z.infer<typeof Baked>
 
-/** `installDouble` writes it at the top of the file. */
+/** `installFake` writes it at the top of the file. */
 declare const DOUBLE: unknown
 
 export const baked: Baked = Baked.parse(DOUBLE)

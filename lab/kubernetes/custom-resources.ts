@@ -64,7 +64,7 @@ const Definition = z.strictObject({
 export function checkDefinition({ metadata, spec }: Kube): void {
   const read = Definition.safeParse(spec)
   const about = `CustomResourceDefinition.apiextensions.k8s.io "${metadata.name}" is invalid`
-  if (!read.success) throw new KubeError(422, 'Invalid', `${about}: ${faultsOf(read.error, 'spec')}`)
+  if (!read.success) throw new KubeError(422, 'Invalid', `${about}: ${errorsOf(read.error, 'spec')}`)
   const { names, group, versions } = read.data
   if (metadata.name !== `${names.plural}.${group}`)
     throw new KubeError(422, 'Invalid', `${about}: metadata.name: must be spec.names.plural+"."+spec.group`)
@@ -72,7 +72,7 @@ export function checkDefinition({ metadata, spec }: Kube): void {
     throw new KubeError(422, 'Invalid', `${about}: spec.versions: must have exactly one storage version`)
 }
 
-const faultsOf = ({ issues }: z.ZodError, root: string): string =>
+const errorsOf = ({ issues }: z.ZodError, root: string): string =>
   issues.map(({ path, message }) => `${[root, ...path].join('.')}: Invalid value: ${message}`).join(', ')
 
 interface Found {

@@ -35,7 +35,7 @@ async function program(kind: 'k3s' | 'k0s'): Promise<string> {
 }
 
 /** Atomically, even while the file runs. @returns `path` */
-export async function installDouble(
+export async function installFake(
   kind: 'k3s' | 'k0s',
   path: string,
   { version, tempo = 0.1, node = process.execPath }: Copy,

@@ -5,7 +5,7 @@ import { wholeCommand } from '../../src/cli/command.ts'
 import { processIo } from '../../src/cli/terminal/io.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 import { clusterKeys, isList, rightValue } from './keys.ts'
-import { ANY_WORDS, CONTEXT, FOR_VERBS, samplesFor, WRONG_WORDS } from './samples.ts'
+import { ANY_WORDS, CONTEXT, FOR_SUBCOMMANDS, samplesFor, WRONG_WORDS } from './samples.ts'
 
 /** With the reason. Verbs that never end are drawn: the operator interrupts them. */
 export const NOT_DRAWN: Readonly<Record<string, string>> = {
@@ -21,7 +21,7 @@ export const NOT_DRAWN: Readonly<Record<string, string>> = {
   'kairos-provider': 'only kairos-agent calls it, and it installs a service',
 }
 
-export interface Verb {
+export interface CliCommand {
   /** Such as `config set`. */
   readonly name: string
   readonly command: Command
@@ -30,13 +30,13 @@ export interface Verb {
 /** Made once, because each `processIo` adds listeners to the standard streams. */
 let whole: Promise<Command> | undefined
 
-export async function allVerbs(): Promise<Verb[]> {
-  const below = (group: Command, words: readonly string[]): Verb[] =>
+export async function allSubcommands(): Promise<CliCommand[]> {
+  const below = (group: Command, words: readonly string[]): CliCommand[] =>
     group.commands.flatMap((command) => {
       const path = [...words, command.name()]
       // `events` is a verb, and has one below it.
-      const isVerb = command.commands.length === 0 || command.options.length > 0
-      return [...(isVerb ? [{ name: path.join(' '), command }] : []), ...below(command, path)]
+      const isSubcommand = command.commands.length === 0 || command.options.length > 0
+      return [...(isSubcommand ? [{ name: path.join(' '), command }] : []), ...below(command, path)]
     })
   whole ??= wholeCommand('drawn', processIo())
   return below(await whole, [])
@@ -49,13 +49,13 @@ export async function allVerbs(): Promise<Verb[]> {
 export type Manner = 'careful' | 'careless'
 
 /** The words after `muster`. @param key for the verbs that take one; by default any */
-export function drawLine(verb: Verb, manner: Manner, random: Random, key?: string): string[] {
+export function drawLine(verb: CliCommand, manner: Manner, random: Random, key?: string): string[] {
   const isCareless = manner === 'careless'
   const orWrong = (word: string): string =>
     isCareless && random.perMille(400) ? random.pick(WRONG_WORDS) : word
   const wordFor = ({ argChoices, description }: Argument | Option, placeholder: string): string =>
     random.pick(
-      argChoices ?? samplesFor(FOR_VERBS, `${verb.name} ${placeholder} ${description}`) ?? ANY_WORDS,
+      argChoices ?? samplesFor(FOR_SUBCOMMANDS, `${verb.name} ${placeholder} ${description}`) ?? ANY_WORDS,
     )
 
   const flags = verb.command.options.flatMap((option) => {
@@ -90,7 +90,7 @@ function chanceOf({ long, mandatory }: Option, manner: Manner): number {
 }
 
 /** Null unless the verb takes keys of the configuration. */
-function keyArguments({ name }: Verb, manner: Manner, random: Random, given?: string): string[] | null {
+function keyArguments({ name }: CliCommand, manner: Manner, random: Random, given?: string): string[] | null {
   const keyOf = (fits: (key: string) => boolean): string =>
     given ??
     random.pick(manner === 'careless' && random.perMille(300) ? musterKeys() : clusterKeys().filter(fits))

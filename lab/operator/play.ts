@@ -14,7 +14,7 @@ import { describeView } from '../machines/watch.ts'
 import { BACKUP, CONTEXT, HOME, OPERATOR_KEY, OWN_FILE } from './samples.ts'
 import type { OperatorSite } from './site.ts'
 import { FOUNDERS, type Step, stepText } from './steps.ts'
-import { curesFor, isCalm } from './tidy.ts'
+import { hintsFor, isCalm } from './tidy.ts'
 
 /**
  * The operator's patience is counted in the time that `muster status` takes, so that a busy machine plays the
@@ -186,7 +186,7 @@ export class RandomOperator {
       const index = Math.max(...[...view.values()].map(({ cluster }) => cluster.planIndex ?? 0))
       if (index > plan.index) plan = { index, since: performance.now() }
       const isStalled = performance.now() - plan.since > STALLED * this.#paceMs
-      const cures = curesFor(view, isStalled).filter(
+      const cures = hintsFor(view, isStalled).filter(
         ({ words }) => tried.filter((each) => each === words.join()).length < TRIES,
       )
       // A rollout may wait for ever for a release that nobody has. The cluster must be ready all the same.

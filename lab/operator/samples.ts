@@ -116,7 +116,7 @@ export const FOR_KEYS: readonly Row<unknown>[] = [
 ]
 
 /** For arguments and flags, by `VERB <PLACEHOLDER> DESCRIPTION`, where a flag comes before its placeholder. */
-export const FOR_VERBS: readonly Row<string>[] = [
+export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
   [/--socket </, ['/run/muster.sock']],
   [/--key </, [OPERATOR_KEY]],
   [/--output <|<stick>|> (a new file|the file to write)/, ['made', `${HOME}/made.out`]],

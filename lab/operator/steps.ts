@@ -3,7 +3,7 @@
  * cluster, and writes every key into some machine's file. They depend on the seed alone, never on an answer.
  */
 import { type Random, randomFrom } from '../../sim/random.ts'
-import { allVerbs, drawLine, type Manner, NOT_DRAWN, type Verb } from './commands.ts'
+import { allSubcommands, type CliCommand, drawLine, type Manner, NOT_DRAWN } from './commands.ts'
 import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
 import { MACHINES } from './samples.ts'
 
@@ -29,20 +29,20 @@ const RESTARTS = 3
 const CARELESS_CHANGES = 16
 
 /** A step for a cluster of so many machines. */
-type Card = (machines: number) => Step
+type BootInterface = (machines: number) => Step
 
 export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   const random = randomFrom(seed, 'operator')
-  const verbs = (await allVerbs()).filter(({ name }) => !(name in NOT_DRAWN))
+  const verbs = (await allSubcommands()).filter(({ name }) => !(name in NOT_DRAWN))
   const cards = Array.from({ length: rounds }, () => random.shuffled(round(verbs, random))).flat()
   const joinsAt = random.below(cards.length / rounds / 2)
   const steps = cards.map((card, at) => card(at < joinsAt ? FOUNDERS : MACHINES))
   return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
 }
 
-function round(verbs: readonly Verb[], random: Random): Card[] {
+function round(verbs: readonly CliCommand[], random: Random): BootInterface[] {
   const typed =
-    (verb: Verb, manner: Manner, key?: string): Card =>
+    (verb: CliCommand, manner: Manner, key?: string): BootInterface =>
     (machines) => ({
       kind: 'type',
       // An agent refuses most commands, and a careful person knows that.
@@ -58,7 +58,7 @@ function round(verbs: readonly Verb[], random: Random): Card[] {
   const changing = verbs.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
   const set = changing.filter(({ name }) => name === 'config set')
   const keys = random.shuffled(keysForFiles())
-  const times = (count: number, card: (index: number) => Card): Card[] =>
+  const times = (count: number, card: (index: number) => BootInterface): BootInterface[] =>
     Array.from({ length: count }, (_, index) => card(index))
   return [
     ...verbs.map((verb) => typed(verb, 'careful')),

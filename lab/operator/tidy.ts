@@ -14,7 +14,7 @@ export const isCalm = (view: LabView): boolean =>
   [...view.values()].every(({ act, rollout, beside }) => act === null && !isOpen(rollout) && !isOpen(beside))
 
 /** @param isStalled the plan has not changed for long, so what is under way may never end by itself */
-export function curesFor(view: LabView, isStalled: boolean): Cure[] {
+export function hintsFor(view: LabView, isStalled: boolean): Cure[] {
   const machine = leaderHost(view)
   const status = view.get(machine ?? 0)
   if (machine === null || status === undefined) return []

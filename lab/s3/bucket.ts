@@ -34,7 +34,7 @@ class Refusal extends Error {
 
 const md5 = (bytes: Buffer, form: 'hex' | 'base64'): string => createHash('md5').update(bytes).digest(form)
 
-export class S3Double {
+export class S3Fake {
   readonly name: string
   readonly objects = new Map<string, Stored>()
   /** By a lifecycle rule: listed, but unreadable. */

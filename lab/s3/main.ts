@@ -1,5 +1,5 @@
 /** `node main.ts BUCKET PORT`: an S3 server on a machine of the lab. */
-import { S3Double } from './bucket.ts'
+import { S3Fake } from './bucket.ts'
 
 const [, , name = '', port = ''] = process.argv
-new S3Double(name).server.listen(Number(port), '0.0.0.0')
+new S3Fake(name).server.listen(Number(port), '0.0.0.0')

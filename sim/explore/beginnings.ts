@@ -2,7 +2,7 @@
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Keys } from '../crypto.ts'
-import { foundingModel } from './bootstrap.ts'
+import { bootstrapModel } from './bootstrap.ts'
 import { createCores, recordIn, settingsOf, startCore } from './cores.ts'
 import type { Model, ModelBounds, SentMessage } from './model.ts'
 import { type Beginning, replicationModel } from './replication.ts'
@@ -41,7 +41,7 @@ export function disksAfter(
 export const NO_CRASH: ModelBounds = { terms: 1, crashes: 0 }
 
 export function founded(keys: readonly Keys[], machines: number, cluster: Partial<ClusterSettings>) {
-  const founding = foundingModel(machines, machines, NO_CRASH, cluster)
+  const founding = bootstrapModel(machines, machines, NO_CRASH, cluster)
   return { founding, disks: disksAfter(founding, keys, 0, ['stands']) }
 }
 

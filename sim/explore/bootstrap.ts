@@ -24,7 +24,7 @@ const isStanding = ({ founding }: NodeState, term: number): boolean => founding.
 const hasStood = (state: NodeState, term: number): boolean =>
   !isStanding(state, term) && (state.durable.founding.term >= term || state.durable.genesis !== null)
 
-export function foundingModel(
+export function bootstrapModel(
   machines: number,
   expect: number,
   bounds: ModelBounds,

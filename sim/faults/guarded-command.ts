@@ -1,7 +1,7 @@
 /** A person runs a command under an act, on this machine. */
 import type { FaultType } from './fault.ts'
 
-export interface Errand {
+export interface GuardedCommand {
   readonly kind: 'errand'
   readonly how: 'reboots' | 'stops' | 'nothing'
   readonly ms: number
@@ -11,7 +11,7 @@ export interface Errand {
   readonly acceptDowntime: boolean
 }
 
-export const errand: FaultType<Errand> = {
+export const errand: FaultType<GuardedCommand> = {
   counters: ['errands begun', 'errands given up'],
   strike: ({ machine, calmAt }, fault) => machine.errand?.run(fault, calmAt),
 }

@@ -1,11 +1,11 @@
 /** A person steers a rollout of the operating systems. */
-import type { SteeringVerb } from '../../src/core/plan/changes/steer.ts'
+import type { SteeringCommand } from '../../src/core/plan/changes/steer.ts'
 import type { FaultType } from './fault.ts'
 import { commandOnServer } from './person.ts'
 
 export interface SteerOs {
   readonly kind: 'steer-os'
-  readonly to: SteeringVerb
+  readonly to: SteeringCommand
   readonly restoreSnapshot?: true
 }
 

@@ -1,7 +1,7 @@
 /** Bugs planted in how a person recovers a cluster. list.ts says what planted bugs are for. */
 import type { Mutant } from './mutant.ts'
 
-export const eraMutants: readonly Mutant[] = [
+export const generationMutants: readonly Mutant[] = [
   {
     name: 'eras: one survivor speaks for all',
     plays: 'ruins',
@@ -79,7 +79,7 @@ export const eraMutants: readonly Mutant[] = [
     name: 'eras: who has left an era still votes in it',
     plays: 'ruins',
     file: 'generations/enter-generation.ts',
-    from: '  if (state.blocked === null || ENDS_WITH_ERA.has(state.blocked.code)) state.blocked = leavingBlock(state)\n',
+    from: 'if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code))\n    state.blocked = leavingBlock(state)',
     to: '',
   },
   {

@@ -1,13 +1,13 @@
 /** The planted bugs of commands that run under acts: rule 6. */
 import type { Mutant } from './mutant.ts'
 
-export const errandMutants: readonly Mutant[] = [
+export const guardedCommandMutants: readonly Mutant[] = [
   {
     plays: 'errands',
     name: 'errand: time gives the act back',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (!begun.began) signResult(step, plan, begun)\n',
-    to: '  if (!begun.began || now - (errand.wanted?.at ?? now) >= ERRAND_ABANDONED_MS) signResult(step, plan, begun)\n',
+    to: '  if (!begun.began || now - (errand.wanted?.at ?? now) >= GUARDED_COMMAND_ABANDONED_MS) signResult(step, plan, begun)\n',
   },
   {
     plays: 'errands',

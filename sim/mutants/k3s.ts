@@ -5,8 +5,8 @@ export const k3sMutants: readonly Mutant[] = [
   {
     name: 'rollout: a server changes without a permit',
     file: 'datastore/distribution.ts',
-    from: "  if (ownAct(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)\n",
-    to: '  if (ownAct(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
+    from: "  if (ownLock(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)\n",
+    to: '  if (ownLock(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
   },
   {
     name: 'rollout: a permit does not ask whether the others are well',

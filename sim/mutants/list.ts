@@ -6,8 +6,8 @@
 
 import { addressMutants } from './address.ts'
 import { failoverMutants } from './failover.ts'
-import { eraMutants } from './generations.ts'
-import { errandMutants } from './guarded-commands.ts'
+import { generationMutants } from './generations.ts'
+import { guardedCommandMutants } from './guarded-commands.ts'
 import { k3sMutants } from './k3s.ts'
 import { levelMutants } from './levels.ts'
 import { manifestMutants } from './manifests.ts'
@@ -52,14 +52,14 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'founding: acceptors check nothing',
     file: 'bootstrap/bootstrap.ts',
-    from: '        : proposalFault(step, proposal)\n    if (wrong',
+    from: '        : proposalError(step, proposal)\n    if (wrong',
     to: '        : null\n    if (wrong',
   },
   {
     name: 'founding: acceptors check nothing and candidates ignore what was accepted',
     file: 'bootstrap/proposal.ts',
-    from: 'function highestAccepted(promises: Iterable<FoundingPromise>): { term: Term; genesis: Digest } | null {\n',
-    to: 'function highestAccepted(promises: Iterable<FoundingPromise>): { term: Term; genesis: Digest } | null {\n  return null\n',
+    from: 'function highestAccepted(\n  promises: Iterable<BootstrapPromise>,\n): { term: Term; genesis: Digest } | null {',
+    to: 'function highestAccepted(promises: Iterable<BootstrapPromise>): { term: Term; genesis: Digest } | null {\n  return null\n',
   },
   {
     name: 'founding: the lowest accepted genesis is adopted',
@@ -112,14 +112,14 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'certificate: a genesis is believed without one',
     file: 'plan/genesis.ts',
-    from: 'return signers.size >= foundingQuorum(genesis.expect) ? digest(id) : null',
+    from: 'return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
     to: 'return digest(id)',
   },
   {
     name: 'certificate: one signer counts many times',
     file: 'plan/genesis.ts',
-    from: 'return signers.size >= foundingQuorum(genesis.expect) ? digest(id) : null',
-    to: 'return certificate.acceptances.length >= foundingQuorum(genesis.expect) ? digest(id) : null',
+    from: 'return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
+    to: 'return certificate.acceptances.length >= bootstrapQuorum(genesis.expect) ? digest(id) : null',
   },
   // --- replication
   {
@@ -361,7 +361,7 @@ export const mutants: readonly Mutant[] = [
     },
   },
   ...k3sMutants,
-  ...eraMutants,
+  ...generationMutants,
   ...membershipMutants,
   ...osMutants,
   ...addressMutants,
@@ -369,7 +369,7 @@ export const mutants: readonly Mutant[] = [
   ...levelMutants,
   ...shutdownMutants,
   ...manifestMutants,
-  ...errandMutants,
+  ...guardedCommandMutants,
   ...statusMutants,
   // --- gossip, persistence
   {

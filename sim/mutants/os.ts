@@ -171,8 +171,8 @@ export const osMutants: readonly Mutant[] = [
     plays: 'slots',
     name: 'os: a fallback does not halt the rollout',
     file: 'plan/changes/rollout.ts',
-    from: '  return halted({ ...withoutTurn(rollout, node), failed }, node, reason)\n',
-    to: '  return { ...withoutTurn(rollout, node), failed }\n',
+    from: '  return halted({ ...withoutRolloutStep(rollout, node), failed }, node, reason)\n',
+    to: '  return { ...withoutRolloutStep(rollout, node), failed }\n',
   },
   {
     plays: 'slots',

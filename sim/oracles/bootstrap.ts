@@ -17,7 +17,7 @@ interface Said {
   highestPromise: number
 }
 
-export interface FoundingOracle extends Oracle {
+export interface BootstrapOracle extends Oracle {
   geneses(): number
   excuse(): string | null
 }
@@ -28,13 +28,13 @@ const KNOWN_AFTER_MS = 20_000
 /** Written down a second time, because an oracle asks the core nothing. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
 
-export function createFoundingOracle(
+export function createBootstrapOracle(
   violate: Violate,
   liars: ReadonlySet<NodeId>,
   leastExpect: number,
   world: () => World,
   copies: Copies,
-): FoundingOracle {
+): BootstrapOracle {
   const said = new Map<NodeId, Said>()
   const geneses = new Map<string, NodeId>()
   const promisers = new Set<NodeId>()
@@ -83,7 +83,7 @@ export function createFoundingOracle(
     accepted.set(key, set)
   }
 
-  const noteFounding = (id: NodeId, now: Durable['founding'], before: Durable['founding'] | null): void => {
+  const noteBootstrap = (id: NodeId, now: Durable['founding'], before: Durable['founding'] | null): void => {
     if (now.candidate !== null) notePromise(id, now.term, now.candidate)
     const inTerm = now.accepted?.layers.at(-1)?.term ?? -1
     if (now.accepted !== null) noteAcceptance(id, inTerm, contentOf(now.accepted.genesis))
@@ -196,7 +196,7 @@ export function createFoundingOracle(
     geneses: () => geneses.size,
     excuse,
     persisted: (id, durable, before) => {
-      if (durable.founding !== before?.founding) noteFounding(id, durable.founding, before?.founding ?? null)
+      if (durable.founding !== before?.founding) noteBootstrap(id, durable.founding, before?.founding ?? null)
       if (durable.genesis === (before?.genesis ?? null)) return
       if (durable.genesis === null) violate(2, `${id} forgot its genesis`)
       else {

@@ -34,7 +34,7 @@ export function createFailoverOracle(
   const given = new Map<number, readonly string[]>()
   const planOf = ({ disk }: Machine): Plan | undefined => disk.durable?.certified?.plan
 
-  const faultOf = (leader: Machine, plan: Plan, id: NodeId, isNew: boolean): string | null => {
+  const errorOf = (leader: Machine, plan: Plan, id: NodeId, isNew: boolean): string | null => {
     const { now, swift } = world()
     const waitMs = settingsOf(plan).failoverAfterMs ?? null
     if (!waitMs) return 'failover_after is off'
@@ -76,7 +76,7 @@ export function createFailoverOracle(
         if (!lost.some((each) => each.name === name)) continue
         const isNew = !before.includes(name)
         if (isNew) world().counters.add('machines given up')
-        const fault = faultOf(machine, plan, id, isNew)
+        const fault = errorOf(machine, plan, id, isNew)
         if (fault !== null) violate(14, `${machine.name} gives up ${name}, but ${fault}`)
       }
     },

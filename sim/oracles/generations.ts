@@ -7,7 +7,7 @@ import type { Durable } from '../../src/core/state.ts'
 import { contentOf } from './contents.ts'
 import type { Oracle, Violate } from './watch.ts'
 
-export interface EraOracle extends Oracle {
+export interface GenerationOracle extends Oracle {
   /** Null: an operator signed it. */
   agreed(era: string, on: NodeId | null): void
   beginningOf(era: string): { readonly before: string; readonly index: number; readonly base: string } | null
@@ -15,7 +15,7 @@ export interface EraOracle extends Oracle {
   hasRivals(): boolean
 }
 
-export function createEraOracle(violate: Violate): EraOracle {
+export function createGenerationOracle(violate: Violate): GenerationOracle {
   const agreements = new Map<string, Set<NodeId | null>>()
   const begun = new Map<string, { readonly before: string; readonly index: number; readonly base: string }>()
   const left = new Map<NodeId, Set<string>>()

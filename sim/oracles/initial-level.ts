@@ -23,7 +23,7 @@ export function createInitialLevelOracle(
   const seenBy = new Map<NodeId, Set<NodeId>>()
   let isDecided = false
   /** The cluster generation that must reach the level. */
-  let expectedEra: string | null = null
+  let expectedGeneration: string | null = null
 
   return {
     persisted: (id, { founding, genesis, certified }, before) => {
@@ -42,13 +42,13 @@ export function createInitialLevelOracle(
       if (first.cause !== 'lead' || first.node === null || copies.has(first.node)) return
       const seen = seenBy.get(first.node)
       if (genesis?.genesis.members.every((member) => seen?.has(member.id)))
-        expectedEra = certified?.plan.era ?? null
+        expectedGeneration = certified?.plan.era ?? null
       else if (levelOf(certified?.plan) < LEVEL) counters.add('excused: the first leader never saw a founder')
     },
     missing: () => {
       const { machines, oracles } = world()
       const plan = oracles.plans.newest()?.plan
-      if (plan === undefined || plan.era !== expectedEra) return null
+      if (plan === undefined || plan.era !== expectedGeneration) return null
       const initial = plan.raisedFrom ?? levelOf(plan)
       if (initial < LEVEL) return `the new cluster was left at format level ${initial}`
       const wantsBackups = machines.every(({ settings }) => settings.cluster.volumeBackupsMs !== undefined)

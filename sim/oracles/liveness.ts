@@ -7,10 +7,10 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import { replaceDelayMs } from '../../src/core/membership/server-replacement.ts'
 import { mayComeBack } from '../../src/core/plan/changes/admission.ts'
 import {
-  type Act,
   type CertifiedPlan,
+  type DisruptionLock,
   departedOf,
-  type EraRoot,
+  type GenerationRoot,
   memberOf,
   type Plan,
 } from '../../src/core/plan/plan.ts'
@@ -78,7 +78,7 @@ function owesUpgrade(world: World, plan: Plan): boolean {
     isLied ||
     isMisled ||
     !isWhole(world, plan) ||
-    world.machines.some((m) => m.os?.faultOf(os) != null)
+    world.machines.some((m) => m.os?.errorOf(os) != null)
   )
     return false
   if (plan.members.every(({ id }) => os.moved.includes(id))) return false
@@ -217,7 +217,12 @@ export function owes(world: World): string | null {
  * The holder keeps its act until a person ends it (rule 6): it never came back, or cannot come up with what a
  * person set, or runs a sick image and may not go back while another server is lost.
  */
-function keepsTurn(world: World, { voters }: Plan, act: Act, holder: Machine | undefined): boolean {
+function keepsTurn(
+  world: World,
+  { voters }: Plan,
+  act: DisruptionLock,
+  holder: Machine | undefined,
+): boolean {
   if (act.kind === 'run') return holder === undefined || asks(world, holder)
   if (act.kind !== 'upgrade' && act.kind !== 'reboot') return false
   if (holder === undefined || (act.kind === 'upgrade' && !holder.datastore.isReady())) return true
@@ -276,7 +281,7 @@ function asksForPerson(world: World, machine: Machine): string | null {
  * Removed, or not yet let in by a person. A server that was replaced while away comes back by itself, unless
  * a new era began without it.
  */
-function isKeptOut(world: World, id: NodeId, root: EraRoot | null): boolean {
+function isKeptOut(world: World, id: NodeId, root: GenerationRoot | null): boolean {
   const plan = world.oracles.plans.newest()?.plan
   if (plan === undefined || memberOf(plan, id) !== undefined) return false
   const isGivenUp = root?.id !== plan.era || departedOf(root.first.plan, id) !== undefined

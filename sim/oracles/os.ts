@@ -79,9 +79,9 @@ export function createOsOracle(
     if (isTurn && plan.os?.state !== 'running')
       violate(6, `${id} signs that ${last.node} reboots in a rollout that is ${plan.os?.state}`)
     for (const { what, by } of causes) {
-      const isOwnErrand =
+      const isOwnGuardedCommand =
         what.kind === 'command' && what.ordered.command.verb === 'act-run' && what.targets[0] === by
-      if (isOwnErrand && plan.voters.length > 1)
+      if (isOwnGuardedCommand && plan.voters.length > 1)
         violate(6, `${id} signs that the leader ${by} goes down itself`)
       if (what.kind === 'errand' && what.node === by && plan.voters.length > 1)
         violate(6, `${id} signs that the leader ${by} runs what may take it down`)

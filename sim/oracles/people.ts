@@ -34,7 +34,7 @@ const CERTIFIED_MS = 4_000
 const REMEMBERED_MS = 40_000
 
 /** By a line of history. */
-const VERBS: Readonly<Record<string, readonly Command['verb'][]>> = {
+const COMMANDS: Readonly<Record<string, readonly Command['verb'][]>> = {
   approved: ['approve'],
   'approved-server': ['approve'],
   revoked: ['revoke'],
@@ -80,7 +80,7 @@ export function createPeople(violate: Violate, world: () => World): People {
     },
     commandedLines: (history) => {
       for (const line of history) {
-        const verbs = VERBS[line.cause]
+        const verbs = COMMANDS[line.cause]
         if (line.by === null || verbs === undefined) continue
         const how: How = line.by.who === OPERATOR ? 'unsigned' : 'signed'
         const key = `${how} ${line.cause}`

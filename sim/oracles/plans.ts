@@ -8,13 +8,13 @@ import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
 import { contentOf, short } from './contents.ts'
 import type { Copies } from './copies.ts'
-import type { EraOracle } from './generations.ts'
+import type { GenerationOracle } from './generations.ts'
 import type { People } from './people.ts'
 import type { ReplicationOracle } from './replication.ts'
 import { unexplained } from './steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
-interface Era {
+interface ClusterGeneration {
   readonly founders: Genesis
   readonly plans: Map<number, CertifiedPlan>
   readonly indexes: number[]
@@ -46,16 +46,16 @@ export function createPlanOracle(
   liars: ReadonlySet<NodeId>,
   copies: Copies,
   people: People,
-  beginnings: EraOracle,
+  beginnings: GenerationOracle,
 ): PlanOracle {
-  const eras = new Map<string, Era>()
+  const eras = new Map<string, ClusterGeneration>()
   const done = new Map<string, Set<string>>()
   const seen = new Set<string>()
   const served = new Set<NodeId>()
   let highest = 0
   let newest: CertifiedPlan | null = null
 
-  const eraOf = (certified: CertifiedPlan, founders: Genesis): Era => {
+  const generationOf = (certified: CertifiedPlan, founders: Genesis): ClusterGeneration => {
     const { era } = certified.plan
     let entry = eras.get(era)
     if (entry === undefined) {
@@ -75,7 +75,7 @@ export function createPlanOracle(
     return entry
   }
 
-  const checkContent = (era: Era, { plan, index }: CertifiedPlan): void => {
+  const checkContent = (era: ClusterGeneration, { plan, index }: CertifiedPlan): void => {
     const names = new Set<string>()
     for (const member of plan.members) {
       if (names.has(member.name)) violate(5, `two members are called ${member.name} in plan ${index}`)
@@ -168,12 +168,12 @@ export function createPlanOracle(
       violate(10, `${sneaked.id} came in between ${where}, unapproved after somebody was revoked`)
     if (isClosed && sneaked !== undefined) violate(9, `${sneaked.id} came in between ${where}, unapproved`)
     const { act } = higher.plan
-    const isNewAct = act !== null && act.attempt !== lower.plan.act?.attempt
-    if (isNewAct && act.kind === 'remove') people.removalBegan(lower.plan, act.node, by, act.why === 'dead')
+    const isNewLock = act !== null && act.attempt !== lower.plan.act?.attempt
+    if (isNewLock && act.kind === 'remove') people.removalBegan(lower.plan, act.node, by, act.why === 'dead')
   }
 
   /** Founders, and nodes that people approved or promoted. */
-  const mayServe = (era: Era, plan: Plan, id: NodeId): boolean =>
+  const mayServe = (era: ClusterGeneration, plan: Plan, id: NodeId): boolean =>
     era.founders.members.some((member) => member.id === id) ||
     people.approvedAsServers.has(id) ||
     plan.settings.promote === 'any'
@@ -214,7 +214,7 @@ export function createPlanOracle(
   /** No majority signed the first plan of an era, but one signed the plan that it goes on from. */
   const checkBeginning = (
     { plan }: CertifiedPlan,
-    { before, index, base }: NonNullable<ReturnType<EraOracle['beginningOf']>>,
+    { before, index, base }: NonNullable<ReturnType<GenerationOracle['beginningOf']>>,
   ): void => {
     const known = eras.get(before)?.plans.get(index)
     if (known === undefined || contentOf(known.plan) !== base)
@@ -232,7 +232,7 @@ export function createPlanOracle(
     const key = `${certified.plan.era} ${certified.term}.${certified.index} ${content}`
     if (seen.has(key)) return
     seen.add(key)
-    const era = eraOf(certified, founders)
+    const era = generationOf(certified, founders)
     const { index, term } = certified
     const isLater = newest === null || index > newest.index || follows(certified, newest)
     if (isLater && (newest === null || !follows(newest, certified))) newest = certified

@@ -89,8 +89,8 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
     }
     const held = before.voting.accepted
     const now = voting.accepted ?? durable.certified ?? NOWHERE
-    const isSameEra = durable.certified?.plan.era === before.certified?.plan.era
-    if (held !== null && isSameEra && isBefore(now, held)) {
+    const isSameGeneration = durable.certified?.plan.era === before.certified?.plan.era
+    if (held !== null && isSameGeneration && isBefore(now, held)) {
       violate(2, `${id} forgot the entry that it signed at ${held.term}.${held.index}`)
     }
   }

@@ -3,7 +3,7 @@
  * down, and the rest of its datastore is a healthy majority.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
-import type { Act, Plan } from '../../src/core/plan/plan.ts'
+import type { DisruptionLock, Plan } from '../../src/core/plan/plan.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Machine } from '../machine.ts'
 import type { World } from '../world.ts'
@@ -18,7 +18,7 @@ const ENDS = {
   upgrade: ['upgraded', 'declined'],
   reboot: ['rebooted', 'fell-back', 'declined'],
   run: ['ran', 'run-failed'],
-} as const satisfies Partial<Record<Act['kind'], readonly string[]>>
+} as const satisfies Partial<Record<DisruptionLock['kind'], readonly string[]>>
 
 interface Step {
   readonly name: string

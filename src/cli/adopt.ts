@@ -6,7 +6,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { VerbError } from './framework/errors.ts'
+import { CliError } from './framework/errors.ts'
 import { plain } from './terminal/plain.ts'
 
 const HELP = `
@@ -27,7 +27,7 @@ export function addAdopt(program: Command, context: Context): void {
 async function adopt(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const { ok, message, hint } = await context.connect(options).adopt()
   if (!ok)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       message,
       hint ?? '`muster status` says what this node is waiting for',

@@ -2,21 +2,21 @@
 import type { Command } from 'commander'
 import { connectTo } from '../host/api/client.ts'
 import { contextOf } from './framework/context.ts'
-import { programOf, runVerb, type Verbs } from './framework/program.ts'
+import { type CommandLoaders, programOf, runCli } from './framework/program.ts'
 import { type Io, processIo } from './terminal/io.ts'
 
 /** In the order of the help. */
-const VERBS: Verbs = {
+const COMMANDS: CommandLoaders = {
   up: async () => (await import('./up.ts')).addUp,
   status: async () => (await import('./status/status.ts')).addStatus,
   top: async () => (await import('./top/top.ts')).addTop,
-  page: async () => (await import('../features/dashboard/cli/dashboard.ts')).addPage,
+  page: async () => (await import('../features/dashboard/cli/dashboard.ts')).addDashboard,
   doctor: async () => (await import('./doctor.ts')).addDoctor,
   token: async () => (await import('./token/token.ts')).addToken,
   config: async () => (await import('./config/config.ts')).addConfig,
   app: async () => (await import('../features/apps/cli/app.ts')).addApp,
   node: async () => (await import('./node/node.ts')).addNode,
-  act: async () => (await import('./lock/lock.ts')).addAct,
+  act: async () => (await import('./lock/lock.ts')).addLock,
   rollout: async () => (await import('./rollout/rollout.ts')).addRollout,
   upgrade: async () => (await import('./rollout/upgrade.ts')).addUpgrade,
   level: async () => (await import('./level.ts')).addLevel,
@@ -50,11 +50,11 @@ const VERBS: Verbs = {
 }
 
 export const runCommand = (argv: readonly string[], version: string, io: Io = processIo()): Promise<number> =>
-  runVerb(VERBS, argv, version, io, connectTo)
+  runCli(COMMANDS, argv, version, io, connectTo)
 
 /** For completion scripts and manual pages. */
 export const wholeCommand = (version: string, io: Io): Promise<Command> =>
   programOf(
     contextOf(io, version, connectTo, () => undefined),
-    VERBS,
+    COMMANDS,
   )

@@ -1,6 +1,6 @@
 /** `muster k3s upgrade` and `muster k0s upgrade`. */
 import { resolve } from 'node:path'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../config/cluster/cluster-edits.ts'
 import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
 import { k3sVersion } from '../core/kubernetes/settings.ts'
@@ -15,7 +15,7 @@ import {
 import { downloadsOfRelease } from './config/release-downloads.ts'
 import { COMMAND_HELP } from './framework/cluster-command.ts'
 import type { Context } from './framework/context.ts'
-import { UsageError, VerbError } from './framework/errors.ts'
+import { CliError, UsageError } from './framework/errors.ts'
 
 const binaryText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}, and the one that it came with, such as\n/usr/local/bin/${kind}, stays as it is. distribution.bin_dir chooses another place.`
@@ -33,7 +33,7 @@ Examples:
   muster ${kind} upgrade ./${kind} ./${kind}-arm64
   muster ${kind} upgrade ${kind === 'k3s' ? 'v1.36.3+k3s1' : 'v1.36.3+k0s.0'}`
 
-const addGroup = (kind: KubernetesKind) => (program: Verb, context: Context) => {
+const addGroup = (kind: KubernetesKind) => (program: CliCommand, context: Context) => {
   const group = program
     .command(kind)
     .usage('<verb> [options]')
@@ -116,7 +116,7 @@ async function upgrade(
   const prepare = async (): Promise<void> => {
     for (const { path } of programs) {
       const taken = await client.takeFile({ path })
-      if (!taken.ok) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
+      if (!taken.ok) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
     }
   }
   await change(wanted, prepare)

@@ -1,4 +1,4 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import {
   type Context,
   type JsonOption,
@@ -6,7 +6,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { VerbError } from './framework/errors.ts'
+import { CliError } from './framework/errors.ts'
 
 interface Options extends JsonOption, SocketOption {
   readonly address: string
@@ -23,7 +23,7 @@ Examples:
   muster kubeconfig > ~/.kube/config
   ssh rack-1 muster kubeconfig --address api.shop-12.example > shop-12.yaml`
 
-export function addKubeconfig(program: Verb, context: Context): void {
+export function addKubeconfig(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('kubeconfig')))
     .summary('print the administrator’s kubeconfig')
     .description('Prints a kubeconfig that works on other machines.')
@@ -34,7 +34,7 @@ export function addKubeconfig(program: Verb, context: Context): void {
 
 async function kubeconfig(options: Options, context: Context): Promise<void> {
   const answer = await context.connect(options).kubeconfig({ address: options.address })
-  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   if (options.json) context.printJson({ kubeconfig: answer.kubeconfig })
   else context.print(answer.kubeconfig.trimEnd())
 }

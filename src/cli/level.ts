@@ -1,5 +1,5 @@
 /** `muster level`: shows and raises the cluster's format level. */
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { LEVEL, levelOf } from '../core/base/levels.ts'
 import {
   COMMAND_HELP,
@@ -10,7 +10,7 @@ import {
   withYesOption,
 } from './framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from './framework/context.ts'
-import { VerbError } from './framework/errors.ts'
+import { CliError } from './framework/errors.ts'
 import { olderSlotLines, olderSlots } from './framework/level-question.ts'
 import { plain } from './terminal/plain.ts'
 
@@ -23,7 +23,7 @@ Every member must be up, and run this release. Nothing restarts. There is no way
 machines have an older muster in their other slot.
 ${COMMAND_HELP}`
 
-export function addLevel(program: Verb, context: Context): void {
+export function addLevel(program: CliCommand, context: Context): void {
   const level = program
     .command('level')
     .summary('show or raise the format level, after an update of muster')
@@ -45,7 +45,7 @@ export function addLevel(program: Verb, context: Context): void {
 async function show(options: CommandOptions, context: Context): Promise<void> {
   const status = await context.connect(options).status()
   if (status.cluster.era === null)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       'this node is not in a cluster yet',
       '`muster status` says what it is waiting for',

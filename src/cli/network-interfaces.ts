@@ -1,6 +1,6 @@
 /** This machine's network interfaces, also those without an address, which Node does not list. */
 import * as z from 'zod'
-import type { NetworkCard } from '../config/machine/one-machine.ts'
+import type { NetworkInterface } from '../config/machine/one-machine.ts'
 import { jsonOrNull } from '../host/base/files/json.ts'
 import { runProgram } from '../host/base/run-program.ts'
 
@@ -16,7 +16,7 @@ const linksSchema = z.array(
   }),
 )
 
-export interface Link extends NetworkCard {
+export interface Link extends NetworkInterface {
   /** Null for a real card, else such as `bond`. */
   readonly kind: string | null
   readonly isConnected: boolean

@@ -2,8 +2,8 @@
  * `muster recover`: continues a cluster whose quorum is lost for good. Shows what is left and what would be
  * lost; after a yes a new era begins, or this server confirms another's.
  */
-import type { Command as Verb } from 'commander'
-import type { EraProposal, RecoverySurvey, SurveyNode } from '../core/generations/survey.ts'
+import type { Command as CliCommand } from 'commander'
+import type { GenerationProposal, RecoverySurvey, SurveyNode } from '../core/generations/survey.ts'
 import { diskLines } from './framework/affected-disks.ts'
 import { whoAmI } from './framework/cluster-command.ts'
 import {
@@ -13,7 +13,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { EXIT, VerbError } from './framework/errors.ts'
+import { CliError, EXIT } from './framework/errors.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 import { table } from './terminal/table.ts'
@@ -42,7 +42,7 @@ Examples:
   muster recover --from rack-3 --why "the other two burnt"
   muster recover --key operator.pem --yes`
 
-export function addRecover(program: Verb, context: Context): void {
+export function addRecover(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('recover')))
     .summary('continue without servers that are gone for good')
     .description('Continues the cluster with the servers that are left.')
@@ -74,12 +74,12 @@ async function recover(options: Options, context: Context): Promise<void> {
       message: 'no new era can begin here',
       hint: '`muster status` shows the state of the cluster',
     }
-    throw new VerbError('MUSTER_E_REFUSED', message, hint)
+    throw new CliError('MUSTER_E_REFUSED', message, hint)
   }
   if (isAsked) await confirm(questionOf(proposal), context.io)
   const { ok, message, hint } = await client.recover(proposal.id, key?.signEra(proposal.id) ?? null)
   if (!ok)
-    throw new VerbError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
+    throw new CliError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
   if (options.json) context.printJson({ survey, ok, message, hint })
   else context.print([message, ...(hint === null ? [] : [`  ${hint}`])].map(plain).join('\n'))
 }
@@ -100,13 +100,13 @@ function dataText({ datastore }: SurveyNode): string {
   return `epoch ${epoch}${logIndex === null ? '' : `, up to ${logIndex}`}${healthy ? ', healthy' : ''}`
 }
 
-const KINDS: Readonly<Record<EraProposal['kind'], string>> = {
+const KINDS: Readonly<Record<GenerationProposal['kind'], string>> = {
   new: 'A new era can begin',
   confirm: 'Another server began a new era, and is waiting for this one to confirm it',
   follow: 'The others began a new era without this machine, which can follow them',
 }
 
-function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: EraProposal): string[] {
+function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: GenerationProposal): string[] {
   const lines = [
     `${KINDS[kind]}: ${id.slice(0, 12)}, from plan ${plan.term}.${plan.index}`,
     `  servers: ${survivors.join(', ')}`,
@@ -118,7 +118,7 @@ function proposalText({ id, kind, survivors, plan, consequences, waitsFor }: Era
     : [...lines, `  to be confirmed on ${waitsFor.join(', ')}, unless an operator signs it`]
 }
 
-const questionOf = ({ kind, dropped }: EraProposal): string =>
+const questionOf = ({ kind, dropped }: GenerationProposal): string =>
   kind === 'follow'
     ? 'This machine will follow the new era, and lose what only its old era knows.'
     : `This cannot be undone.${dropped.length > 0 ? ` Make sure that ${dropped.join(', ')} will not come back by themselves.` : ''}`

@@ -16,9 +16,9 @@ import { StoreError } from '../host/state/store-errors.ts'
 import { diskLines } from './framework/affected-disks.ts'
 import {
   refuseLastReplicas,
-  remarkVolumes,
   VOLUMES_UNKNOWN,
   volumeLines,
+  warnOfVolumes,
 } from './framework/affected-volumes.ts'
 import {
   type ConfigOption,
@@ -29,7 +29,7 @@ import {
   withJson,
   withSocket,
 } from './framework/context.ts'
-import { UsageError, VerbError } from './framework/errors.ts'
+import { CliError, UsageError } from './framework/errors.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 
@@ -140,7 +140,7 @@ async function resetByDaemon(
           refuseLastReplicas(all, self.name, status)
           return departureLines(all, self.name, 'reset')
         })
-  if (yes) remarkVolumes(volumes, context)
+  if (yes) warnOfVolumes(volumes, context)
   else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
@@ -148,7 +148,7 @@ async function resetByDaemon(
   }
   const { ok, message, hint } = await client.reset()
   if (ok) return message
-  throw new VerbError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
+  throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }
 
 async function resetHere(places: DaemonPaths, { yes }: Options, { io }: Context): Promise<string> {

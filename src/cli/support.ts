@@ -17,7 +17,7 @@ import {
   withConfig,
   withSocket,
 } from './framework/context.ts'
-import { VerbError } from './framework/errors.ts'
+import { CliError } from './framework/errors.ts'
 
 const HELP = `
 For each machine that answers it has status, history, events, the result of \`muster doctor\`, versions, settings, and the last
@@ -160,7 +160,7 @@ async function write(path: string, content: Buffer): Promise<void> {
     await file.writeFile(content).finally(() => file.close())
   } catch (error) {
     const why = errorCode(error) === 'EEXIST' ? 'it already exists' : errorText(error)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_ARCHIVE',
       `cannot write ${path}: ${why}`,
       'name another file: `muster support FILE`',

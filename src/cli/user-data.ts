@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { ConfigError, type ConfigFault, NOWHERE } from '../config/config-error.ts'
+import { ConfigError, type ConfigIssue, NOWHERE } from '../config/config-error.ts'
 import { fileNameOf, readChecksum } from '../config/reading/checksums.ts'
 import { makeUserData } from '../config/user-data/user-data.ts'
 import { type Context, type JsonOption, withJson } from './framework/context.ts'
@@ -47,7 +47,7 @@ function packageUrl(text: string): string {
 function printUserData(file: string, options: Options, context: Context): void {
   const url = packageUrl(options.url)
   const retrySeconds = Math.ceil(parseDuration(options.retryFor) / 1_000)
-  const errors: ConfigFault[] = []
+  const errors: ConfigIssue[] = []
   const sha256 = readChecksum(options.checksum, fileNameOf(url), { ...NOWHERE, key: '--checksum' }, errors)
   if (sha256 === null) throw new ConfigError(errors)
   const { text, config } = makeUserData(file, { url, sha256, retrySeconds })

@@ -10,7 +10,7 @@ export interface ConfigLocation {
   readonly key: string | null
 }
 
-export interface ConfigFault extends ConfigLocation {
+export interface ConfigIssue extends ConfigLocation {
   readonly message: string
   readonly hint: string
 }
@@ -18,11 +18,11 @@ export interface ConfigFault extends ConfigLocation {
 export class ConfigError extends Error {
   override readonly name = 'ConfigError'
   readonly code = 'MUSTER_E_CONFIG'
-  readonly faults: readonly ConfigFault[]
+  readonly faults: readonly ConfigIssue[]
   readonly hint: string
 
-  constructor(faults: readonly ConfigFault[]) {
-    super(faults.map(faultText).join('\n'))
+  constructor(faults: readonly ConfigIssue[]) {
+    super(faults.map(reasonText).join('\n'))
     this.faults = faults
     this.hint = faults[0]?.hint ?? ''
   }
@@ -38,10 +38,10 @@ export function locationText({ file, line, key }: ConfigLocation): string {
   return [where, key].filter((part) => part !== null).join(': ')
 }
 
-export const faultLine = (fault: ConfigFault): string =>
+export const errorLine = (fault: ConfigIssue): string =>
   `${locationText(fault)}: ${fault.message}; ${fault.hint}`
 
-function faultText(fault: ConfigFault): string {
+function reasonText(fault: ConfigIssue): string {
   const place = locationText(fault)
   return `${place}${place === '' ? '' : ': '}${fault.message}\n  hint: ${fault.hint}`
 }

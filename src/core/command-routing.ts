@@ -8,21 +8,21 @@ import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
 import { commandTargets, resolveHostNames } from './command-targets.ts'
 import { factsOf, isAlive, isReporting } from './consensus/heartbeats.ts'
 import { isProposed, propose } from './consensus/replication.ts'
-import { certifiedOf, connectedServer, isEraFull, isLeader, planOf } from './consensus/voters.ts'
+import { certifiedOf, connectedServer, isGenerationFull, isLeader, planOf } from './consensus/voters.ts'
 import type { Event } from './events.ts'
-import { ERA_FULL } from './generations/generation-problems.ts'
+import { GENERATION_FULL } from './generations/generation-problems.ts'
 import { recordOf } from './gossip/gossip.ts'
-import { errandActFault } from './guarded-commands/queue.ts'
+import { commandLockError } from './guarded-commands/queue.ts'
 import { releasesWith } from './kubernetes/releases.ts'
-import { olderMembersFault, olderSlotsFault, raiseFault } from './membership/level-checks.ts'
+import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
-import { isCaughtUp, LEARNER_PENDING, promotionFault, removalFault } from './membership/server-replacement.ts'
+import { isCaughtUp, LEARNER_PENDING, promotionError, removalError } from './membership/server-replacement.ts'
 import type { CommandCause } from './plan/causes.ts'
 import { levelRefusal } from './plan/changes/level.ts'
 import { isCounted, pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
 import { change } from './plan/changes.ts'
-import { authorityFault } from './plan/command-authority.ts'
+import { authorityError } from './plan/command-authority.ts'
 import { shownCommand } from './plan/command-rollout.ts'
 import {
   type Command,
@@ -37,10 +37,10 @@ import {
 } from './plan/commands.ts'
 import { COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import type { MessageOf } from './protocol.ts'
-import { downgradeFault } from './rollouts/downgrade-check.ts'
+import { downgradeError } from './rollouts/downgrade-check.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
-import { restoreFaultNow, rollbackFault, servingVersions } from './rollouts/rollback.ts'
-import { settingsFault } from './rollouts/settings-check.ts'
+import { restoreErrorNow, rollbackError, servingVersions } from './rollouts/rollback.ts'
+import { settingsError } from './rollouts/settings-check.ts'
 import type { NodeState } from './state.ts'
 import { doneText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
@@ -109,9 +109,9 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
     why: whyOf(command, given.why === null ? null : redactedText(given.why)),
     operator,
   }
-  const unlawful = authorityFault(step.crypto, certified.plan, ordered)
+  const unlawful = authorityError(step.crypto, certified.plan, ordered)
   if (unlawful !== null) return no(unlawful.message, unlawful.hint)
-  const tooNew = levelFault(state, certified.plan, command)
+  const tooNew = levelError(state, certified.plan, command)
   if (tooNew !== null) return tooNew
   if (commands.waiting.has(ordered.id))
     return no('the same command is already under way', 'wait for its answer')
@@ -122,8 +122,8 @@ function sendCommand(step: Step, given: Given): CommandAnswer | null {
 }
 
 /** The leader checks this, too, but an older one could not even read the command. */
-function levelFault(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
-  if (command.verb === 'raise') return olderMembersFault(state, plan, command.level)
+function levelError(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
+  if (command.verb === 'raise') return olderMembersError(state, plan, command.level)
   const found = levelRefusal(plan, levelOfCommand(command))
   return found && no(found.refused, found.hint)
 }
@@ -260,7 +260,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand): void {
     answer(step, to, ordered.id, meant)
     return
   }
-  const untimely = timingFault(step, plan, ordered.command, meant.targets)
+  const untimely = timingError(step, plan, ordered.command, meant.targets)
   if (untimely !== null) {
     answer(step, to, ordered.id, untimely)
     return
@@ -361,7 +361,7 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
 }
 
 /** What the plan alone cannot tell: which nodes are alive and healthy. */
-function timingFault(
+function timingError(
   step: Step,
   plan: Plan,
   command: Command,
@@ -375,22 +375,22 @@ function timingFault(
     )
   if (command.verb === 'config') {
     const { k3s } = command.settings
-    const found = k3s == null ? null : settingsFault(step, plan, k3s)
+    const found = k3s == null ? null : settingsError(step, plan, k3s)
     if (found !== null) return no(found.fault, found.hint)
-    const back = k3s == null || command.allowDowngrade === true ? null : downgradeFault(step, plan, k3s)
+    const back = k3s == null || command.allowDowngrade === true ? null : downgradeError(step, plan, k3s)
     return back === null ? null : no(back.fault, back.hint)
   }
   if (command.verb === 'rollout' && command.to === 'rollback') {
-    const older = olderSlotsFault(state, plan)
+    const older = olderSlotsError(state, plan)
     if (older !== null || command.keepDatastore === true) return older
-    const found = command.restoreSnapshot ? restoreFaultNow(step, plan) : rollbackFault(step, plan)
+    const found = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
     if (found !== null) return no(found.fault, found.hint)
   }
-  if (command.verb === 'rotate') return rotationFault(step, plan)
-  if (command.verb === 'raise') return raiseFault(step, plan, command.level)
+  if (command.verb === 'rotate') return rotationError(step, plan)
+  if (command.verb === 'raise') return raiseError(step, plan, command.level)
   if (id === undefined) return null
   const isOfServers = OF_SERVERS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
-  if (isOfServers && isEraFull(state)) return no(ERA_FULL.message, ERA_FULL.hint)
+  if (isOfServers && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
   // A revoked server signs nothing more, so the other of two could never take it out of the voters.
   if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
     return no(
@@ -403,7 +403,7 @@ function timingFault(
     case 'demote':
     case 'replace': {
       const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
-      const fault = isCounted(plan, id) && !isUnderWay ? removalFault(state, plan, id, now) : null
+      const fault = isCounted(plan, id) && !isUnderWay ? removalError(state, plan, id, now) : null
       return fault === null
         ? null
         : no(
@@ -413,7 +413,7 @@ function timingFault(
           )
     }
     case 'promote': {
-      const fault = promotionFault(state, plan, now)
+      const fault = promotionError(state, plan, now)
       if (fault !== null)
         return no(`no node can be promoted now: ${fault}`, 'wait, or fix that first', plan.act !== null)
       if (recordOf(state, id)?.claim.serverPreference === 'never')
@@ -429,7 +429,7 @@ function timingFault(
       )
     }
     case 'act-run':
-      return errandFaultNow(step, plan, command, id)
+      return guardedCommandErrorNow(step, plan, command, id)
     case 'restore':
     case 'manifest':
     case 'archives':
@@ -444,7 +444,7 @@ function timingFault(
   }
 }
 
-function rotationFault({ state }: Step, plan: Plan): CommandAnswer | null {
+function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {
   for (const { id, name } of plan.members.filter(({ role }) => role === 'server')) {
     const version = factsOf(state, id)?.distribution?.version ?? null
     const releases = releasesWith('token-rotation', version)
@@ -457,13 +457,13 @@ function rotationFault({ state }: Step, plan: Plan): CommandAnswer | null {
   return null
 }
 
-function errandFaultNow(
+function guardedCommandErrorNow(
   step: Step,
   plan: Plan,
   command: Extract<Command, { verb: 'act-run' }>,
   node: NodeId,
 ): CommandAnswer | null {
-  const fault = errandActFault(step, plan, command, node)
+  const fault = commandLockError(step, plan, command, node)
   return fault === null ? null : no(fault.fault, fault.hint, fault.later)
 }
 

@@ -6,11 +6,11 @@ import type { Secret } from './base/secret.ts'
 import type { Settings } from './base/settings.ts'
 import type { LeaderRecord } from './consensus/leader-record.ts'
 import type { FounderLevels } from './consensus/level.ts'
-import type { Era } from './generations/generation.ts'
+import type { ClusterGeneration } from './generations/generation.ts'
 import type { RecoverySurvey } from './generations/survey.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import type { KeptSilence } from './membership/silence.ts'
-import type { ErrandOrder } from './plan/command-rollout.ts'
+import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
 import type {
   AddressFacts,
@@ -139,7 +139,7 @@ export type Event =
       readonly kind: 'recover'
       readonly request: string
       readonly era: Digest
-      readonly operator: Era['operator']
+      readonly operator: ClusterGeneration['operator']
     }
   /** A shutdown of the cluster has begun, has failed here, or is over. */
   | { readonly kind: 'shutdown'; readonly hold: ShutdownHold }
@@ -178,7 +178,7 @@ export type Effect =
   /** Report when this process is gone. */
   | { readonly kind: 'errand'; readonly process: string }
   /** Null once this machine's turn is over. */
-  | { readonly kind: 'errand-order'; readonly order: ErrandOrder | null }
+  | { readonly kind: 'errand-order'; readonly order: GuardedCommandOrder | null }
   | { readonly kind: 'publish'; readonly record: LeaderRecord }
   | { readonly kind: 'lookup'; readonly era: Digest }
   /** Exactly one for each command. */

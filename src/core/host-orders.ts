@@ -5,7 +5,7 @@ import type { Step } from './base/step.ts'
 import { isRecalling } from './consensus/recall.ts'
 import { certifiedOf, isLeader, isOldCopy, mayGiveHostOrders } from './consensus/voters.ts'
 import { distributionOrder } from './datastore/distribution.ts'
-import { errandOrder } from './guarded-commands/guarded-command.ts'
+import { guardedCommandOrder } from './guarded-commands/guarded-command.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { tellNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
@@ -16,7 +16,7 @@ import { awaitsBaseline } from './serving/state.ts'
 export function giveHostOrders(step: Step): void {
   orderMeshAndDistribution(step)
   orderSlots(step)
-  orderErrand(step)
+  orderGuardedCommand(step)
   disconnectRevoked(step)
   tellNetworkSecret(step)
 }
@@ -73,10 +73,10 @@ function orderSlots(step: Step): void {
   if (order !== null) step.effects.push({ kind: 'os', order })
 }
 
-function orderErrand(step: Step): void {
+function orderGuardedCommand(step: Step): void {
   const { state } = step
   if (state.blocked !== null || isRecalling(state)) return
-  const order = errandOrder(state)
+  const order = guardedCommandOrder(state)
   const text = order === null ? '' : JSON.stringify(order)
   if (text === state.lastOrders.errand) return
   state.lastOrders.errand = text

@@ -21,9 +21,9 @@ import { assertNever, type Millis, term } from './base/ids.ts'
 import { FIRST_LEVEL } from './base/levels.ts'
 import { type Deadline, log, NEVER, persist, type Step, send } from './base/step.ts'
 import { MESH_PATIENCE_MS } from './base/timing.ts'
-import { foundingDeadlines, startFounding, tickFounding } from './bootstrap/bootstrap.ts'
+import { bootstrapDeadlines, startBootstrap, tickBootstrap } from './bootstrap/bootstrap.ts'
 import { startJoining } from './bootstrap/joining.ts'
-import { blocksFounding } from './bootstrap/refusal.ts'
+import { blocksBootstrap } from './bootstrap/refusal.ts'
 import { tickServerLatency } from './bootstrap/server-latency.ts'
 import { commandDeadlines, startCommands, takeCommand, tickCommands } from './command-routing.ts'
 import { handleLeaderRecords } from './consensus/dht.ts'
@@ -49,8 +49,8 @@ import type { Effect, Event, NodeStart } from './events.ts'
 import { failoverDeadlines, noteDirectPaths, startFailover, tickFailover } from './failover/lost-machines.ts'
 import { handleProbe, takeProbed } from './failover/witness.ts'
 import { adoptMachine, blockIfForeign, storeHardware, tickClone } from './foreign-state.ts'
-import { eraDeadlines, tickEras } from './generations/enter-generation.ts'
-import { startOfEra } from './generations/fresh-state.ts'
+import { generationDeadlines, tickGenerations } from './generations/enter-generation.ts'
+import { startOfGeneration } from './generations/fresh-state.ts'
 import { rootOnDisk } from './generations/generations.ts'
 import {
   recoverDeadlines,
@@ -71,19 +71,19 @@ import {
 } from './gossip/gossip.ts'
 import { isCompatibleMessage, levelOfPeer } from './gossip/release-compatibility.ts'
 import {
-  beginErrand,
-  cancelErrand,
-  errandDeadlines,
-  noteErrandExit,
-  noteErrandVerdict,
+  beginGuardedCommand,
+  cancelGuardedCommand,
+  guardedCommandDeadlines,
+  noteGuardedCommandExit,
+  noteGuardedCommandVerdict,
   rememberBoot,
-  resumeErrand,
-  tickErrand,
+  resumeGuardedCommand,
+  tickGuardedCommand,
 } from './guarded-commands/guarded-command.ts'
-import { startErrand } from './guarded-commands/phase.ts'
+import { startGuardedCommand } from './guarded-commands/phase.ts'
 import { giveHostOrders } from './host-orders.ts'
 import { isAboutRecovery, meetsRecovery, onlyReports } from './in-recovery.ts'
-import { actResultTold } from './locks/lock-result.ts'
+import { lockResultTold } from './locks/lock-result.ts'
 import { admissionDeadlines, tickAdmission } from './membership/admission.ts'
 import { askToLeave, disconnectRevoked, mayHear, tellRemoved } from './membership/departure.ts'
 import { NO_HARDWARE_IDS } from './membership/hardware-ids.ts'
@@ -93,7 +93,7 @@ import { startSilence } from './membership/silence.ts'
 import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
-import { osDeadlines, takeOsFacts, tickOsTurn } from './os/os-rollout-step.ts'
+import { osDeadlines, takeOsFacts, tickOsRolloutStep } from './os/os-rollout-step.ts'
 import { signedResult } from './plan/causes.ts'
 import { hasDamage } from './plan/damaged-data.ts'
 import { genesisIdOf } from './plan/genesis.ts'
@@ -102,10 +102,10 @@ import type { NodeFacts } from './protocol.ts'
 import { handleMessage, noteAlive } from './receive.ts'
 import { appsWaitDeadlines, takeApps, tickAppsWait } from './rollouts/apps-wait.ts'
 import { declineDeadlines, tickDecline } from './rollouts/decline.ts'
-import { heldActDeadlines, tickHeldAct } from './rollouts/held-lock.ts'
+import { heldLockDeadlines, tickHeldLock } from './rollouts/held-lock.ts'
 import { stageOf } from './rollouts/node-stage.ts'
 import { tickPriorities } from './rollouts/priorities.ts'
-import { startTurnTimes } from './rollouts/rollout-steps.ts'
+import { startRolloutStepTimes } from './rollouts/rollout-steps.ts'
 import { tickServingOrder } from './rollouts/serving-order.ts'
 import { servingReport, startServing, takeServingEvent } from './serving/state.ts'
 import { addressDeadlines, startAddress, tickAddress } from './shared-address/lease.ts'
@@ -140,7 +140,7 @@ export function start(
     places: '',
     durable,
     genesisId: durable.genesis === null ? null : genesisIdOf(crypto, durable.genesis.genesis),
-    ...startOfEra(now, rootOnDisk(crypto, durable)),
+    ...startOfGeneration(now, rootOnDisk(crypto, durable)),
     blocked: null,
     shutdown: given.shutdown ?? null,
     standIn: given.standIn ?? null,
@@ -148,19 +148,23 @@ export function start(
     latencies: new Map(),
     heard: new Map(),
     gossip: startGossip(now, durable.seq),
-    founding: { ...startFounding(now), problems: (given.preflight ?? []).filter(blocksFounding) },
+    founding: { ...startBootstrap(now), problems: (given.preflight ?? []).filter(blocksBootstrap) },
     founderLevels: new Map(given.founderLevels),
     recover: startRecover(),
     joining: startJoining(now),
     membership: startMembership(now),
     silence: startSilence(now, given.silence ?? null, given.wallMs),
     commands: startCommands(),
-    errand: startErrand(),
+    errand: startGuardedCommand(),
     errands: new Map(),
     clones: startClones(),
     sharedProblems: startSharedProblems(now),
     secrets: startSecrets(now),
-    rollouts: { settings: startTurnTimes(), image: startTurnTimes(), command: startTurnTimes() },
+    rollouts: {
+      settings: startRolloutStepTimes(),
+      image: startRolloutStepTimes(),
+      command: startRolloutStepTimes(),
+    },
     heartbeatChange: null,
     os: startOs(),
     serving: startServing(given.hasServingChecks === true),
@@ -193,7 +197,7 @@ export function start(
   blockIfForeign(step, given)
   blockIfRemoved(step)
   if (given.damaged === null) rememberBoot(step)
-  resumeErrand(step)
+  resumeGuardedCommand(step)
   log(step, 'info', 'node.started', { id: state.id, name: state.claim.name, version: state.version })
   if (state.durable.certified !== null) {
     becomeLeaderless(step, term(state.durable.certified.term))
@@ -288,7 +292,7 @@ function handleEvent(step: Step, event: Event): void {
       takeServingEvent(state, event)
       return
     case 'preflight':
-      state.founding.problems = event.codes.filter(blocksFounding)
+      state.founding.problems = event.codes.filter(blocksBootstrap)
       return
     case 'leader-records':
       handleLeaderRecords(step, event.records)
@@ -297,19 +301,19 @@ function handleEvent(step: Step, event: Event): void {
       takeCommand(step, event)
       return
     case 'errand.begin':
-      beginErrand(step, event)
+      beginGuardedCommand(step, event)
       return
     case 'errand.wanted':
       state.errand.wanted = { attempt: event.attempt, at: now }
       return
     case 'errand.cancel':
-      cancelErrand(step, event)
+      cancelGuardedCommand(step, event)
       return
     case 'errand.verdict':
-      noteErrandVerdict(step, event)
+      noteGuardedCommandVerdict(step, event)
       return
     case 'errand.over':
-      noteErrandExit(step, event)
+      noteGuardedCommandExit(step, event)
       return
     case 'survey':
       takeSurvey(step, event)
@@ -343,7 +347,7 @@ function handleEvent(step: Step, event: Event): void {
  *     stage             reads                               writes
  *     takePart          the event                           whether this node takes part, and in which cluster
  *     tickReplication   that                                the leader, the certified plan
- *     keepAct           both                                permits, and the signed result that ends an act
+ *     keepLock           both                                permits, and the signed result that ends an act
  *     tickHeartbeats         that result, to tell the leader     for a leader: its view of the cluster
  *     proposeChanges    that view                           for a leader: the next changes of the plan
  *     askForMissing     the leader, the plan
@@ -356,7 +360,7 @@ function handleEvent(step: Step, event: Event): void {
 function finish(step: Step): Effect[] {
   takePart(step)
   tickReplication(step)
-  keepAct(step)
+  keepLock(step)
   if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
   proposeChanges(step)
   askForMissing(step)
@@ -383,20 +387,20 @@ function takePart(step: Step): void {
   tickClone(step)
   // Others must know whether a founder is too far away to serve.
   tickServerLatency(step)
-  tickFounding(step)
+  tickBootstrap(step)
   enterCluster(step)
-  tickEras(step)
+  tickGenerations(step)
   // A node may have to ask what it has signed before it votes.
   if (tickRecall(step)) beginReplication(step, false)
 }
 
-function keepAct(step: Step): void {
+function keepLock(step: Step): void {
   tickServingOrder(step)
   // The machine's health decides which permits it asks for, and whether it may decline.
-  tickOsTurn(step)
-  tickHeldAct(step)
+  tickOsRolloutStep(step)
+  tickHeldLock(step)
   tickDecline(step)
-  tickErrand(step)
+  tickGuardedCommand(step)
 }
 
 /** `tickPriorities` needs the newest plan, so it waits while the other two have a change under way. */
@@ -471,7 +475,7 @@ function isMeshedNow(step: Step): boolean {
 
 function factsNow(step: Step): NodeFacts {
   const { state, now } = step
-  const { outcome, decline, landing, ran } = actResultTold(state)
+  const { outcome, decline, landing, ran } = lockResultTold(state)
   const far = farServers(state)
   const system = osReport(state, now)
   const serving = servingReport(state)
@@ -516,20 +520,20 @@ export function nextDeadline(state: NodeState, now: Millis): Deadline {
 
 const DEADLINES: readonly ((state: NodeState, now: Millis) => readonly Deadline[])[] = [
   gossipDeadlines,
-  foundingDeadlines,
+  bootstrapDeadlines,
   replicationDeadlines,
   heartbeatDeadlines,
-  heldActDeadlines,
+  heldLockDeadlines,
   declineDeadlines,
   recallDeadlines,
   secretDeadlines,
   admissionDeadlines,
   membershipDeadlines,
   commandDeadlines,
-  eraDeadlines,
+  generationDeadlines,
   recoverDeadlines,
   osDeadlines,
-  errandDeadlines,
+  guardedCommandDeadlines,
   manifestDeadlines,
   addressDeadlines,
   failoverDeadlines,

@@ -20,13 +20,13 @@ import {
   termSchema,
 } from './base/record.ts'
 import { CAUSES_MAX, PROBED_MAX, RECORD_BUCKETS, RECORDS_MAX, RECORDS_PER_MESSAGE } from './base/timing.ts'
-import { eraSchema } from './generations/generation.ts'
+import { generationSchema } from './generations/generation.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { orderedCommandSchema } from './plan/commands.ts'
 import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/genesis.ts'
 import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
-import { certifiedPlanSchema, ownActKindSchema, planSignatureSchema, stageSchema } from './plan/plan.ts'
+import { certifiedPlanSchema, ownLockKindSchema, planSignatureSchema, stageSchema } from './plan/plan.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
 import { servingReportSchema } from './serving/state.ts'
 
@@ -39,7 +39,7 @@ export const promiseSchema = z.strictObject({
   claim: claimSchema,
   signature: signatureSchema,
 })
-export type FoundingPromise = z.infer<typeof promiseSchema>
+export type BootstrapPromise = z.infer<typeof promiseSchema>
 
 /** The promises that allowed a proposal in this term. */
 export const layerSchema = z.strictObject({
@@ -72,7 +72,7 @@ const refusalReasons = [
   'invalid',
 ] as const
 
-const eraTagSchema = z.string().length(8)
+const generationTagSchema = z.string().length(8)
 
 const osSeenSchema = osFactsSchema.pick({
   slot: true,
@@ -274,7 +274,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   }),
   // eras.ts
   z.object({ kind: z.literal('era.pull'), era: digestSchema }),
-  z.object({ kind: z.literal('era.share'), era: eraSchema }),
+  z.object({ kind: z.literal('era.share'), era: generationSchema }),
   // recover.ts
   z.object({ kind: z.literal('survey'), era: digestSchema }),
   z.object({
@@ -299,7 +299,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   // heartbeats.ts
   z.object({
     kind: z.literal('lead'),
-    era: eraTagSchema,
+    era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
     /** Every voter has a plan this new. Only in a cluster with manifests (datastore/manifest-lease.ts). */
@@ -308,7 +308,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   }),
   z.object({
     kind: z.literal('beat'),
-    era: eraTagSchema,
+    era: generationTagSchema,
     term: termSchema,
     planIndex: countSchema,
     /** The sender's view version. */
@@ -318,7 +318,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   }),
   z.object({
     kind: z.literal('beat.answer'),
-    era: eraTagSchema,
+    era: generationTagSchema,
     term: termSchema,
     /** `me`: the sender. An ID has 53 bytes, and a leader sends this all the time. */
     leader: z.union([z.literal('me'), nodeIdSchema]).nullable(),
@@ -434,14 +434,14 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('permit.ask'),
     era: digestSchema,
-    act: ownActKindSchema,
+    act: ownLockKindSchema,
     attempt: countSchema,
     nonce: z.string().min(1).max(64),
   }),
   z.object({
     kind: z.literal('permit'),
     era: digestSchema,
-    act: ownActKindSchema,
+    act: ownLockKindSchema,
     attempt: countSchema,
     nonce: z.string().min(1).max(64),
     signature: signatureSchema,

@@ -25,11 +25,11 @@ import { handlePlanPatch, handlePlanPull, handlePlanShare, pullNewer } from './c
 import { handleRecall, handleRecalled } from './consensus/recall.ts'
 import { handleAppend, handleAppended, handleCommit } from './consensus/replication.ts'
 import { checkTerm } from './consensus/terms.ts'
-import { certifiedOf, eraOf } from './consensus/voters.ts'
+import { certifiedOf, generationOf } from './consensus/voters.ts'
 import { handleProbeAnswer } from './failover/lost-machines.ts'
 import { handleProbe } from './failover/witness.ts'
-import { handleEraShare } from './generations/enter-generation.ts'
-import { handleEraPull, seeEra } from './generations/generations.ts'
+import { handleGenerationShare } from './generations/enter-generation.ts'
+import { handleGenerationPull, seeGeneration } from './generations/generations.ts'
 import { handleSurvey, handleSurveyWord } from './generations/recover.ts'
 import { handleDigest, handleInventory, handleRecords, handleSummary } from './gossip/gossip.ts'
 import { handlePermit, handlePermitAsk } from './locks/permits.ts'
@@ -59,7 +59,7 @@ export function handleMessage(
   switch (message.kind) {
     case 'digest':
       if (message.genesis !== null) considerGenesis(step, from, message.genesis)
-      hearEra(step, from, message)
+      hearGeneration(step, from, message)
       handleDigest(step, from, message)
       return
     case 'inventory':
@@ -115,17 +115,17 @@ export function handleMessage(
       handlePlanPull(step, from, message)
       return
     case 'plan.share':
-      if (isOfAnotherEra(step, message)) seeEra(step, from, message.certified.plan.era)
+      if (isOfAnotherGeneration(step, message)) seeGeneration(step, from, message.certified.plan.era)
       else handlePlanShare(step, from, message)
       return
     case 'plan.patch':
       handlePlanPatch(step, from, message)
       return
     case 'era.pull':
-      handleEraPull(step, from, message)
+      handleGenerationPull(step, from, message)
       return
     case 'era.share':
-      handleEraShare(step, from, message)
+      handleGenerationShare(step, from, message)
       return
     case 'survey':
       handleSurvey(step, from, message)
@@ -198,14 +198,14 @@ export function handleMessage(
   }
 }
 
-const isOfAnotherEra = ({ state }: Step, { certified }: MessageOf<'plan.share'>): boolean =>
-  certifiedOf(state) !== null && certified.plan.era !== eraOf(state)
+const isOfAnotherGeneration = ({ state }: Step, { certified }: MessageOf<'plan.share'>): boolean =>
+  certifiedOf(state) !== null && certified.plan.era !== generationOf(state)
 
-function hearEra(step: Step, from: NodeId, { genesis, era, plan }: MessageOf<'digest'>): void {
+function hearGeneration(step: Step, from: NodeId, { genesis, era, plan }: MessageOf<'digest'>): void {
   const { genesisId } = step.state
   const certified = certifiedOf(step.state)
   if (certified === null || genesis === null || genesis !== genesisId) return
   const shown = era ?? genesis
-  seeEra(step, from, shown)
+  seeGeneration(step, from, shown)
   if (shown === certified.plan.era && plan !== null) pullNewer(step, from, plan.index)
 }

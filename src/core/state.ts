@@ -11,7 +11,7 @@ import {
   termSchema,
 } from './base/record.ts'
 import type { Settings } from './base/settings.ts'
-import type { FoundingState } from './bootstrap/bootstrap.ts'
+import type { BootstrapState } from './bootstrap/bootstrap.ts'
 import type { JoiningState } from './bootstrap/joining.ts'
 import type { CommandState, Proposals } from './command-routing.ts'
 import type { HeartbeatState } from './consensus/heartbeats.ts'
@@ -20,14 +20,14 @@ import type { ReplicationState } from './consensus/roles.ts'
 import type { ManifestState } from './datastore/manifest-lease.ts'
 import type { FailoverState } from './failover/lost-machines.ts'
 import type { Probing } from './failover/witness.ts'
-import { ERAS_MAX, eraSchema } from './generations/generation.ts'
-import type { ErasState } from './generations/generations.ts'
+import { GENERATIONS_MAX, generationSchema } from './generations/generation.ts'
+import type { GenerationsState } from './generations/generations.ts'
 import type { RecoverState } from './generations/recover.ts'
 import type { CloneState } from './gossip/clones.ts'
 import type { GossipState } from './gossip/gossip.ts'
-import type { ErrandState } from './guarded-commands/phase.ts'
-import type { ErrandQueue } from './guarded-commands/queue.ts'
-import type { ActState } from './locks/permits.ts'
+import type { GuardedCommandState } from './guarded-commands/phase.ts'
+import type { GuardedCommandQueue } from './guarded-commands/queue.ts'
+import type { LockState } from './locks/permits.ts'
 import type { AdmissionState } from './membership/admission.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import { hardwareIdsSchema } from './membership/hardware-ids.ts'
@@ -38,11 +38,11 @@ import type { OsState } from './os/os-phase.ts'
 import { causeSchema } from './plan/causes.ts'
 import { certifiedGenesisSchema } from './plan/genesis.ts'
 import type { DistributionFacts, MeshFacts } from './plan/orders.ts'
-import { type CertifiedPlan, certifiedPlanSchema, type EraRoot, planSchema } from './plan/plan.ts'
+import { type CertifiedPlan, certifiedPlanSchema, type GenerationRoot, planSchema } from './plan/plan.ts'
 import type { RolloutKind } from './plan/rollout.ts'
 import { proposalSchema } from './protocol.ts'
 import type { AppsWait } from './rollouts/apps-wait.ts'
-import type { TurnTimes } from './rollouts/rollout-steps.ts'
+import type { RolloutStepTimes } from './rollouts/rollout-steps.ts'
 import type { ServingState } from './serving/state.ts'
 import type { AddressState } from './shared-address/lease.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
@@ -66,9 +66,9 @@ export const durableSchema = z.strictObject({
   }),
   genesis: certifiedGenesisSchema.nullable(),
   /** All after the first, in order, up to this node's own. */
-  eras: z.array(eraSchema).max(ERAS_MAX),
+  eras: z.array(generationSchema).max(GENERATIONS_MAX),
   /** Confirmed here, but not yet on all survivors. This node has left its own era (generations/enter-generation.ts). */
-  consent: eraSchema.nullable(),
+  consent: generationSchema.nullable(),
   /** An old copy of a disk: the node never votes again (recall.ts). */
   restored: z.boolean(),
   voting: z.strictObject({
@@ -167,23 +167,23 @@ export interface Blocked {
 }
 
 /** A new era starts empty (generations/fresh-state.ts). */
-export interface StateOfEra {
+export interface StateOfGeneration {
   /** Of the era that `durable.certified` belongs to; null before the genesis. */
-  root: EraRoot | null
+  root: GenerationRoot | null
   /** To make patches from; newest last. */
   formerPlans: readonly CertifiedPlan[]
   replication: ReplicationState
   heartbeats: HeartbeatState
   readonly recall: RecallState
-  readonly eras: ErasState
+  readonly eras: GenerationsState
   readonly admission: AdmissionState
-  readonly acts: ActState
+  readonly acts: LockState
   /** Until the plan shows their result. */
   readonly proposals: Proposals
 }
 
-/** Lasts as long as the daemon runs; `StateOfEra` as long as the era. */
-export interface NodeState extends StateOfEra {
+/** Lasts as long as the daemon runs; `StateOfGeneration` as long as the era. */
+export interface NodeState extends StateOfGeneration {
   readonly id: NodeId
   readonly settings: Settings
   readonly session: string
@@ -218,7 +218,7 @@ export interface NodeState extends StateOfEra {
   /** Last message of any kind. */
   readonly heard: Map<NodeId, Millis>
   gossip: GossipState
-  founding: FoundingState
+  founding: BootstrapState
   /** The founders' format levels as stored on disk (consensus/level.ts). */
   founderLevels: ReadonlyMap<NodeId, number>
   readonly recover: RecoverState
@@ -226,13 +226,13 @@ export interface NodeState extends StateOfEra {
   readonly membership: MembershipState
   readonly silence: SilenceState
   readonly commands: CommandState
-  errand: ErrandState
-  readonly errands: ErrandQueue
+  errand: GuardedCommandState
+  readonly errands: GuardedCommandQueue
   readonly clones: CloneState
   readonly sharedProblems: SharedProblemsState
   readonly secrets: SecretsState
   /** A leader's timers. */
-  readonly rollouts: Readonly<Record<RolloutKind, TurnTimes>>
+  readonly rollouts: Readonly<Record<RolloutKind, RolloutStepTimes>>
   /** A leader's. */
   heartbeatChange: { readonly heartbeatMs: number; readonly since: Millis } | null
   readonly os: OsState

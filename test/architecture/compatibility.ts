@@ -2,18 +2,18 @@
  * Code that only serves a neighbour with an older muster has this tag in its comment, with the number of the last
  * release that needs it. A search for a phrase would find nothing once somebody rewords the comments.
  */
-import { faultAt, type RuleFault, type SourceFile } from './source.ts'
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
 const TAG = /@until\b *(\d*)/g
 
 /** @param oldest the oldest release that may be in a cluster with this one */
-export const compatibilityFaults = (oldest: number, source: SourceFile): RuleFault[] =>
+export const compatibilityErrors = (oldest: number, source: SourceFile): RuleViolation[] =>
   source.comments.flatMap(({ start, value }) =>
     [...value.matchAll(TAG)].flatMap(([, release = '']) => {
-      if (release === '') return [faultAt(source, start, 'the tag names no release number')]
+      if (release === '') return [violationAt(source, start, 'the tag names no release number')]
       return Number(release) < oldest
         ? [
-            faultAt(
+            violationAt(
               source,
               start,
               `this serves release ${release}, which is no neighbour any more: delete it`,

@@ -1,6 +1,6 @@
 /** What each part may import. Anything else fails, so that a new part or package is a decision. */
 import { posix } from 'node:path'
-import { faultAt, type RuleFault, type SourceFile } from './source.ts'
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
 interface Room {
   /** The first room that fits a file is the file's. */
@@ -136,10 +136,10 @@ function floorOf(path: string): number | null {
   return folder === undefined ? FLOORS.length : FLOORS.findIndex((floor) => floor.includes(folder))
 }
 
-export function floorFaults(source: SourceFile): RuleFault[] {
+export function floorErrors(source: SourceFile): RuleViolation[] {
   const own = floorOf(source.path)
   if (own === null) return []
-  if (own < 0) return [faultAt(source, 0, 'its folder is on no floor that the import rules know')]
+  if (own < 0) return [violationAt(source, 0, 'its folder is on no floor that the import rules know')]
   const { staticImports, staticExports } = source.module
   const values = [
     ...staticImports
@@ -154,7 +154,7 @@ export function floorFaults(source: SourceFile): RuleFault[] {
   return values.flatMap(({ to, start }) => {
     const target = posix.join(posix.dirname(source.path), to)
     const isUp = to.startsWith('.') && (floorOf(target) ?? 0) > own
-    return isUp ? [faultAt(source, start, `it must not use ${target}, which is a floor above it`)] : []
+    return isUp ? [violationAt(source, start, `it must not use ${target}, which is a floor above it`)] : []
   })
 }
 
@@ -181,20 +181,20 @@ function layerOf(path: string): number | null {
   return folder === undefined ? null : LAYERS.indexOf(folder)
 }
 
-export function importFaults(source: SourceFile): RuleFault[] {
+export function importErrors(source: SourceFile): RuleViolation[] {
   const own = Object.entries(ROOMS).find(([, { is }]) => is.test(source.path))
-  if (own === undefined) return [faultAt(source, 0, 'it is in no room that the import rules know')]
+  if (own === undefined) return [violationAt(source, 0, 'it is in no room that the import rules know')]
   const [name, room] = own
-  const faults: RuleFault[] = []
+  const faults: RuleViolation[] = []
   const layer = layerOf(source.path)
-  if (layer === -1) return [faultAt(source, 0, 'its folder is none of the host’s layers')]
+  if (layer === -1) return [violationAt(source, 0, 'its folder is none of the host’s layers')]
   const check = (specifier: string, offset: number): void => {
     const isFile = specifier.startsWith('.')
     const target = isFile ? posix.join(posix.dirname(source.path), specifier) : specifier
     const isAllowed = isFile ? room.is.test(target) || room.from.test(target) : room.packages.test(target)
-    if (!isAllowed) faults.push(faultAt(source, offset, `${name} must not import ${target}`))
+    if (!isAllowed) faults.push(violationAt(source, offset, `${name} must not import ${target}`))
     else if (layer !== null && (layerOf(target) ?? 0) > layer)
-      faults.push(faultAt(source, offset, `it must not import ${target}, which is a layer above it`))
+      faults.push(violationAt(source, offset, `it must not import ${target}, which is a layer above it`))
   }
   const { staticImports, staticExports, dynamicImports } = source.module
   for (const { moduleRequest, start } of staticImports) check(moduleRequest.value, start)
@@ -206,7 +206,9 @@ export function importFaults(source: SourceFile): RuleFault[] {
     const literal = /^(['"])(.*)\1$/s.exec(text)?.[2]
     if (literal !== undefined) check(literal, start)
     else if (source.path.startsWith('src/'))
-      faults.push(faultAt(source, start, `${name} must not import what it computes: no tool can follow it`))
+      faults.push(
+        violationAt(source, start, `${name} must not import what it computes: no tool can follow it`),
+      )
   }
   return faults
 }

@@ -1,7 +1,7 @@
 /** Comments and pages refer only to files of this repository and rules of the protocol that exist. */
 import { globSync, readFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
-import { faultAt, type RuleFault, type SourceFile } from './source.ts'
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
 /** Says what each rule is. */
 const RULEBOOK = 'docs/protocol.md'
@@ -69,17 +69,19 @@ export const readPages = (root: string): DocPage[] =>
 const isAmong = (files: readonly string[], name: string): boolean =>
   files.some((file) => file === name || file.endsWith(`/${name}`))
 
-export function mentionFaults({ files, rules }: KnownReferences, source: SourceFile): RuleFault[] {
+export function mentionErrors({ files, rules }: KnownReferences, source: SourceFile): RuleViolation[] {
   return source.comments.flatMap(({ start, value }) => [
     ...[...value.matchAll(FILE)]
       .filter(([name]) => !isAmong(files, name.replace(/^(\.\.?\/)+/, '')))
-      .map(({ 0: name, index }) => faultAt(source, start + index, `no file of this repository is ${name}`)),
-    ...missingRules(rules, value).map(([rule, at]) => faultAt(source, start + at, noRule(rule))),
+      .map(({ 0: name, index }) =>
+        violationAt(source, start + index, `no file of this repository is ${name}`),
+      ),
+    ...missingRules(rules, value).map(([rule, at]) => violationAt(source, start + at, noRule(rule))),
   ])
 }
 
 /** A page's links lead somewhere, too. */
-export function pageFaults(
+export function pageErrors(
   { files, headings, rules, names }: KnownReferences,
   { path, text }: DocPage,
 ): string[] {

@@ -1,14 +1,17 @@
 import { describe, expect, it } from 'vitest'
-import { compatibilityFaults } from './compatibility.ts'
-import { floorFaults, importFaults } from './imports.ts'
-import { mentionFaults, pageFaults } from './mentions.ts'
-import { purityFaults } from './purity.ts'
-import { parseSource, type RuleFault, type SourceFile } from './source.ts'
-import { lockFaults, styleFaults } from './style.ts'
+import { compatibilityErrors } from './compatibility.ts'
+import { floorErrors, importErrors } from './imports.ts'
+import { mentionErrors, pageErrors } from './mentions.ts'
+import { purityErrors } from './purity.ts'
+import { parseSource, type RuleViolation, type SourceFile } from './source.ts'
+import { lockErrors, styleErrors } from './style.ts'
 
 /** In a file with this text, from its second line on. */
-const faultsOf = (rule: (source: SourceFile) => RuleFault[], path: string, text: string): RuleFault[] =>
-  rule(parseSource(path, `/** Planted. */\n${text}\n`))
+const errorsOf = (
+  rule: (source: SourceFile) => RuleViolation[],
+  path: string,
+  text: string,
+): RuleViolation[] => rule(parseSource(path, `/** Planted. */\n${text}\n`))
 
 describe('an import against the arrows is found', () => {
   it.for([
@@ -48,17 +51,17 @@ describe('an import against the arrows is found', () => {
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'in no room'],
   ] as const)('%s: %s', ([path, text, message]) => {
-    const faults = faultsOf(importFaults, path, text)
+    const faults = errorsOf(importErrors, path, text)
     expect(faults).toHaveLength(1)
     expect(faults[0]?.message).toContain(message)
   })
 
   it('and one along them is none', () => {
     const core = "import * as z from 'zod'\nimport { sha256 } from '@noble/hashes/sha2.js'\nimport './ids.ts'"
-    expect(faultsOf(importFaults, 'src/core/planted.ts', core)).toEqual([])
-    expect(faultsOf(importFaults, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
-    expect(faultsOf(importFaults, 'src/cli/planted.ts', "import '../host/api/client.ts'")).toEqual([])
-    expect(faultsOf(importFaults, 'src/host/daemon.ts', "import '../config.ts'")).toEqual([])
+    expect(errorsOf(importErrors, 'src/core/planted.ts', core)).toEqual([])
+    expect(errorsOf(importErrors, 'src/host/net/planted.ts', "import '../../core/ids.ts'")).toEqual([])
+    expect(errorsOf(importErrors, 'src/cli/planted.ts', "import '../host/api/client.ts'")).toEqual([])
+    expect(errorsOf(importErrors, 'src/host/daemon.ts', "import '../config.ts'")).toEqual([])
   })
 })
 
@@ -73,16 +76,16 @@ describe('a floor of the core that rests on one above it is found', () => {
     ['src/core/plan/changes/planted.ts', "import '../../gossip/gossip.ts'", 'src/core/gossip/gossip.ts'],
     ['src/core/attic/planted.ts', 'export const a = 1', 'on no floor'],
   ] as const)('%s: %s', ([path, text, message]) => {
-    expect(faultsOf(floorFaults, path, text).map((fault) => fault.message)).toEqual([
+    expect(errorsOf(floorErrors, path, text).map((fault) => fault.message)).toEqual([
       expect.stringContaining(message),
     ])
   })
 
   it('and one that rests on those below, or takes a type, is none', () => {
     const text = "import { a } from '../base/ids.ts'\nimport type { B } from '../node.ts'\nimport 'zod'"
-    expect(faultsOf(floorFaults, 'src/core/locks/planted.ts', text)).toEqual([])
-    expect(faultsOf(floorFaults, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
-    expect(faultsOf(floorFaults, 'src/host/planted.ts', "import '../core/node.ts'")).toEqual([])
+    expect(errorsOf(floorErrors, 'src/core/locks/planted.ts', text)).toEqual([])
+    expect(errorsOf(floorErrors, 'src/core/node.ts', "import './status/report.ts'")).toEqual([])
+    expect(errorsOf(floorErrors, 'src/host/planted.ts', "import '../core/node.ts'")).toEqual([])
   })
 })
 
@@ -115,7 +118,7 @@ describe('what makes two runs of the core differ is found', () => {
       'randomBytes is not',
     ],
   ] as const)('%s', ([text, message]) => {
-    const faults = faultsOf(purityFaults, 'src/core/planted.ts', text)
+    const faults = errorsOf(purityErrors, 'src/core/planted.ts', text)
     expect(faults.map((fault) => fault.message).join('\n')).toContain(message)
     expect(faults[0]?.at).toBe('src/core/planted.ts:2')
   })
@@ -127,7 +130,7 @@ describe('what makes two runs of the core differ is found', () => {
       export const c = Date.UTC(2026, 0)
       export const d = ['b', 'a'].sort()
       export function* e() { let f = 1; yield f++ }`
-    expect(faultsOf(purityFaults, 'src/core/planted.ts', text)).toEqual([])
+    expect(errorsOf(purityErrors, 'src/core/planted.ts', text)).toEqual([])
   })
 })
 
@@ -143,14 +146,14 @@ describe('what the house does not want is found', () => {
     ['test/planted.test.ts', 'expect.objectContaining({ b: new RegExp(c) })', 'a bare regular expression'],
     ['src/host/planted.ts', "class A extends Error { name = 'B' }", 'A calls itself B'],
   ] as const)('%s: %s', ([path, text, message]) => {
-    expect(faultsOf(styleFaults, path, text).map((fault) => fault.message)).toEqual([
+    expect(errorsOf(styleErrors, path, text).map((fault) => fault.message)).toEqual([
       expect.stringContaining(message),
     ])
   })
 
   it('as is code for a release that is no neighbour any more', () => {
     const found = (text: string): string[] =>
-      faultsOf((source) => compatibilityFaults(14, source), 'src/core/planted.ts', text).map(
+      errorsOf((source) => compatibilityErrors(14, source), 'src/core/planted.ts', text).map(
         ({ message }) => message,
       )
     expect(found('// It knows no such key. @until 13')).toEqual([
@@ -162,7 +165,7 @@ describe('what the house does not want is found', () => {
 
   it('as is an address or a missing checksum in the lock file', () => {
     const lock = { packages: { '': {}, 'node_modules/a': { resolved: 'https://a.example/a.tgz' } } }
-    expect(lockFaults(JSON.stringify(lock))).toEqual([
+    expect(lockErrors(JSON.stringify(lock))).toEqual([
       'node_modules/a says where it comes from: https://a.example/a.tgz',
       'node_modules/a has no checksum',
     ])
@@ -183,14 +186,14 @@ describe('a reference to what is not there is found', () => {
     ['/** One vote (rule 3). */', 'has no rule 3'],
     ['/** Both (rules 1\n * and 4). */', 'has no rule 4'],
   ] as const)('%s', ([text, message]) => {
-    const faults = faultsOf((source) => mentionFaults(known, source), 'src/core/planted.ts', text)
+    const faults = errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)
     expect(faults.map((fault) => fault.message)).toEqual([expect.stringContaining(message)])
     expect(faults[0]?.at).toBe('src/core/planted.ts:2')
   })
 
   it('in a page too, where a link may lead nowhere', () => {
     const text = 'By rule 7, see [the plan](../src/core/plan/os.ts) and [more](lost.md#here).'
-    expect(pageFaults(known, { path: 'docs/planted.md', text })).toEqual([
+    expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/lost.md#here, which is not there',
       'docs/planted.md: docs/protocol.md has no rule 7',
     ])
@@ -199,7 +202,7 @@ describe('a reference to what is not there is found', () => {
   it('in a page too, where it names a path or a function of the sources', () => {
     const text =
       '`src/core/plan/os.ts`, `plan/lost.ts`, `src/lost`, `/etc/muster`, `countVotes` and `whyDenied`'
-    expect(pageFaults(known, { path: 'docs/protocol.md', text })).toEqual([
+    expect(pageErrors(known, { path: 'docs/protocol.md', text })).toEqual([
       'docs/protocol.md names plan/lost.ts, which is not there',
       'docs/protocol.md names src/lost, which is not there',
       'docs/protocol.md names whyDenied, which is not there',
@@ -208,14 +211,14 @@ describe('a reference to what is not there is found', () => {
 
   it('in a page too, where a heading has another name now', () => {
     const text = '[Words](protocol.md#words) and [terms](protocol.md#terms)'
-    expect(pageFaults(known, { path: 'docs/planted.md', text })).toEqual([
+    expect(pageErrors(known, { path: 'docs/planted.md', text })).toEqual([
       'docs/planted.md links to docs/protocol.md#terms, which is not there',
     ])
   })
 
   it('and one to what is there is none, nor to a page of another project', () => {
     const text = '// plan/os.ts, ../docs/protocol.md, rules 1 and 2, k0s: docs/nllb.md, dist/muster.mjs'
-    expect(faultsOf((source) => mentionFaults(known, source), 'src/core/planted.ts', text)).toEqual([])
+    expect(errorsOf((source) => mentionErrors(known, source), 'src/core/planted.ts', text)).toEqual([])
   })
 })
 

@@ -4,7 +4,7 @@
  * promises, which leave the order to the host, and state that outlives a step.
  */
 import { type CallExpression, type MemberExpression, type NewExpression, Visitor } from 'oxc-parser'
-import { faultAt, type RuleFault, type SourceFile } from './source.ts'
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
 /** Exact in every engine. The rest of Math may differ in the last bit. */
 const EXACT = new Set(['abs', 'ceil', 'floor', 'max', 'min', 'round', 'sign', 'trunc', 'imul', 'clz32'])
@@ -28,10 +28,10 @@ const IMPURE_GLOBALS = new Map([
 /** From packages that the core may import. */
 const IMPURE_IMPORTS = new Set(['randomBytes', 'nextTick', 'asyncLoop'])
 
-export function purityFaults(source: SourceFile): RuleFault[] {
-  const faults: RuleFault[] = []
+export function purityErrors(source: SourceFile): RuleViolation[] {
+  const faults: RuleViolation[] = []
   const add = ({ start }: { start: number }, message: string): void => {
-    faults.push(faultAt(source, start, `the core must be pure: ${message}`))
+    faults.push(violationAt(source, start, `the core must be pure: ${message}`))
   }
 
   for (const { entries, start } of source.module.staticImports) {

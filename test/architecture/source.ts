@@ -12,7 +12,7 @@ export interface SourceFile {
   readonly comments: readonly Comment[]
 }
 
-export interface RuleFault {
+export interface RuleViolation {
   /** `file:line` */
   readonly at: string
   readonly message: string
@@ -34,7 +34,7 @@ export function readSources(root: string, rooms: readonly string[]): SourceFile[
     .map((path) => parseSource(path, readFileSync(join(root, path), 'utf8')))
 }
 
-export const faultAt = ({ path, text }: SourceFile, offset: number, message: string): RuleFault => ({
+export const violationAt = ({ path, text }: SourceFile, offset: number, message: string): RuleViolation => ({
   at: `${path}:${text.slice(0, offset).split('\n').length}`,
   message,
 })

@@ -1,7 +1,7 @@
 /** House rules that neither the compiler nor the linter knows. */
 import { type Expression, type SpreadElement, Visitor } from 'oxc-parser'
 import * as z from 'zod'
-import { faultAt, type RuleFault, type SourceFile } from './source.ts'
+import { type RuleViolation, type SourceFile, violationAt } from './source.ts'
 
 const UNFINISHED = /\b(TODO|FIXME|XXX|HACK)\b/
 const SILENCED = /@ts-(ignore|expect-error|nocheck)|eslint-disable|biome-ignore-(all|start)/
@@ -23,10 +23,11 @@ function bareExpressionsIn(node: Expression | SpreadElement | null): number[] {
   return isMade ? [node.start] : []
 }
 
-export function styleFaults(source: SourceFile): RuleFault[] {
+export function styleErrors(source: SourceFile): RuleViolation[] {
   const { comments, program } = source
-  const faults: RuleFault[] = []
-  const add = (offset: number, message: string): void => void faults.push(faultAt(source, offset, message))
+  const faults: RuleViolation[] = []
+  const add = (offset: number, message: string): void =>
+    void faults.push(violationAt(source, offset, message))
 
   for (const { start, value } of comments) {
     if (UNFINISHED.test(value)) add(start, `unfinished: ${value.trim()}`)
@@ -69,7 +70,7 @@ const Lock = z.object({
 })
 
 /** In package-lock.json every package has its checksum, and no address, so that any registry serves. */
-export function lockFaults(text: string): string[] {
+export function lockErrors(text: string): string[] {
   return Object.entries(Lock.parse(JSON.parse(text)).packages).flatMap(([path, { resolved, integrity }]) => [
     ...(resolved === undefined ? [] : [`${path} says where it comes from: ${resolved}`]),
     ...(path === '' || integrity !== undefined ? [] : [`${path} has no checksum`]),

@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { OLDEST } from '../../src/core/gossip/release-compatibility.ts'
-import { compatibilityFaults } from './compatibility.ts'
-import { floorFaults, importFaults, ROOMS } from './imports.ts'
-import { mentionFaults, pageFaults, readKnown, readPages } from './mentions.ts'
-import { purityFaults } from './purity.ts'
+import { compatibilityErrors } from './compatibility.ts'
+import { floorErrors, importErrors, ROOMS } from './imports.ts'
+import { mentionErrors, pageErrors, readKnown, readPages } from './mentions.ts'
+import { purityErrors } from './purity.ts'
 import { readSources } from './source.ts'
-import { lockFaults, styleFaults } from './style.ts'
+import { lockErrors, styleErrors } from './style.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
@@ -27,23 +27,23 @@ describe('the tree', () => {
   })
 
   it('imports along the arrows only', () => {
-    expect(sources.flatMap(importFaults)).toEqual([])
+    expect(sources.flatMap(importErrors)).toEqual([])
   })
 
   it('has a core whose floors rest on those below them', () => {
-    expect(core.flatMap(floorFaults)).toEqual([])
+    expect(core.flatMap(floorErrors)).toEqual([])
   })
 
   it('has a pure core', () => {
-    expect(core.flatMap(purityFaults)).toEqual([])
+    expect(core.flatMap(purityErrors)).toEqual([])
   })
 
   it('keeps the house rules', () => {
-    expect(sources.flatMap(styleFaults)).toEqual([])
+    expect(sources.flatMap(styleErrors)).toEqual([])
   })
 
   it('has nothing for a release that can no longer be in a cluster with this one', () => {
-    expect(sources.flatMap((source) => compatibilityFaults(OLDEST, source))).toEqual([])
+    expect(sources.flatMap((source) => compatibilityErrors(OLDEST, source))).toEqual([])
   })
 
   it('refers to nothing that is not there: no file, and no rule', () => {
@@ -51,13 +51,13 @@ describe('the tree', () => {
     const pages = readPages(ROOT)
     expect(known.rules.size).toBe(17)
     expect(pages.length).toBeGreaterThan(5)
-    expect(sources.flatMap((source) => mentionFaults(known, source))).toEqual([])
-    expect(pages.flatMap((page) => pageFaults(known, page))).toEqual([])
+    expect(sources.flatMap((source) => mentionErrors(known, source))).toEqual([])
+    expect(pages.flatMap((page) => pageErrors(known, page))).toEqual([])
   })
 
   it('locks every package by its checksum and without an address', () => {
     const lock = readFileSync(join(ROOT, 'package-lock.json'), 'utf8')
-    expect(lockFaults(lock)).toEqual([])
+    expect(lockErrors(lock)).toEqual([])
     expect(lock.match(/"integrity"/g)?.length).toBeGreaterThan(200)
   })
 })

@@ -17,7 +17,7 @@ import {
 } from '../../lab/boot/built-disk.ts'
 import { Rack } from '../../lab/boot/rack.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
-import { faultLine } from '../../src/config/config-error.ts'
+import { errorLine } from '../../src/config/config-error.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
 import { judge } from '../../src/config/machine/judges.ts'
 import { hasName } from '../../src/host/os/images/debugfs.ts'
@@ -61,10 +61,10 @@ describe('its netplan and cloud-init', () => {
   it.each(JUDGED)('judge %j', async (text, fault) => {
     const file = join(directory, 'judged.yaml')
     writeFileSync(file, HEAD + text)
-    const { review, machineFaults } = readDiskConfig(file, true, {})
+    const { review, machineErrors } = readDiskConfig(file, true, {})
     const { faults, remarks } = await judge(review, root())
-    expect([...machineFaults, ...remarks]).toEqual([])
-    expect(faults.map(faultLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
+    expect([...machineErrors, ...remarks]).toEqual([])
+    expect(faults.map(errorLine)).toEqual(fault === null ? [] : [expect.stringMatching(fault)])
     expect(JSON.stringify(faults)).not.toContain('s3cret')
   })
 })

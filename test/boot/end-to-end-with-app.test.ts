@@ -43,7 +43,7 @@ function machinesFile(token: string, release: object, sshKey: string): string {
   file.set('ssh_authorized_keys', [sshKey])
   // The lab's DHCP names no name server, and k3s would then take Google's.
   const card = {
-    match: { macaddress: InstallLan.cardOf(1) },
+    match: { macaddress: InstallLan.interfaceOf(1) },
     dhcp4: true,
     nameservers: { addresses: ['192.0.2.254'] },
   }

@@ -73,7 +73,7 @@ function shopFile(token: string, sshKey: string): string {
   file.setIn(['muster', 'distribution'], { kind: 'none' })
   file.set('image', { virtual: true })
   file.set('users', [{ name: PERSON, sudo: 'ALL=(ALL) NOPASSWD:ALL', ssh_authorized_keys: [sshKey] }])
-  const card = { match: { macaddress: InstallLan.cardOf(1) }, addresses: [`${ADDRESS}/24`] }
+  const card = { match: { macaddress: InstallLan.interfaceOf(1) }, addresses: [`${ADDRESS}/24`] }
   file.set('network', { version: 2, ethernets: { one: card } })
   return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
 }

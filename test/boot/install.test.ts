@@ -169,7 +169,7 @@ it('machines with BIOS and UEFI install themselves over the network, beside the 
   const saidOf = (number: number): string =>
     laptop.text
       .split('\n')
-      .filter((line) => line.startsWith(InstallLan.cardOf(number)))
+      .filter((line) => line.startsWith(InstallLan.interfaceOf(number)))
       .join('\n')
 
   await spoil()
@@ -228,7 +228,12 @@ it('the terminal asks for each machine in turn, and only the one with a yes lose
 it('on a switch of their own too, where a named machine gets the same image anew, and another one boots what it has', async () => {
   await using lan = await InstallLan.of(directory, 3)
   lan.endDhcp()
-  await using laptop = await lan.serve(image, '--dhcp', '--wipe', InstallLan.cardOf(1).replaceAll(':', '-'))
+  await using laptop = await lan.serve(
+    image,
+    '--dhcp',
+    '--wipe',
+    InstallLan.interfaceOf(1).replaceAll(':', '-'),
+  )
   const earlier = await makeImage('earlier')
   await using named = await switchedOn(lan, image, lan.machine(1, 'BIOS'))
   await using blank = await switchedOn(lan, await zeros('new', '2G'), lan.machine(2, 'UEFI'))
@@ -236,7 +241,7 @@ it('on a switch of their own too, where a named machine gets the same image anew
   await Promise.all([named, blank, member].map((machine) => onScreen(machine, IS_UP)))
   for (const machine of [named, blank]) expect(machine.console.match(/Installed\./g)).toHaveLength(1)
   expect(member.console).not.toContain('Installing')
-  expect(laptop.text).toContain(`--wipe ${InstallLan.cardOf(3)}`)
+  expect(laptop.text).toContain(`--wipe ${InstallLan.interfaceOf(3)}`)
 })
 
 it('writes a stick itself, and asks first where there is something on it, or somebody uses it', async () => {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { bytesOf } from '../../src/core/base/codec.ts'
 import { digest, nodeId } from '../../src/core/base/ids.ts'
-import { eraStatement } from '../../src/core/generations/generation.ts'
+import { generationStatement } from '../../src/core/generations/generation.ts'
 import type { RecoverySurvey } from '../../src/core/generations/survey.ts'
 import { publicKeyOf } from '../../src/host/state/identity/peer-id.ts'
 import { useDaemon } from './daemon.ts'
@@ -95,7 +95,9 @@ describe('recover', () => {
     expect(given?.operator?.operator).toBe(operator)
     const publicKey = publicKeyOf(nodeId(operator))
     const signature = given?.operator?.signature ?? new Uint8Array()
-    expect(publicKey !== null && verify(null, bytesOf(eraStatement(ERA)), publicKey, signature)).toBe(true)
+    expect(publicKey !== null && verify(null, bytesOf(generationStatement(ERA)), publicKey, signature)).toBe(
+      true,
+    )
   })
 
   it('wants --yes where nobody can answer, and a daemon', async () => {

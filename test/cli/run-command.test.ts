@@ -36,7 +36,7 @@ async function giving(): Promise<void> {
   }
 }
 
-const actRun = (words: readonly string[], surroundings: CliRunOptions = {}, ...options: string[]) =>
+const lockRun = (words: readonly string[], surroundings: CliRunOptions = {}, ...options: string[]) =>
   run(['act', 'run', '--socket', lab().socket, ...options, '--', ...words], surroundings)
 const script = (text: string): string[] => ['/bin/sh', '-c', text]
 const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
@@ -44,7 +44,7 @@ const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 describe('muster act run', () => {
   it('runs the command under an act, passes its exit code on, and waits until the act is given back', async () => {
     await giving()
-    const ran = await actRun(script(`printf '%s' "$0" > ${directory}/note; exit 7`))
+    const ran = await lockRun(script(`printf '%s' "$0" > ${directory}/note; exit 7`))
     expect(ran.code).toBe(7)
     expect(noted()).toBe('/bin/sh')
     expect(lab().daemon.orders[0]?.command).toEqual({
@@ -63,7 +63,7 @@ describe('muster act run', () => {
     await giving()
     const { daemon } = lab()
     daemon.drainAnswers.push(LATER('this machine is being drained'))
-    const drained = await actRun(script('exit 7'), {}, '--drain')
+    const drained = await lockRun(script('exit 7'), {}, '--drain')
     expect(drained).toMatchObject({
       code: 7,
       stderr: expect.stringContaining('waiting: this machine is being drained'),
@@ -76,7 +76,7 @@ describe('muster act run', () => {
       hint: 'mend it',
       later: false,
     })
-    const stuck = await actRun(script('exit 7'), {}, '--drain')
+    const stuck = await lockRun(script('exit 7'), {}, '--drain')
     expect(stuck).toMatchObject({ code: 125, stderr: expect.stringContaining('shop/till-0 did not leave') })
     expect(daemon.errands).toEqual([{ cancelled: 7 }])
   })
@@ -90,7 +90,7 @@ describe('muster act run', () => {
       if ('reboots' in said && daemon.errands.length === 2) seen = `${daemon.errands.length}`
       if ('code' in said) daemon.current = readyStatus()
     }
-    const { code, stderr } = await actRun(script(`echo began > ${directory}/note`))
+    const { code, stderr } = await lockRun(script(`echo began > ${directory}/note`))
     expect(code).toBe(0)
     expect(seen).toBe('2')
     expect(noted()).toBe('began\n')
@@ -111,7 +111,7 @@ describe('muster act run', () => {
       daemon.errandAnswers = Array(60).fill(LATER('not yet'))
       const timeout = new AbortController()
       daemon.onErrand = () => timeout.abort()
-      await actRun(words, { timeout: timeout.signal }, ...options)
+      await lockRun(words, { timeout: timeout.signal }, ...options)
       expect(daemon.errands[0]).toMatchObject({ reboots })
       daemon.errands = []
       await lab().stop()
@@ -127,7 +127,7 @@ describe('muster act run', () => {
     daemon.onOrder = () => {
       if (daemon.orders.length === 2) timeout.abort()
     }
-    const ran = await actRun(
+    const ran = await lockRun(
       script(`echo began > ${directory}/note`),
       { timeout: timeout.signal },
       '--timeout',
@@ -153,7 +153,7 @@ describe('muster act run', () => {
       onErrand(said)
       if ('reboots' in said) timeout.abort()
     }
-    const ran = await actRun(script(`echo began > ${directory}/note`), { timeout: timeout.signal }, '--json')
+    const ran = await lockRun(script(`echo began > ${directory}/note`), { timeout: timeout.signal }, '--json')
     expect(ran.code).toBe(125)
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_NOT_RUN' } })
     expect(daemon.errands.slice(-2)).toEqual([{ process: expect.any(String), code: 125 }, { cancelled: 7 }])
@@ -170,7 +170,7 @@ describe('muster act run', () => {
       onErrand(said)
       if ('reboots' in said) interrupt()
     }
-    const ran = await actRun(script(`echo began > ${directory}/note`), {
+    const ran = await lockRun(script(`echo began > ${directory}/note`), {
       onSignal: (heard) => {
         interrupt = () => heard('SIGINT')
       },
@@ -187,7 +187,7 @@ describe('muster act run', () => {
     let end = (): void => undefined
     const { onErrand } = daemon
     daemon.onErrand = onErrand
-    const ended = actRun(script(`echo began > ${directory}/note; exec sleep 60`), {
+    const ended = lockRun(script(`echo began > ${directory}/note; exec sleep 60`), {
       onSignal: (heard) => {
         end = () => heard('SIGTERM')
       },
@@ -201,7 +201,7 @@ describe('muster act run', () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = { ok: false, message: 'with 1 server no quorum', hint: '--accept-downtime', later: false }
-    const ran = await actRun(script(`echo began > ${directory}/note`), {}, '--accept-downtime')
+    const ran = await lockRun(script(`echo began > ${directory}/note`), {}, '--accept-downtime')
     expect(ran).toMatchObject({
       code: 125,
       stderr: 'muster: with 1 server no quorum\n  hint: --accept-downtime\n',
@@ -212,7 +212,7 @@ describe('muster act run', () => {
 
   it('prints one document, and the command’s words beside it', async () => {
     await giving()
-    const ran = await actRun(script('exit 3'), {}, '--json')
+    const ran = await lockRun(script('exit 3'), {}, '--json')
     expect(ran.code).toBe(3)
     expect(documentOf(ran)).toEqual({ act: 7, exitCode: 3, returned: true })
   })
@@ -224,7 +224,7 @@ describe('muster act run', () => {
     daemon.onErrand = (said) => {
       if ('code' in said) timeout.abort()
     }
-    const ran = await actRun(script('exit 0'), { timeout: timeout.signal }, '--json')
+    const ran = await lockRun(script('exit 0'), { timeout: timeout.signal }, '--json')
     expect(ran.code).toBe(0)
     expect(documentOf(ran)).toEqual({ act: 7, exitCode: 0, returned: false })
     expect(ran.stderr).toContain('still holds act 7')
@@ -232,17 +232,17 @@ describe('muster act run', () => {
 
   it('needs a command and a daemon', async () => {
     expect((await run(['act', 'run', '--socket', lab().socket])).code).toBe(2)
-    expect((await actRun(['true'])).code).toBe(3)
+    expect((await lockRun(['true'])).code).toBe(3)
     writeFileSync(join(directory, 'key'), 'no key')
     await lab().start()
-    expect((await actRun(['true'], {}, '--timeout', 'soon')).code).toBe(2)
+    expect((await lockRun(['true'], {}, '--timeout', 'soon')).code).toBe(2)
   })
 
   it('with --all is ordered for every machine, and runs nothing here', async () => {
     await lab().start()
     const { daemon } = lab()
     daemon.answer = { ...YES, message: 'every machine runs it' }
-    const ran = await actRun(script(`echo began > ${directory}/note`), {}, '--all', '--timeout', '2h')
+    const ran = await lockRun(script(`echo began > ${directory}/note`), {}, '--all', '--timeout', '2h')
     expect(ran).toMatchObject({ code: 0, stdout: 'every machine runs it\n' })
     expect(noted).toThrow()
     expect(daemon.orders.map(({ command }) => command)).toEqual([
@@ -263,7 +263,7 @@ describe('muster act run', () => {
     [[], [''], 'not a command'],
   ])('with --all and %j refuses what no machine would take', async (options, words, message) => {
     await lab().start()
-    const { code, stderr } = await actRun(words, {}, '--all', ...options)
+    const { code, stderr } = await lockRun(words, {}, '--all', ...options)
     expect(code).toBe(2)
     expect(stderr).toContain(message)
     expect(lab().daemon.orders).toEqual([])

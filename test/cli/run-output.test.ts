@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { readErrandOutput } from '../../src/host/os/guarded-commands/output.ts'
+import { readGuardedCommandOutput } from '../../src/host/os/guarded-commands/output.ts'
 import { useDaemon } from './daemon.ts'
 import { laptop, startMember } from './remote-member.ts'
 import { documentOf, run } from './run.ts'
@@ -14,7 +14,7 @@ function ranOn(machine: string, files: Readonly<Record<string, string>>): void {
   mkdirSync(directory)
   for (const [kind, text] of Object.entries(files)) writeFileSync(join(directory, `7.${kind}`), text)
   lab().daemon.answers.set(machine, async function* () {
-    yield* await readErrandOutput(directory, (line) => line.replace('hunter2', '[hidden]'))
+    yield* await readGuardedCommandOutput(directory, (line) => line.replace('hunter2', '[hidden]'))
   })
 }
 

@@ -2,16 +2,16 @@
 import { eventually } from '../eventually.ts'
 import { type CliRunOptions, type CommandResult, run, Screen } from './run.ts'
 
-export interface ServedPage {
+export interface ServedDashboard {
   /** The last one printed, with its secret. */
   address(): string
   stop(): Promise<CommandResult>
 }
 
-export async function servePage(
+export async function serveDashboard(
   argv: readonly string[],
   type: (argv: readonly string[], surroundings: CliRunOptions) => Promise<CommandResult> = run,
-): Promise<ServedPage> {
+): Promise<ServedDashboard> {
   const end = new AbortController()
   const [stdout, stderr] = [new Screen(), new Screen()]
   const running = type(['page', ...argv], { stdout, stderr, leaving: end.signal })

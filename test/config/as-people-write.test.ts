@@ -2,8 +2,8 @@ import { gzipSync } from 'node:zlib'
 import { afterAll, describe, expect, it } from 'vitest'
 import { applyEdits, type SettingEdit } from '../../src/config/cluster/cluster-edits.ts'
 import { readDiskConfig } from '../../src/config/image/disk-config.ts'
-import { asFounded } from '../../src/config.ts'
-import { EDGEVPN_YAML, faultsOf, makeFiles, read, TOKEN } from './config-files.ts'
+import { asBootstrapped } from '../../src/config.ts'
+import { EDGEVPN_YAML, errorsOf, makeFiles, read, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -13,7 +13,7 @@ const BLOCK = `muster:\n  token: ${TOKEN}\n`
 const write = (keys: string): string => files.write('muster.yaml', `muster: {token: ${TOKEN}, ${keys}}`)
 const configOf = (keys: string) => read([write(keys)])
 const refusal = (file: string): string =>
-  faultsOf([file])
+  errorsOf([file])
     .map(({ key, message, hint }) => `${key}: ${message}; ${hint}`)
     .join('\n')
 
@@ -41,7 +41,7 @@ describe('the shared address', () => {
     ['address: 10.96.0.9, distribution: {kind: k0s}', '10.96.0.0/12'],
   ] as const)('is not in a range of Kubernetes: %s', ([keys, range]) => {
     expect(refusal(write(keys))).toContain(`muster.address: is in ${range}`)
-    expect(read([write(keys)], { mayBeMember: true }).newcomerFaults).toHaveLength(1)
+    expect(read([write(keys)], { mayBeMember: true }).newcomerErrors).toHaveLength(1)
   })
 
   it('has a warning with IPv6, where no app answers', () => {
@@ -197,6 +197,6 @@ describe('an EdgeVPN token that a mail program encoded', () => {
   it('stays the network of a member whose cluster was founded with a part of it', () => {
     const lines = mailed(tokenOf(0), '\n').split('=\n')
     const founded = configWith(lines[0] ?? '').settings.networkId
-    expect(asFounded(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)
+    expect(asBootstrapped(configWith(lines.join('= ')), founded).settings.networkId).toBe(founded)
   })
 })

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import {
   ConfigError,
-  type ConfigFault,
   type ConfigInputs,
+  type ConfigIssue,
   type NodeConfig,
   readConfig,
 } from '../../src/config.ts'
@@ -65,7 +65,7 @@ export const read = (files: readonly string[], more: Partial<ConfigInputs> = {})
   readConfig({ files, env: {}, flags: {}, ...more })
 
 /** Fails the test if there are none. */
-export function faultsOf(files: readonly string[], more: Partial<ConfigInputs> = {}): readonly ConfigFault[] {
+export function errorsOf(files: readonly string[], more: Partial<ConfigInputs> = {}): readonly ConfigIssue[] {
   try {
     read(files, more)
   } catch (error) {
@@ -76,7 +76,7 @@ export function faultsOf(files: readonly string[], more: Partial<ConfigInputs> =
 }
 
 /** `line key: message`. */
-export const short = ({ line, key, message }: ConfigFault): string =>
+export const short = ({ line, key, message }: ConfigIssue): string =>
   `${line ?? '-'} ${key ?? '-'}: ${message}`
 
 /** Minimal, with further lines below `muster:`. */

@@ -2,15 +2,15 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
 import { afterAll, describe, expect, it } from 'vitest'
 import { ConfigError } from '../../src/config.ts'
-import { faultsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
+import { errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
 
 const faultsIn = (text: string | Uint8Array): readonly string[] =>
-  faultsOf([files.write('muster.yaml', text)]).map(short)
+  errorsOf([files.write('muster.yaml', text)]).map(short)
 
-const hintIn = (text: string): string | undefined => faultsOf([files.write('muster.yaml', text)])[0]?.hint
+const hintIn = (text: string): string | undefined => errorsOf([files.write('muster.yaml', text)])[0]?.hint
 
 describe('a fault', () => {
   it('is shown as file, line, key and message, with a hint below', () => {
@@ -26,7 +26,7 @@ describe('a fault', () => {
       muster('servers: 2', 'vpn: {mode: tunnel, prot: 1}', 'expect: none'),
     )
     const second = files.write('second.yaml', 'muster:\n  settle: soon\n  listne: []\n')
-    expect(faultsOf([first, second]).map(short)).toEqual([
+    expect(errorsOf([first, second]).map(short)).toEqual([
       '4 muster.servers: must be auto, 1, 3, 5 or 7, not 2',
       '5 muster.vpn.mode: must be wireguard or none, not "tunnel"',
       '5 muster.vpn.prot: unknown key',
@@ -218,7 +218,7 @@ describe('a distribution', () => {
 
 describe('a file', () => {
   it('that was named must be there', () => {
-    expect(faultsOf([files.path('missing.yaml')])).toEqual([
+    expect(errorsOf([files.path('missing.yaml')])).toEqual([
       expect.objectContaining({ file: files.path('missing.yaml'), message: 'does not exist' }),
     ])
   })
@@ -227,9 +227,9 @@ describe('a file', () => {
     mkdirSync(files.path('directory'))
     execFileSync('mkfifo', [files.path('pipe')])
     for (const name of ['directory', 'pipe']) {
-      expect(faultsOf([files.path(name)]).map(short)).toEqual(['- -: is not a regular file'])
+      expect(errorsOf([files.path(name)]).map(short)).toEqual(['- -: is not a regular file'])
     }
-    expect(faultsOf(['/dev/zero']).map(short)).toEqual(['- -: is not a regular file'])
+    expect(errorsOf(['/dev/zero']).map(short)).toEqual(['- -: is not a regular file'])
   })
 
   it.each([
@@ -283,6 +283,6 @@ describe('a file', () => {
   it('that cannot be read leaves the others to be checked, and no guesses about what is missing', () => {
     const broken = files.write('broken.yaml', 'muster: {')
     const other = files.write('other.yaml', 'muster: {servers: 2}\n')
-    expect(faultsOf([broken, other]).map(({ file }) => file)).toEqual([broken, other])
+    expect(errorsOf([broken, other]).map(({ file }) => file)).toEqual([broken, other])
   })
 })

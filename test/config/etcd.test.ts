@@ -1,6 +1,6 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { printableConfig } from '../../src/config.ts'
-import { faultsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 it('a release of etcd is named by its makers’ list of checksums, and printed as it reads back', () => {
   const files = makeFiles()
@@ -18,7 +18,7 @@ it('a release of etcd is named by its makers’ list of checksums, and printed a
   expect(config.settings.cluster.k3s).toBeNull()
   const printed = printableConfig(config).replace(/token: .*/, `token: ${TOKEN}`)
   expect(read([files.write('printed.yaml', printed)]).etcd).toEqual(config.etcd)
-  expect(faultsOf([of('none')]).map(short)).toEqual([
+  expect(errorsOf([of('none')]).map(short)).toEqual([
     expect.stringContaining('distribution.download: cannot be used when distribution.kind is none'),
   ])
 })

@@ -1,5 +1,5 @@
 import { afterAll, expect, it } from 'vitest'
-import { faultsOf, makeFiles, muster, read } from './config-files.ts'
+import { errorsOf, makeFiles, muster, read } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -28,5 +28,5 @@ it.each([
   [`key_file: ${KEY}`, 'needs webhook too'],
   ['webhook: "https://ntfy.sh/shop", format: mail', 'must be json, ntfy or slack, not "mail"'],
 ])('%s is refused: %s', (events, message) => {
-  expect(faultsOf([written(events)]).map((fault) => fault.message)).toEqual([message])
+  expect(errorsOf([written(events)]).map((fault) => fault.message)).toEqual([message])
 })

@@ -1,7 +1,7 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { type NodeConfig, printableConfig } from '../../src/config.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { faultsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -21,7 +21,7 @@ const write = (...lines: readonly string[]): string =>
     ].join('\n'),
   )
 const withKeys = (...lines: readonly string[]): NodeConfig => read([write(...lines)])
-const faultsIn = (...lines: readonly string[]): readonly string[] => faultsOf([write(...lines)]).map(short)
+const faultsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
 
 describe('k0s', () => {
   it('needs nothing said: the machine’s own binary, where k0s usually has its data', () => {
@@ -85,7 +85,7 @@ describe('k0s', () => {
     const text = ['muster:', `  token: ${TOKEN}`, '  distribution:', '    version: v1.36.1+k0s.0', ''].join(
       '\n',
     )
-    expect(faultsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([
+    expect(errorsOf([files.write('k3s.yaml', text)]).map(short)).toEqual([
       '4 muster.distribution.version: must be a release of k3s such as v1.33.10+k3s1, not "v1.36.1+k0s.0"',
     ])
   })
@@ -93,7 +93,7 @@ describe('k0s', () => {
   it('keeps its ranges from the mesh', () => {
     const path = write()
     const more = files.write('vpn.yaml', 'muster: {vpn: {cidr: 10.96.0.0/16}}\n')
-    expect(faultsOf([path, more]).map(short)).toEqual([
+    expect(errorsOf([path, more]).map(short)).toEqual([
       '1 muster.vpn.cidr: 10.96.0.0/16 overlaps with 10.96.0.0/12, which k0s uses for services',
     ])
   })

@@ -1,11 +1,11 @@
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
-import type { ConfigFault } from '../../src/config/config-error.ts'
+import type { ConfigIssue } from '../../src/config/config-error.ts'
 import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
 import { OFFICIAL_K3S, releaseUrl } from '../../src/core/kubernetes/k3s-release.ts'
 
 function read(env: Record<string, string>) {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   return { ...readReleaseSource(env, faults), refused: faults.map(({ key }) => key) }
 }
 

@@ -2,7 +2,7 @@ import { afterAll, describe, expect, it } from 'vitest'
 import { type NodeConfig, printableConfig, printablePlan } from '../../src/config.ts'
 import { reservedFlag } from '../../src/core/kubernetes/reserved-flags.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { faultsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -19,7 +19,7 @@ const write = (...lines: readonly string[]): string =>
   )
 const withKeys = (...lines: readonly string[]): NodeConfig => read([write(...lines)])
 const k3sOf = (...lines: readonly string[]) => withKeys(...lines).settings.cluster.k3s
-const faultsIn = (...lines: readonly string[]): readonly string[] => faultsOf([write(...lines)]).map(short)
+const faultsIn = (...lines: readonly string[]): readonly string[] => errorsOf([write(...lines)]).map(short)
 
 describe('k3s', () => {
   it('needs nothing said: the machine’s own binary, and k3s’ defaults', () => {
@@ -253,8 +253,8 @@ describe('arguments', () => {
 
   it('that no cluster may be founded with do not keep a member from starting: it follows the plan', () => {
     const file = write('args: [--with-node-id]')
-    const { newcomerFaults, settings } = read([file], { mayBeMember: true })
-    expect(newcomerFaults.map(short)).toEqual([
+    const { newcomerErrors, settings } = read([file], { mayBeMember: true })
+    expect(newcomerErrors.map(short)).toEqual([
       '4 muster.distribution.args.0: --with-node-id cannot be set here: muster sets it from the cluster’s plan',
     ])
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
@@ -280,10 +280,10 @@ describe('the ranges of pods and services', () => {
   }
 
   it('are k3s’ own unless told otherwise, and the mesh must not overlap with them', () => {
-    expect(faultsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([
+    expect(errorsOf([withVpn('10.42.0.0/16')]).map(short)).toEqual([
       '3 muster.vpn.cidr: 10.42.0.0/16 overlaps with 10.42.0.0/16, which k3s uses for pods',
     ])
-    expect(faultsOf([withVpn('10.40.0.0/14')]).map(short)).toHaveLength(2)
+    expect(errorsOf([withVpn('10.40.0.0/14')]).map(short)).toHaveLength(2)
   })
 
   it.each([
@@ -295,7 +295,7 @@ describe('the ranges of pods and services', () => {
       1,
     ],
   ])('in %s are told at their line', (args, what, index) => {
-    expect(faultsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContain(
+    expect(errorsOf([withVpn('10.86.0.0/16', `    args: ${args}`)]).map(short)).toContain(
       `5 muster.distribution.args.${index}: ${what} overlaps with 10.86.0.0/16, the range of the mesh`,
     )
   })
@@ -321,7 +321,7 @@ describe('the ranges of pods and services', () => {
 
   it('of Kairos’ block are told at its line', () => {
     const text = `#cloud-config\nmuster: {token: ${TOKEN}}\nk3s:\n  args: ["--cluster-cidr 10.86.0.0/17"]\n`
-    expect(faultsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([
+    expect(errorsOf([files.write('cloud.yaml', text)]).map(short)).toEqual([
       '4 k3s.args: 10.86.0.0/17 for pods overlaps with 10.86.0.0/16, the range of the mesh',
     ])
   })
@@ -428,7 +428,7 @@ describe('a datastore that is somewhere else', () => {
     const config = withKeys(`external_db: ${ADDRESS}`)
     expect(config.k3s.externalDb?.reveal()).toBe(ADDRESS)
     expect(printableConfig(config) + JSON.stringify(config)).not.toContain(PASSWORD)
-    const [fault] = faultsOf([write(`external_db: db:${PASSWORD}`)])
+    const [fault] = errorsOf([write(`external_db: db:${PASSWORD}`)])
     expect(fault?.message).toBe('must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)')
     expect(JSON.stringify(fault)).not.toContain(PASSWORD)
   })
@@ -465,7 +465,7 @@ describe('a datastore that is somewhere else', () => {
 
   it('in a file that holds none is refused without repeating it', () => {
     files.write('wrong', PASSWORD)
-    const [fault] = faultsOf([write('external_db_file: wrong')])
+    const [fault] = errorsOf([write('external_db_file: wrong')])
     expect(fault?.message).toMatch(/^must begin with/)
     expect(JSON.stringify(fault)).not.toContain(PASSWORD)
   })

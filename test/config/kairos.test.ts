@@ -3,7 +3,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { KAIROS_TABLE } from '../../src/config/kairos/kairos.ts'
 import { ConfigError, type NodeConfig } from '../../src/config.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { EDGEVPN, EDGEVPN_YAML, faultsOf, makeFiles, read, short, TOKEN, tokenFor } from './config-files.ts'
+import { EDGEVPN, EDGEVPN_YAML, errorsOf, makeFiles, read, short, TOKEN, tokenFor } from './config-files.ts'
 
 const KIND = 'muster: {distribution: {kind: k3s}}'
 
@@ -185,7 +185,7 @@ describe('the table of Kairos’ keys', () => {
       'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)',
     ],
   ])('%s: %s is an error', (key, value, message) => {
-    const [fault] = faultsOf([write(withKey(key, value))])
+    const [fault] = errorsOf([write(withKey(key, value))])
     expect(fault).toMatchObject({ key, message, line: key.startsWith('p2p') ? 2 : 3 })
   })
 })
@@ -226,19 +226,19 @@ describe('p2p', () => {
   })
 
   it('without a token is no configuration', () => {
-    expect(faultsOf([write(`p2p: {minimum_nodes: 3}\n${KIND}`)]).map(short)).toEqual([
+    expect(errorsOf([write(`p2p: {minimum_nodes: 3}\n${KIND}`)]).map(short)).toEqual([
       '- muster.token: is missing: there is no network token, and no token_file',
     ])
   })
 
   it('that contradicts a token of muster in it is refused, for either may be meant', () => {
     const text = (line: string): string => write(`p2p:\n  network_token: ${TOKEN}\n  ${line}\n${KIND}`)
-    expect(faultsOf([text('minimum_nodes: 5')])[0]).toMatchObject({
+    expect(errorsOf([text('minimum_nodes: 5')])[0]).toMatchObject({
       line: 4,
       key: 'p2p.minimum_nodes',
       message: expect.stringMatching(/^is 5, but the token .* expects 3 machines$/),
     })
-    expect(faultsOf([text('network_id: prod')])[0]).toMatchObject({
+    expect(errorsOf([text('network_id: prod')])[0]).toMatchObject({
       line: 4,
       key: 'p2p.network_id',
       message: 'differs from the token’s network, shop-12',

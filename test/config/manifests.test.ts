@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { afterAll, describe, expect, it } from 'vitest'
 import { applyEdits, clusterText } from '../../src/config/cluster/cluster-edits.ts'
-import { faultsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
+import { errorsOf, makeFiles, read, short, TOKEN } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -17,7 +17,7 @@ const write = (list: string, kind = 'k3s'): string =>
   )
 const configOf = (list: string, kind?: string) => read([write(list, kind)])
 const manifestsOf = (list: string, kind?: string) => configOf(list, kind).settings.cluster.k3s?.manifests
-const faultsIn = (list: string) => faultsOf([write(list)]).map(short)
+const faultsIn = (list: string) => errorsOf([write(list)]).map(short)
 
 describe('a manifest', () => {
   it('is at an address, a file beside the configuration, or its own text', () => {
@@ -107,7 +107,7 @@ describe('a manifest', () => {
 
   it('that is too large is to be split', () => {
     files.write('shop.yaml', Buffer.alloc(8 * 1024 ** 2 + 1, '#'))
-    expect(faultsOf([write('[shop.yaml]')])).toMatchObject([{ hint: expect.stringContaining('split it') }])
+    expect(errorsOf([write('[shop.yaml]')])).toMatchObject([{ hint: expect.stringContaining('split it') }])
   })
 
   it('has a name of its own', () => {

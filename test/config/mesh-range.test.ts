@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { cidrFault, isPrivate, kubernetesFault, overlaps } from '../../src/config/cluster/mesh-range.ts'
+import { cidrError, isPrivate, kubernetesError, overlaps } from '../../src/config/cluster/mesh-range.ts'
 
 describe('the range of the mesh', () => {
   it.each([
@@ -11,7 +11,7 @@ describe('the range of the mesh', () => {
     '100.64.0.0/10',
     '10.44.0.0/14',
   ])('may be %s', (cidr) => {
-    expect(cidrFault(cidr)).toBeNull()
+    expect(cidrError(cidr)).toBeNull()
     expect(isPrivate(cidr)).toBe(true)
   })
 
@@ -28,7 +28,7 @@ describe('the range of the mesh', () => {
     ['169.254.7.0/24', /^overlaps with 169\.254\.0\.0\/16/],
     ['224.1.0.0/16', /^overlaps with 224\.0\.0\.0\/4/],
   ])('must not be %s', (cidr, fault) => {
-    expect(cidrFault(cidr)).toMatch(fault)
+    expect(cidrError(cidr)).toMatch(fault)
   })
 
   it.each([
@@ -37,9 +37,9 @@ describe('the range of the mesh', () => {
     ['10.43.128.0/24', /^overlaps with 10\.43\.0\.0\/16, which Kubernetes uses for services/],
     ['10.40.0.0/14', /^overlaps with 10\.42\.0\.0\/16/],
   ])('may be %s only where no Kubernetes is', (cidr, fault) => {
-    expect(cidrFault(cidr)).toBeNull()
-    expect(kubernetesFault(cidr)).toMatch(fault)
-    expect(kubernetesFault('10.86.0.0/16')).toBeNull()
+    expect(cidrError(cidr)).toBeNull()
+    expect(kubernetesError(cidr)).toMatch(fault)
+    expect(kubernetesError('10.86.0.0/16')).toBeNull()
   })
 
   it('overlaps with what it is in, holds or is, and with nothing of IPv6', () => {
@@ -51,7 +51,7 @@ describe('the range of the mesh', () => {
   })
 
   it('is private only where all of it is', () => {
-    expect(cidrFault('172.0.0.0/8')).toBeNull()
+    expect(cidrError('172.0.0.0/8')).toBeNull()
     expect(isPrivate('172.0.0.0/8')).toBe(false)
     expect(isPrivate('8.8.0.0/16')).toBe(false)
   })
@@ -64,7 +64,7 @@ describe('the range of the mesh', () => {
           fc.tuple(fc.ipV4(), fc.integer({ min: 0, max: 40 })).map(([ip, bits]) => `${ip}/${bits}`),
         ),
         (text) => {
-          if (cidrFault(text) !== null) return
+          if (cidrError(text) !== null) return
           expect(text).toMatch(/^[1-9]\d{0,2}\.\d{1,3}\.\d{1,3}\.0\/([89]|1\d|2[0-4])$/)
         },
       ),

@@ -3,8 +3,8 @@ import { ConfigError, printableConfig } from '../../src/config.ts'
 import { encodeToken, parseToken, pinToken } from '../../src/core/base/token.ts'
 import {
   EDGEVPN,
+  errorsOf,
   type Files,
-  faultsOf,
   makeFiles,
   muster,
   read,
@@ -108,7 +108,7 @@ describe('several files', () => {
     const files = inFiles()
     const first = files.write('1.yaml', muster('expect: 3', 'token_file: token'))
     const second = files.write('2.yaml', `muster:\n  ${line}\n`)
-    expect(faultsOf([first, second])).toContainEqual(
+    expect(errorsOf([first, second])).toContainEqual(
       expect.objectContaining({
         file: second,
         line: 2,
@@ -143,7 +143,7 @@ describe('expect', () => {
 
   it('that differs from the token is an error that names both', () => {
     const file = inFiles().write('muster.yaml', muster('expect: 5'))
-    expect(faultsOf([file]).map(short)).toEqual([
+    expect(errorsOf([file]).map(short)).toEqual([
       `4 muster.expect: is 5, but the token in ${file}:2: muster.token expects 3 machines`,
     ])
   })
@@ -154,7 +154,7 @@ describe('expect', () => {
   ])('must be given with a token %s that does not say', (_whose, token) => {
     const files = inFiles()
     const without = files.write('without.yaml', muster().replace(TOKEN, token))
-    expect(faultsOf([without]).map(short)).toEqual([
+    expect(errorsOf([without]).map(short)).toEqual([
       `- muster.expect: is missing: the token in ${without}:2: muster.token does not say how many machines there are on the first day`,
     ])
     const given = files.write('given.yaml', muster('expect: 4').replace(TOKEN, token))
@@ -183,11 +183,11 @@ describe('a token file', () => {
     const files = inFiles()
     const token = files.write('token', TOKEN)
     const both = files.write('both.yaml', muster('token_file: token'))
-    expect(faultsOf([both]).map(short)).toEqual([
+    expect(errorsOf([both]).map(short)).toEqual([
       `4 muster.token_file: names a token file, but a token is also set in ${both}:2: muster.token`,
     ])
     const one = files.write('one.yaml', muster())
-    expect(faultsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([
+    expect(errorsOf([one], { env: { MUSTER_TOKEN_FILE: token } }).map(short)).toEqual([
       `- MUSTER_TOKEN_FILE: names a token file, but a token is also set in ${one}:2: muster.token`,
     ])
   })
@@ -201,7 +201,7 @@ describe('a token file', () => {
     const files = inFiles()
     if (text !== undefined) files.write('token', text)
     const file = files.write('muster.yaml', `muster: {token_file: token, ${kind}}`)
-    expect(faultsOf([file]).map((fault) => fault.message)).toEqual([expect.stringMatching(message)])
+    expect(errorsOf([file]).map((fault) => fault.message)).toEqual([expect.stringMatching(message)])
   })
 
   it('that everyone on the machine can read is warned of, and so is such a file with a token', () => {
@@ -230,7 +230,7 @@ describe('a token in the wrong place', () => {
     ['state', `state: /${TOKEN}`],
     ['state', `state: ${EDGEVPN}`],
   ])('under %s is refused without repeating it', (key, line) => {
-    const [fault] = faultsOf([inFiles().write('muster.yaml', muster(line))])
+    const [fault] = errorsOf([inFiles().write('muster.yaml', muster(line))])
     expect(fault).toMatchObject({
       key: `muster.${key}`,
       message: 'is a network token: only `token` may hold it',
@@ -239,7 +239,7 @@ describe('a token in the wrong place', () => {
 
   it('in MUSTER_TOKEN_FILE is refused without repeating it', () => {
     const file = inFiles().write('muster.yaml', 'muster: {distribution: {kind: none}}')
-    expect(faultsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
+    expect(errorsOf([file], { env: { MUSTER_TOKEN_FILE: TOKEN } }).map(short)).toEqual([
       '- MUSTER_TOKEN_FILE: is a token, not the name of a file',
     ])
   })
@@ -283,14 +283,14 @@ describe('the default places', () => {
   it('that hold a broken file of ours are refused', () => {
     const files = inFiles()
     files.write('oem/90_custom.yaml', '#cloud-config\nmuster: {vpn: [}\n')
-    expect(faultsOf([], { root: files.directory }).map(short)).toEqual([
+    expect(errorsOf([], { root: files.directory }).map(short)).toEqual([
       expect.stringMatching(/^2 -: is not valid YAML/),
     ])
   })
 
   it('that are empty are named, with how to make a configuration', () => {
     const { directory } = inFiles()
-    const [fault] = faultsOf([], { root: directory })
+    const [fault] = errorsOf([], { root: directory })
     expect(fault?.message).toBe(
       `no configuration found in ${directory}/etc/muster/*.yaml, ${directory}/oem/*.yaml, ${directory}/usr/local/cloud-config/*.yaml`,
     )
@@ -392,7 +392,7 @@ describe('what this machine needs to know', () => {
       interfaceName: 'much-too-long-a-name',
       listen: ['nowhere'],
     }
-    expect(faultsOf([file], { flags }).map(short)).toEqual([
+    expect(errorsOf([file], { flags }).map(short)).toEqual([
       '- --socket: must not be longer than 107 bytes',
       '- --interface: is not a valid interface name: "much-too-long-a-name"',
       '- --listen: must be an IP address of this machine, not "nowhere"',

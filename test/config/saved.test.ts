@@ -1,6 +1,6 @@
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
-import { asFounded } from '../../src/config.ts'
-import { EDGEVPN, faultsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
+import { asBootstrapped } from '../../src/config.ts'
+import { EDGEVPN, errorsOf, makeFiles, muster, read, short, TOKEN, tokenFor } from './config-files.ts'
 
 const files = makeFiles()
 afterAll(() => files.remove())
@@ -46,7 +46,7 @@ describe('a file', () => {
 
   it('in another encoding is refused at the line where that shows', () => {
     const file = files.write('latin.yaml', Buffer.from(`# shop\n# Z\u00fcrich\n${clean}`, 'latin1'))
-    expect(faultsOf([file]).map(short)).toEqual([
+    expect(errorsOf([file]).map(short)).toEqual([
       '- -: is not UTF-8 text: line 2 contains a character in another encoding',
     ])
   })
@@ -83,13 +83,13 @@ describe('a cloud-config', () => {
   it('of several documents is its first one, as in Kairos, unless another has something for muster', () => {
     const text = `#cloud-config\n${block}---\n`
     expect(read([files.write('more.yaml', `${text}hostname: x\n`)]).settings.expect).toBe(3)
-    expect(faultsOf([files.write('more.yaml', `${text}k3s: {enabled: true}\n`)]).map(short)).toEqual([
+    expect(errorsOf([files.write('more.yaml', `${text}k3s: {enabled: true}\n`)]).map(short)).toEqual([
       '3 -: contains more than one YAML document',
     ])
   })
 
   it.each(['# cloud-config', '#Cloud-Config', '#cloud_config'])('needs its header, not %s', (line) => {
-    const faults = faultsOf([files.write('header.yaml', `${line}\n${block}hostname: x\n`)])
+    const faults = errorsOf([files.write('header.yaml', `${line}\n${block}hostname: x\n`)])
     const hint = /begin with the line #cloud-config, but line 1 is spelled differently$/
     expect(faults.map(({ hint }) => hint)).toEqual([hint, hint].map((each) => expect.stringMatching(each)))
   })
@@ -122,7 +122,7 @@ describe('a cloud-config', () => {
     ['etc/muster/muster.yaml.txt', muster(), 'is ignored: its name does not end in .yaml'],
   ])('or a file %s that does not count is named where there is no other', (name, text, message) => {
     const { machine, root } = inPlaces(name, text)
-    const [none, why] = faultsOf([], root)
+    const [none, why] = errorsOf([], root)
     expect(none?.message).toMatch(/^no configuration/)
     expect(why).toMatchObject({ file: machine.path(name), message })
   })
@@ -132,7 +132,7 @@ describe('a cloud-config', () => {
     ['network_token: ""', 'is empty: there is no network token'],
   ])('whose token is not there for %s says so at its line', (line, message) => {
     const file = files.write('typo.yaml', `#cloud-config\np2p:\n  minimum_nodes: 3\n  ${line}\n`)
-    expect(faultsOf([file])).toEqual([expect.objectContaining({ file, line: 4, message })])
+    expect(errorsOf([file])).toEqual([expect.objectContaining({ file, line: 4, message })])
   })
 
   it('may leave its token empty where muster has one', () => {
@@ -152,7 +152,7 @@ describe('what only looks right', () => {
     ['a typographic dash', muster('expect: \u20133'), 'a typographic dash (U+2013)'],
     ['typographic quotes', muster('servers: \u201C3\u201D'), 'a typographic quotation mark (U+201C)'],
   ])('is named: %s', (_what, text, is) => {
-    expect(faultsOf([files.write('look.yaml', text)])[0]?.hint).toContain(`this line contains ${is}`)
+    expect(errorsOf([files.write('look.yaml', text)])[0]?.hint).toContain(`this line contains ${is}`)
   })
 
   it.each([
@@ -171,11 +171,11 @@ describe('what only looks right', () => {
     ['formatted text', `{\\rtf1 ${muster()}}`, 'the file is formatted text'],
     ['capitals', 'MUSTER: {}', 'did you mean `muster:`?'],
   ])('or comes from elsewhere is named: %s', (_what, text, is) => {
-    expect(faultsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
+    expect(errorsOf([files.write('stray.yaml', text)])[0]?.hint).toContain(is)
   })
 
   it('of a key is named, and nobody is told to make another token', () => {
-    const faults = faultsOf([files.write('key.yaml', `muster: {tokn: ${TOKEN}}\n`)])
+    const faults = errorsOf([files.write('key.yaml', `muster: {tokn: ${TOKEN}}\n`)])
     expect(faults.map(({ hint }) => hint)).toEqual(['did you mean muster.token?'])
   })
 })
@@ -230,7 +230,7 @@ describe('a token', () => {
     const more = { root: machine.directory, env: { MUSTER_TOKEN_FILE: machine.write('token', TOKEN) } }
     expect(read([], more)).toMatchObject({ settings: { expect: 3 }, sources: [] })
     machine.write('etc/muster/muster.yaml.txt', 'muster: {servers: 1}\n')
-    expect(faultsOf([], more).map(({ message }) => message)).toContainEqual(
+    expect(errorsOf([], more).map(({ message }) => message)).toContainEqual(
       expect.stringContaining('is ignored: its name'),
     )
   })
@@ -240,9 +240,9 @@ describe('a token', () => {
     const config = read([files.write('member.yaml', 'muster: {token_file: token, expect: 3}\n')])
     const first = kept(wrapped.split('\n')[0] ?? '')
     expect(first).not.toBe(foreign)
-    expect(asFounded(config, first).settings.networkId).toBe(first)
-    expect(asFounded(config, null).settings.networkId).toBe(foreign)
-    expect(asFounded(config, foreign)).toBe(config)
+    expect(asBootstrapped(config, first).settings.networkId).toBe(first)
+    expect(asBootstrapped(config, null).settings.networkId).toBe(foreign)
+    expect(asBootstrapped(config, foreign)).toBe(config)
   })
 
   it('of EdgeVPN in a literal block is the token', () => {
@@ -254,7 +254,7 @@ describe('a token', () => {
   it('of EdgeVPN without its start is told so', () => {
     const text = `#cloud-config\np2p: {network_token: "${EDGEVPN.slice(3)}"}\n`
     const message = 'is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
-    expect(faultsOf([files.write('start.yaml', text)])[0]).toMatchObject({ line: 2, message })
+    expect(errorsOf([files.write('start.yaml', text)])[0]).toMatchObject({ line: 2, message })
   })
 
   it('that was cut off is warned of by the parts that are missing, or refused by its checksum', () => {
@@ -265,7 +265,7 @@ describe('a token', () => {
         message: expect.stringContaining('missing (rendezvous, mdns, max_message_size)'),
       }),
     )
-    const [fault] = faultsOf([files.write('short.yaml', muster().replace(TOKEN, `"${TOKEN.slice(0, -2)}"`))])
+    const [fault] = errorsOf([files.write('short.yaml', muster().replace(TOKEN, `"${TOKEN.slice(0, -2)}"`))])
     expect(fault).toMatchObject({ line: 2, hint: 'copy the whole token again' })
   })
 })
@@ -295,7 +295,7 @@ describe('a secret in a file of its own', () => {
   it('beside another is refused, for either may be meant', () => {
     files.write('key', `${KEY}\n${KEY}\n`)
     const block = muster('events: {webhook: "https://alerts.example", key_file: key}')
-    expect(faultsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([
+    expect(errorsOf([files.write('webhook.yaml', block)]).map(short)).toEqual([
       '- -: has several lines, but must contain only the key',
     ])
   })
@@ -312,7 +312,7 @@ describe('a file of another program, with thousands of keys', () => {
     ],
     ['within it', muster(...keys), 'and 9980 more unknown keys from here on'],
   ])('%s, is refused by the first few', (_where, text, last) => {
-    const faults = faultsOf([files.write('large.yaml', text)])
+    const faults = errorsOf([files.write('large.yaml', text)])
     expect(faults).toHaveLength(21)
     expect(faults.at(-1)?.message).toBe(last)
   })

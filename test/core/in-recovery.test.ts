@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { isInRecovery } from '../../src/core/consensus/heartbeats.ts'
 import { isAboutRecovery, meetsRecovery, onlyReports } from '../../src/core/in-recovery.ts'
 import type { StandIn } from '../../src/core/state.ts'
-import { noticesOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/cluster-events.ts'
+import { clusterEventsOf, PROBLEM_PATIENCE_MS } from '../../src/core/status/cluster-events.ts'
 import { handleSharedProblem } from '../../src/core/status/shared-problems.ts'
 import { copyOf } from './alone.ts'
 import { type Actor, type Cast, followersOf, formed, leaderOf, planIn, sent, statusIn } from './cast.ts'
@@ -42,7 +42,7 @@ const codesOn = (stage: Cast, actor: Actor): string[] =>
 
 function eventsOn(stage: Cast, actor: Actor): string[] {
   stage.pass(PROBLEM_PATIENCE_MS + 10_000)
-  const { notices } = noticesOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
+  const { notices } = clusterEventsOf(null, statusIn(stage, actor), [], 1_700_000_000_000 + stage.now)
   return notices.map(({ event, message }) => `${event}: ${message}`)
 }
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
-import { kubernetesChangeFault } from '../../src/core/plan/revisions.ts'
+import { kubernetesChangeError } from '../../src/core/plan/revisions.ts'
 import { planIn } from './cast.ts'
 import { agentsOf, orderOf, running, serversOf } from './k3s-stage.ts'
 
@@ -20,9 +20,9 @@ test('machines of k0s are ordered as those of k3s are', async () => {
 
 test('a release of k3s is none of k0s, and the other way round', async () => {
   const { plan } = planIn((await running({ count: 3, cluster: K0S })).actor(0))
-  const faultOf = (version: string): string | null =>
-    kubernetesChangeFault(plan, { settings: { ...plainKubernetes(), version }, acceptDowntime: false })
-  expect(faultOf('v1.36.2+k3s1')).toBe('v1.36.2+k3s1 is not a version of k0s')
-  expect(faultOf('v1.36.2+k0s.0')).toBeNull()
-  expect(faultOf('v1.38.0+k0s.0')).toContain('skips a minor version')
+  const errorOf = (version: string): string | null =>
+    kubernetesChangeError(plan, { settings: { ...plainKubernetes(), version }, acceptDowntime: false })
+  expect(errorOf('v1.36.2+k3s1')).toBe('v1.36.2+k3s1 is not a version of k0s')
+  expect(errorOf('v1.36.2+k0s.0')).toBeNull()
+  expect(errorOf('v1.38.0+k0s.0')).toContain('skips a minor version')
 })

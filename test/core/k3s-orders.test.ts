@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { HostProblem } from '../../src/core/base/problem.ts'
-import { K3S_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../src/core/base/timing.ts'
+import { K3S_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { DistributionFacts } from '../../src/core/plan/orders.ts'
@@ -59,8 +59,8 @@ describe('servers of k3s', () => {
       const { stage, began, except, isOver, holder } = await stuck(() => ({}))
       workUntil(stage, isOver, except)
       expect(planIn(stage.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
-      expect(stage.now - began).toBeGreaterThan(UPGRADE_FAULT_MS - 1_000)
-      expect(stage.now - began).toBeLessThan(UPGRADE_FAULT_MS + 10_000)
+      expect(stage.now - began).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
+      expect(stage.now - began).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
       workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 2, except)
       expect(planIn(stage.actor(0)).plan.datastore.members).not.toContain(holder()?.id)
       workUntil(stage, () => planIn(stage.actor(0)).plan.datastore.members.length === 3)
@@ -85,8 +85,8 @@ describe('servers of k3s', () => {
         except,
       )
       // The first began before it was looked at.
-      for (const ms of lasted.slice(1)) expect(ms).toBeGreaterThan(UPGRADE_FAULT_MS - 1_000)
-      for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_FAULT_MS + 10_000)
+      for (const ms of lasted.slice(1)) expect(ms).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
+      for (const ms of lasted) expect(ms).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
     })
 
     test('keep it where nobody else could use it, for as long as they may take', async () => {

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../sim/ordinary.ts'
 import { digest, millis } from '../../src/core/base/ids.ts'
 import { RECALL_MS } from '../../src/core/base/timing.ts'
-import { foundingRefusal } from '../../src/core/bootstrap/refusal.ts'
+import { bootstrapRefusal } from '../../src/core/bootstrap/refusal.ts'
 import type { NodeStart } from '../../src/core/events.ts'
 import { mayPromise } from '../../src/core/gossip/gossip.ts'
 import { type HardwareIds, NO_HARDWARE_IDS } from '../../src/core/membership/hardware-ids.ts'
@@ -217,6 +217,6 @@ describe('a damaged state', () => {
     })
     expect(first.state.blocked).toMatchObject({ code: 'state.damaged', message: 'torn' })
     expect(mayPromise(first.state)).toBe(false)
-    expect(foundingRefusal(first.state, millis(0))).toBe('blocked')
+    expect(bootstrapRefusal(first.state, millis(0))).toBe('blocked')
   })
 })

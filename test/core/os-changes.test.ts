@@ -3,7 +3,7 @@ import { statement } from '../../src/core/base/codec.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { type Cause, type Decline, signDecline, signRebootResult } from '../../src/core/plan/causes.ts'
-import { beginOs, upgradeFault } from '../../src/core/plan/changes/os.ts'
+import { beginOs, upgradeError } from '../../src/core/plan/changes/os.ts'
 import { changeKubernetes } from '../../src/core/plan/changes/settings-rollout.ts'
 import { applyCause } from '../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../src/core/plan/os.ts'
@@ -220,13 +220,13 @@ describe('what every voter computes', () => {
 
   test('an upgrade begins only while nobody is on the way, and with distinct images', async () => {
     const { begun, apply, first, given, plan } = await scene()
-    expect(upgradeFault(plan, given)).toBeNull()
-    expect(upgradeFault(must(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(
+    expect(upgradeError(plan, given)).toBeNull()
+    expect(upgradeError(must(apply(begun, { kind: 'reboot', node: first.id })), given)).toMatch(
       /changing to another image/,
     )
     const [image] = given.target.images
     if (image === undefined) throw new Error('no image')
-    expect(upgradeFault(plan, { ...given, target: { version: null, images: [image, image] } })).toMatch(
+    expect(upgradeError(plan, { ...given, target: { version: null, images: [image, image] } })).toMatch(
       /the same digest/,
     )
   })

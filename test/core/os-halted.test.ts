@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
-import { OS_TURN_MS, UPGRADE_FAULT_MS } from '../../src/core/base/timing.ts'
+import { OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../src/core/base/timing.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 import { type Actor, followersOf, leaderOf, planIn, statusIn } from './cast.ts'
 import { configure } from './k3s-stage.ts'
 import { answerTo, command, OLD, type SlotStage, slotted, slottedK3s, upgrade } from './os-stage.ts'
 
 const osIn = (stage: SlotStage) => planIn(leaderOf(stage)).plan.os
-const LOST_MS = OS_TURN_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000
+const LOST_MS = OS_ROLLOUT_STEP_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000
 
 const steer = (stage: SlotStage, to: 'pause' | 'resume' | 'rollback'): string =>
   command(stage, leaderOf(stage), { verb: 'rollout', to })
@@ -189,7 +189,7 @@ describe('a server that falls back, and is as sick as it was before', () => {
     stage.workUntil(() => stage.boots.length === 1)
     const began = stage.now
     stage.workUntil(() => osIn(stage)?.state === 'halted')
-    expect(stage.now - began).toBeLessThan(2 * UPGRADE_FAULT_MS)
+    expect(stage.now - began).toBeLessThan(2 * UPGRADE_ERROR_MS)
     expect(osIn(stage)?.reason).toMatch(/^host-\d: it died$/)
     const shown = statusIn(stage, leaderOf(stage)).rollout?.nodes.filter(({ state }) => state === 'changing')
     expect(shown?.map(({ detail }) => detail)).toEqual(['it died'])

@@ -2,7 +2,7 @@
 
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
-import { type SteeringVerb, steer } from '../../src/core/plan/changes/steer.ts'
+import { type SteeringCommand, steer } from '../../src/core/plan/changes/steer.ts'
 import type { CommandAnswer } from '../../src/core/plan/commands.ts'
 import {
   DEFAULT_POLICY,
@@ -284,7 +284,7 @@ export function go(stage: SlotStage, isTrue: () => boolean, except?: Parameters<
 /** The rollout after a person's command, or why it is refused. */
 export function steered(
   plan: Plan,
-  to: SteeringVerb,
+  to: SteeringCommand,
   limits: Partial<RolloutPolicy> = {},
   restoresSnapshot = false,
 ): OsRollout | string {

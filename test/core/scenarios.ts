@@ -1,11 +1,11 @@
 /** The stories that the golden transcripts tell. */
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 
 export interface Told {
   readonly name: string
   readonly about: string
-  readonly story: Story
+  readonly story: Scenario
 }
 
 export const stories: readonly Told[] = [

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { allPages, command, commandsIn, type DocCommand, filled } from '../../lab/manual/pages.ts'
 import { STORY } from '../boot/end-to-end-script.ts'
 import { PLAYED } from '../manual/script.ts'
-import { NOT_PLAYED } from './not-run.ts'
+import { NOT_RUN } from './not-run.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 
@@ -26,7 +26,7 @@ describe('the commands in the code blocks and tables of the pages', () => {
   const unplayed = allPages()
     .flatMap((page) => commandsIn(page))
     .filter((each) => each.place !== 'prose' && !isPlayed(each))
-  const listed = Object.values(NOT_PLAYED).flat()
+  const listed = Object.values(NOT_RUN).flat()
   const begins = ({ text }: DocCommand, beginning: string): boolean => withoutSudo(text).startsWith(beginning)
 
   it('are played by the manual’s story, or listed with a reason', () => {
@@ -43,7 +43,7 @@ describe('the commands in the code blocks and tables of the pages', () => {
   })
 
   it('are listed with tests that exist', () => {
-    const named = Object.keys(NOT_PLAYED).flatMap((reason) => reason.match(/\S+\.ts\b/g) ?? [])
+    const named = Object.keys(NOT_RUN).flatMap((reason) => reason.match(/\S+\.ts\b/g) ?? [])
     expect(named.filter((path) => !existsSync(join(ROOT, path)))).toEqual([])
   })
 })

@@ -2,7 +2,7 @@
  * The commands of the pages that the manual's story (test/manual) does not type, each with its reason. A command
  * is named by its beginning, without `sudo`, and that covers it on every page.
  */
-export const NOT_PLAYED: Readonly<Record<string, readonly string[]>> = {
+export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   // Other tests take these from the pages, too.
   'it needs pods with volumes, and a bucket: test/k3s/volumes-with-app.test.ts': [
     'muster volume ',

@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
 import { musterKeys } from '../../src/config/merging/schema.ts'
-import { keysPage, verbsPage } from './reference-pages.ts'
+import { commandsPage, keysPage } from './reference-pages.ts'
 
 const CURE = 'rewrite the page with `npx vitest run test/docs -u`'
 
 describe('the reference', () => {
   it('shows the verbs as their help does', async () => {
-    await expect(verbsPage(), CURE).toMatchFileSnapshot('../../docs/commands.md')
+    await expect(commandsPage(), CURE).toMatchFileSnapshot('../../docs/commands.md')
   })
 
   it('shows the keys as reference.yaml explains them', async () => {

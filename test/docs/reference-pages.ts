@@ -5,7 +5,7 @@ import { allHelp } from '../../scripts/manual.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'
 import { keysWhere } from '../../src/core/base/setting-keys.ts'
 
-export function verbsPage(): string {
+export function commandsPage(): string {
   const verbs = allHelp().map((verb) => ({ ...verb, depth: verb.path.split(' ').length }))
   const rows = verbs
     .filter(({ depth }) => depth === 2)
@@ -14,7 +14,7 @@ export function verbsPage(): string {
     ({ path, depth, help }) => `${depth > 2 ? '###' : '##'} ${path}\n\n\`\`\`text\n${help.trim()}\n\`\`\`\n`,
   )
   return `<!-- Generated from src/cli/command.ts. -->
-# Verbs
+# Commands
 
 \`muster help VERB\` and \`man muster-VERB\` say the same.
 

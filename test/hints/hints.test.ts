@@ -88,7 +88,7 @@ const PLAYED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
 }
 
 /** By the reason why no test plays them. */
-const NOT_PLAYED: Readonly<Record<string, readonly ProblemRow[]>> = {
+const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
   'it ends by itself, or tells what is so, and nothing need be done': [
     'shutdown.under-way',
     'KIND.file-aside',
@@ -258,13 +258,13 @@ describe('a problem', () => {
   const listed: readonly string[] = [
     ...Object.keys(PLAYS),
     ...Object.values(PLAYED_ELSEWHERE).flat(),
-    ...Object.values(NOT_PLAYED).flat(),
+    ...Object.values(NOT_RUN).flat(),
   ]
 
   it('has a cure that a test plays, or a reason why nobody can', () => {
     expect(
       Object.keys(PROBLEMS).filter((row) => !listed.includes(row)),
-      'play its hint in scenarios.ts or config-scenarios.ts, or list it in PLAYED_ELSEWHERE or NOT_PLAYED of this file',
+      'play its hint in scenarios.ts or config-scenarios.ts, or list it in PLAYED_ELSEWHERE or NOT_RUN of this file',
     ).toEqual([])
   })
 

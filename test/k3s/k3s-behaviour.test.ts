@@ -58,13 +58,13 @@ describe('k3s', () => {
     async () => {
       const start = (): void => a.start('server', ['--cluster-init', ...SHARED_SECRETS])
       // The double stops on the way: it would be ready at once.
-      const isDouble = testedK3s.has.includes('double')
-      if (isDouble) await a.injectFailures({ stages: { 'etcd-started': { do: 'hang', times: 1 } } })
+      const isFake = testedK3s.has.includes('double')
+      if (isFake) await a.injectFailures({ stages: { 'etcd-started': { do: 'hang', times: 1 } } })
       start()
       const ping = ['curl', '-sk', 'https://127.0.0.1:6443/ping']
       await a.until('it answers /ping', async () => (await a.host.exec(ping)).stdout === 'pong')
       expect(await a.isReady()).toBe(false)
-      if (isDouble) {
+      if (isFake) {
         // Killed before that stage, it would stop again at its next start.
         await a.until('it stands still', () => a.log().includes('told to hang at etcd-started'))
         await a.kill()

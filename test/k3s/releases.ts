@@ -1,6 +1,6 @@
 /** Releases of k3s or k0s on a web server of the lab, and the configuration to download one. */
 import { join } from 'node:path'
-import { installDouble } from '../../lab/kubernetes/install.ts'
+import { installFake } from '../../lab/kubernetes/install.ts'
 import type { OriginServer, Published } from '../../lab/machines/origin.ts'
 import { type ProgramInfo, versionIn } from '../../src/host/distribution/kubernetes/program/program-info.ts'
 import type { Cluster } from '../lab/cluster.ts'
@@ -19,7 +19,7 @@ export async function publishRelease(
   { cluster, origin, scratch }: { cluster: Cluster; origin: OriginServer; scratch: string },
 ): Promise<Release> {
   const name = `${program.kind}-${version}`
-  const path = given ?? (await installDouble(program.kind, join(scratch, name), { version }))
+  const path = given ?? (await installFake(program.kind, join(scratch, name), { version }))
   const { stdout } = await cluster.host(1).exec([path, ...program.versionArguments])
   return { version: versionIn(program, stdout) ?? '', path, file: await origin.publish(path, name) }
 }

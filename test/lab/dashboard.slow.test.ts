@@ -3,20 +3,20 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { useDaemon } from '../cli/daemon.ts'
-import { type ServedPage, servePage } from '../cli/visitor.ts'
+import { type ServedDashboard, serveDashboard } from '../cli/visitor.ts'
 import { eventually } from '../eventually.ts'
 import { type Browser, startBrowser } from '../features/dashboard/browser.ts'
 import { busyStatus, longHistory, MARKUP } from '../features/dashboard/busy.ts'
 import { node, readyStatus } from '../host/api/fixtures.ts'
 
 const lab = useDaemon()
-let page: ServedPage
+let page: ServedDashboard
 let browser: Browser
 beforeEach(async () => {
   lab().daemon.current = { ...busyStatus(), nodes: [node(0), node(1, { name: MARKUP })] }
   lab().daemon.history = longHistory
   await lab().start()
-  page = await servePage(['--socket', lab().socket])
+  page = await serveDashboard(['--socket', lab().socket])
   browser = await startBrowser()
 })
 afterEach(async () => {

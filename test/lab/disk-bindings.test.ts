@@ -8,9 +8,9 @@ import { freePort } from '../../lab/machines/free-port.ts'
 import { until } from '../../lab/machines/until.ts'
 import { Binder } from '../../src/features/disk-encryption/binder.ts'
 import { diskProblems } from '../../src/features/disk-encryption/core/lock-out.ts'
-import type { Keeper } from '../../src/features/disk-encryption/core/unlock-servers.ts'
+import type { BackupServer } from '../../src/features/disk-encryption/core/unlock-servers.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
-import { checkDisk, openByKeepers, openByRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
+import { checkDisk, openByRecoveryKey, unlockWithServers } from '../../src/features/disk-encryption/unlock.ts'
 import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { run } from '../cli/run.ts'
@@ -56,13 +56,13 @@ async function startTang() {
   return { id: `http://${address}`, name: address, keys, hang: () => server.kill('SIGSTOP') }
 }
 
-const binderFor = (tang: Keeper[] | null) =>
+const binderFor = (tang: BackupServer[] | null) =>
   new Binder({
     ...{ places, signal, log: () => undefined, tang: () => tang },
     surroundings: () => ({ self: 'a', others: [], departed: [] }),
     askOffer: () => Promise.reject(new Error('there are no machines')),
   })
-const opens = () => openByKeepers(places, null, AbortSignal.timeout(25_000))
+const opens = () => unlockWithServers(places, null, AbortSignal.timeout(25_000))
 const faults = async () => (await checkDisk(places, signal)).keepers.map(({ fault }) => fault)
 const slots = async () =>
   (await execa('cryptsetup', ['luksDump', places.device])).stdout.match(/: luks2/g)?.length

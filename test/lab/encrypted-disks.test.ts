@@ -28,7 +28,7 @@ const problemsOn = (host: LabHost) =>
   soon(async () =>
     (await statusOf(host)).problems.flatMap(({ code }) => (/^disk\.(?!small)/.test(code) ? code : [])),
   )
-const keepersOf = (host: LabHost) =>
+const unlockServersOf = (host: LabHost) =>
   soon(async () => {
     const { bindings, clearKey } = await new Luks(onDisk(host, 'luks')).read()
     return [...bindings.map(({ keeper }) => keeper.name).sort(), ...(clearKey ? ['itself'] : [])]
@@ -66,23 +66,23 @@ it('says that a machine alone is not yet protected, and binds three to each othe
   await problemsOn(a).toEqual(['disk.unprotected.a'])
   for (const host of [b, c]) await host.startDaemon({ upArguments: [] })
   await untilReady([a, b, c])
-  await keepersOf(a).toEqual(['b', 'c'])
-  await keepersOf(b).toEqual(['a', 'c'])
-  await keepersOf(c).toEqual(['a', 'b'])
+  await unlockServersOf(a).toEqual(['b', 'c'])
+  await unlockServersOf(b).toEqual(['a', 'c'])
+  await unlockServersOf(c).toEqual(['a', 'b'])
   await problemsOn(a).toEqual([])
 })
 
 it('binds a machine that joins later, which still opens after its removal, for its reset', async () => {
   const d = cluster.host(4)
   await d.startDaemon({ upArguments: [] })
-  await keepersOf(d).toEqual(['a', 'b', 'c'])
-  await keepersOf(c).toEqual(['a', 'b', 'd'])
+  await unlockServersOf(d).toEqual(['a', 'b', 'c'])
+  await unlockServersOf(c).toEqual(['a', 'b', 'd'])
   expect(await a.muster(['node', 'remove', 'd', '--yes'])).toMatchObject({
     exitCode: 0,
     stderr: expect.not.stringContaining('disk'),
   })
-  await keepersOf(a).toEqual(['b', 'c'])
-  await keepersOf(c).toEqual(['a', 'b'])
+  await unlockServersOf(a).toEqual(['b', 'c'])
+  await unlockServersOf(c).toEqual(['a', 'b'])
   expect(await d.muster(['disk', 'check'])).toMatchObject({ exitCode: 0 })
   await d.stop()
 })
@@ -97,8 +97,8 @@ it('opens a disk that has another address, and no IPv6', async () => {
 
 it('shuts a revoked disk, and takes its machine’s keys out of the others', async () => {
   await onA('revoke', 'c')
-  await keepersOf(a).toEqual(['b'])
-  await keepersOf(b).toEqual(['a'])
+  await unlockServersOf(a).toEqual(['b'])
+  await unlockServersOf(b).toEqual(['a'])
   // A keeper deletes its key for c apart from its own binding to c, in either order.
   await soon(async () => (await c.muster(['disk', 'check'])).stdout).toMatch(
     /(\n[ab]: it does not answer on this LAN){2}/,
@@ -130,6 +130,6 @@ it('lets a machine open by itself when its last keeper is revoked, and says so',
     exitCode: 0,
     stderr: expect.stringContaining('leaves the disk of a UNPROTECTED'),
   })
-  await keepersOf(a).toEqual(['itself'])
+  await unlockServersOf(a).toEqual(['itself'])
   await problemsOn(a).toEqual(['disk.unprotected.a'])
 })

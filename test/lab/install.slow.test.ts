@@ -57,7 +57,7 @@ async function askAsFirmware(
   return asked.stdout
 }
 
-const cardOf = async (host: LabHost): Promise<string> =>
+const interfaceOf = async (host: LabHost): Promise<string> =>
   (await host.exec(['cat', '/sys/class/net/eth0/address'])).stdout
 
 const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--interface', CARD, ...more)
@@ -79,7 +79,7 @@ it(
     const view = await untilReady(hosts)
     for (const host of hosts) {
       const self = view.get(host.index)?.self
-      const card = await cardOf(host)
+      const card = await interfaceOf(host)
       await serving.until(`is in the cluster: ${self?.name}, ${self?.role} ${self?.address}`)
       const said = serving.text.split('\n').filter((line) => line.startsWith(card))
       expect(said[0]).toContain(`is asking for something to boot (${host.index === 1 ? 'UEFI' : 'BIOS'})`)

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
-import { startPageServer } from '../../src/features/dashboard/server.ts'
+import { startDashboardServer } from '../../src/features/dashboard/server.ts'
 import { createMetrics } from '../../src/host/observe/metrics/metrics.ts'
 import { eventually } from '../eventually.ts'
 import { busyStatus } from '../features/dashboard/busy.ts'
@@ -53,7 +53,7 @@ describe('a real Prometheus', () => {
 
   beforeAll(async () => {
     const port = await freePort()
-    const page = startPageServer({
+    const page = startDashboardServer({
       view: new Unwell(busyStatus()),
       port,
       listen: ['127.0.0.1'],

@@ -11,7 +11,7 @@ import { KeptKeys } from '../../src/features/disk-encryption/tang-keys.ts'
 import { checkDisk, openByRecoveryKey } from '../../src/features/disk-encryption/unlock.ts'
 import { directoryStore } from '../../src/features/volumes/backup-server/stores.ts'
 import { listSnapshots, readBack, restoreSnapshot } from '../../src/features/volumes/restic.ts'
-import { diskPlaces, KEEPER_PORT } from '../../src/host/os/encrypted-layout/paths.ts'
+import { diskPlaces, UNLOCK_SERVER_PORT } from '../../src/host/os/encrypted-layout/paths.ts'
 
 const FIXTURE = join(import.meta.dirname, '../fixtures/ff7c959e')
 const { signal } = new AbortController()
@@ -66,7 +66,7 @@ it('unlocks the disk with its recovery key, and with the tang keys that another 
 
   // The binding fixes the port, so each test process uses a loopback address of its own.
   const host = [127, 64 + (process.pid >> 16), (process.pid >> 8) & 255, process.pid & 255].join('.')
-  const address = `${host}:${KEEPER_PORT}`
+  const address = `${host}:${UNLOCK_SERVER_PORT}`
   const tang = execa(
     'systemd-socket-activate',
     ['-l', address, '-a', '--inetd', '/usr/libexec/tangd', places.tang],

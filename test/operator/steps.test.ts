@@ -1,6 +1,6 @@
 /** What the random operator draws. test/lab/random-operator.slow.test.ts types it at real daemons. */
 import { describe, expect, it } from 'vitest'
-import { allVerbs, NOT_DRAWN } from '../../lab/operator/commands.ts'
+import { allSubcommands, NOT_DRAWN } from '../../lab/operator/commands.ts'
 import { clusterKeys, NOT_IN_FILES, rightValue } from '../../lab/operator/keys.ts'
 import { drawSteps, type Step, stepText } from '../../lab/operator/steps.ts'
 import { randomFrom } from '../../sim/random.ts'
@@ -21,7 +21,7 @@ describe('the random operator', () => {
 
   it('types every verb in one round, except those that are listed with their reason', async () => {
     const lines = linesOf(await drawSteps(1, 1))
-    const names = (await allVerbs()).map(({ name }) => name)
+    const names = (await allSubcommands()).map(({ name }) => name)
     const missing = names.filter((name) => !lines.some((line) => line.startsWith(`${name} `)))
     expect(missing.toSorted()).toEqual(Object.keys(NOT_DRAWN).toSorted())
   })

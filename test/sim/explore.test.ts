@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { planModel } from '../../sim/explore/beginnings.ts'
-import { foundingModel } from '../../sim/explore/bootstrap.ts'
+import { bootstrapModel } from '../../sim/explore/bootstrap.ts'
 import { castOf, createCores } from '../../sim/explore/cores.ts'
 import { copyOf, textOf } from '../../sim/explore/plain.ts'
 import { search } from '../../sim/explore/search.ts'
@@ -12,7 +12,7 @@ describe('the models of the core as it is', () => {
   ])(
     'founding with expect %i, terms up to %i and %i crashes: all is seen, nothing breaks',
     async (expected, terms, crashes) => {
-      const model = foundingModel(3, expected, { terms, crashes })
+      const model = bootstrapModel(3, expected, { terms, crashes })
       const outcome = search(model, createCores(model, await castOf(3)), 1_000_000)
       expect(outcome.found).toBeNull()
       expect(outcome.exhausted).toBe(true)
@@ -39,13 +39,13 @@ describe('the models of the core as it is', () => {
   })
 
   test('a letter that still matters is not taken out', async () => {
-    const model = { ...foundingModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
+    const model = { ...bootstrapModel(3, 2, { terms: 1, crashes: 0 }), isOver: () => true }
     const cores = createCores(model, await castOf(3))
     expect(() => search(model, cores, 1_000)).toThrow('a letter that was taken for over is not: prepare')
   })
 
   test('what does not fit is not called exhausted', async () => {
-    const model = foundingModel(3, 2, { terms: 1, crashes: 0 })
+    const model = bootstrapModel(3, 2, { terms: 1, crashes: 0 })
     const outcome = search(model, createCores(model, await castOf(3)), 100)
     expect(outcome).toMatchObject({ exhausted: false, found: null })
   })

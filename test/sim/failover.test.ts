@@ -1,13 +1,13 @@
 /** Rule 14. Each story also passes its oracle, and those that find a planted bug are in the corpus. */
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { crash, play } from './play.ts'
 
 const AT = 120_000
 
 /** The first three are the servers. */
-const story = (count: number, faults: Fault[], afterMs: number, waitMs: number | null = 6_000): Story => ({
+const story = (count: number, faults: Fault[], afterMs: number, waitMs: number | null = 6_000): Scenario => ({
   expect: count,
   machines: machines(count).map((_, index) => ({ preference: index < 3 ? 'prefer' : 'avoid' })),
   servers: 3,
@@ -18,7 +18,7 @@ const story = (count: number, faults: Fault[], afterMs: number, waitMs: number |
   calmAt: AT + 200_000,
   endAt: AT + afterMs,
 })
-const givenUp = async (told: Story): Promise<number> => (await play(told)).count('machines given up')
+const givenUp = async (told: Scenario): Promise<number> => (await play(told)).count('machines given up')
 const cutOff = (machine: number, other: number): Fault => ({
   kind: 'sever',
   at: AT,

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine.ts'
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { crash, ends, planOf, play, problemsOf, stageOf } from './play.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
@@ -20,11 +20,11 @@ const cut = (at: number, machine: number, others: readonly number[], ms: number)
   ms,
 })
 
-const three: Story = { expect: 3, machines: machines(3), membership: { replaceAfterMs: 0 } }
-const signed: Story = { ...three, operator: true }
+const three: Scenario = { expect: 3, machines: machines(3), membership: { replaceAfterMs: 0 } }
+const signed: Scenario = { ...three, operator: true }
 
-const eraOf = (machine: Machine): string => planOf(machine).era
-const erasOf = ({ disk }: Machine): number => disk.durable?.eras.length ?? 0
+const generationOf = (machine: Machine): string => planOf(machine).era
+const generationsOf = ({ disk }: Machine): number => disk.durable?.eras.length ?? 0
 
 describe('two of three servers that are lost for good', () => {
   const lost = [dies(60_000, 0), dies(60_000, 1)]
@@ -33,7 +33,7 @@ describe('two of three servers that are lost for good', () => {
     const played = await play({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
     ends(played)
     const left = played.machine(2)
-    expect(erasOf(left)).toBe(1)
+    expect(generationsOf(left)).toBe(1)
     expect(planOf(left).voters).toEqual([left.keys.id])
     expect(planOf(left).departed.map(({ why }) => why)).toEqual(['dead', 'dead'])
     expect(planOf(left).datastore).toMatchObject({
@@ -49,13 +49,18 @@ describe('two of three servers that are lost for good', () => {
 
   test('are nothing that it recovers from by itself', async () => {
     const played = await play({ ...three, faults: lost, calmAt: 61_000, endAt: 200_000 })
-    expect(erasOf(played.machine(2))).toBe(0)
+    expect(generationsOf(played.machine(2))).toBe(0)
     expect(problemsOf(played.machine(2))).toContain('leader.none')
     expect(problemsOf(played.machine(2))).toContain('datastore-lost')
   })
 
   test('take its agents along when an operator signs, and newcomers come in again', async () => {
-    const story: Story = { ...signed, expect: 4, machines: [...machines(4), { startAt: 90_000 }], servers: 3 }
+    const story: Scenario = {
+      ...signed,
+      expect: 4,
+      machines: [...machines(4), { startAt: 90_000 }],
+      servers: 3,
+    }
     const formed = await play({ ...story, machines: machines(4), calmAt: 60_000 })
     const servers = [0, 1, 2, 3].filter((i) =>
       planOf(formed.machine(0)).voters.includes(formed.machine(i).keys.id),
@@ -68,8 +73,9 @@ describe('two of three servers that are lost for good', () => {
     const plan = planOf(played.machine(third))
     expect(plan.members).toHaveLength(3)
     expect(
-      new Set([0, 1, 2, 3, 4].filter((i) => i !== one && i !== two).map((i) => eraOf(played.machine(i))))
-        .size,
+      new Set(
+        [0, 1, 2, 3, 4].filter((i) => i !== one && i !== two).map((i) => generationOf(played.machine(i))),
+      ).size,
     ).toBe(1)
     const newcomer = plan.members.find(({ id }) => id === played.machine(4).keys.id)
     expect(newcomer?.address).toBe('10.86.0.69')
@@ -80,21 +86,21 @@ describe('two of three servers that are lost for good', () => {
     const played = await play({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
     ends(played)
     for (const i of [0, 1]) {
-      expect(eraOf(played.machine(i))).toBe(eraOf(played.machine(2)))
+      expect(generationOf(played.machine(i))).toBe(generationOf(played.machine(2)))
       expect(problemsOf(played.machine(i))).toContain('node.removed')
     }
   })
 })
 
 describe('servers that are lost, and more than one left', () => {
-  const five: Story = { expect: 5, machines: machines(5), servers: 5, membership: { replaceAfterMs: 0 } }
+  const five: Scenario = { expect: 5, machines: machines(5), servers: 5, membership: { replaceAfterMs: 0 } }
   const lost = [dies(80_000, 0), dies(80_000, 1), dies(80_000, 2)]
 
   test('are recovered from by a word on each of them', async () => {
     const played = await play({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
     ends(played)
     const [a, b] = [played.machine(3), played.machine(4)]
-    expect(eraOf(a)).toBe(eraOf(b))
+    expect(generationOf(a)).toBe(generationOf(b))
     expect(planOf(a).voters).toHaveLength(2)
     expect(planOf(a).datastore.members).toHaveLength(2)
     expect(played.count('datastore data moved aside')).toBe(1)
@@ -111,11 +117,11 @@ describe('a person who recovers', () => {
       endAt: 100_000,
     })
     expect(played.count('recoveries refused')).toBe(1)
-    expect(erasOf(played.machine(2))).toBe(0)
+    expect(generationsOf(played.machine(2))).toBe(0)
   })
 
   test('on both sides of a cut makes two eras, which say so when they meet, and lose nothing', async () => {
-    const four: Story = {
+    const four: Scenario = {
       ...three,
       expect: 5,
       machines: machines(5),
@@ -124,10 +130,10 @@ describe('a person who recovers', () => {
     }
     const faults = [dies(80_000, 0), cut(80_000, 1, [2], 120_000), recover(100_000, 1), recover(100_000, 3)]
     const played = await play({ ...four, faults, calmAt: 205_000, endAt: 300_000 })
-    const eras = new Set([1, 2, 3, 4].map((i) => eraOf(played.machine(i))))
+    const eras = new Set([1, 2, 3, 4].map((i) => generationOf(played.machine(i))))
     expect(eras.size).toBe(2)
-    expect(eraOf(played.machine(1))).toBe(eraOf(played.machine(2)))
-    expect(eraOf(played.machine(3))).toBe(eraOf(played.machine(4)))
+    expect(generationOf(played.machine(1))).toBe(generationOf(played.machine(2)))
+    expect(generationOf(played.machine(3))).toBe(generationOf(played.machine(4)))
     for (const i of [1, 2, 3, 4]) {
       expect(problemsOf(played.machine(i))).toContain('era.conflict')
       expect(planOf(played.machine(i)).datastore.clusterId).not.toBeNull()
@@ -139,9 +145,9 @@ describe('a person who recovers', () => {
   test('a minority while the majority lives makes an era that the others do not follow', async () => {
     const faults = [cut(60_000, 0, [], 60_000), recover(90_000, 0, true)]
     const played = await play({ ...signed, faults, calmAt: 125_000, endAt: 200_000 })
-    expect(erasOf(played.machine(0))).toBe(1)
+    expect(generationsOf(played.machine(0))).toBe(1)
     for (const i of [1, 2]) {
-      expect(erasOf(played.machine(i))).toBe(0)
+      expect(generationsOf(played.machine(i))).toBe(0)
       expect(stageOf(played.machine(i))).toBe('ready')
       expect(problemsOf(played.machine(i))).toContain('era.conflict')
     }

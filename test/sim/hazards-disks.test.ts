@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { ends, planOf, play, problemsOf, stageOf } from './play.ts'
 
 describe('disks', () => {
@@ -87,7 +87,7 @@ describe('disks', () => {
   })
 
   test('power is cut everywhere, and the site comes back, also without one of its servers', async () => {
-    const story: Story = { expect: 3, machines: machines(3) }
+    const story: Scenario = { expect: 3, machines: machines(3) }
     const all = await play({
       ...story,
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 9_000, 30_000] }],

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine.ts'
-import { machines, type Story, scheduleOf } from '../../sim/scenario.ts'
+import { machines, type Scenario, scheduleOf } from '../../sim/scenario.ts'
 import { type FinalWorld, runSchedule } from '../../sim/world.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import {
@@ -10,10 +10,10 @@ import {
   ends,
   genesisOf,
   initialiserOf,
-  type PlayedStory,
   planOf,
   play,
   problemsOf,
+  type ScenarioResult,
   stageOf,
 } from './play.ts'
 
@@ -62,7 +62,7 @@ describe('founding', () => {
 
   test('4: two geneses meet: both run on, a newcomer waits, nobody’s data is touched', async () => {
     const apart: Fault = { at: 0, machine: 0, kind: 'cut', with: [1], oneWay: false, ms: 60_000 }
-    const story: Story = {
+    const story: Scenario = {
       expect: 2,
       machines: [{ startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 0 }, { startAt: 70_000 }],
       faults: [apart],
@@ -136,7 +136,7 @@ const unreachable = (): never => {
 }
 
 describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) => {
-  const three: Story = { expect: 3, machines: machines(3), distribution }
+  const three: Scenario = { expect: 3, machines: machines(3), distribution }
 
   test.each([0, 500, 1_000, 1_500, 2_000, 3_000, 9_000, 16_000])(
     '5: the initialiser dies %i ms after the founding, for long: another does its work, once',
@@ -184,7 +184,7 @@ describe.each(['etcd', 'k3s'] as const)('the datastore of %s', (distribution) =>
 })
 
 describe('the datastore', () => {
-  const three: Story = { expect: 3, machines: machines(3) }
+  const three: Scenario = { expect: 3, machines: machines(3) }
 
   test('5: the initialiser comes back alone with its old order, and initialises nothing', async () => {
     const machine = await initialiserOf(three)
@@ -236,7 +236,7 @@ describe('the datastore', () => {
   )
 
   test('13: the join target dies: the joiner is told another one', async () => {
-    const story: Story = { expect: 5, machines: machines(5), servers: 5 }
+    const story: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = await initialiserOf(story)
     const played = await play({ ...story, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
     ends(played)
@@ -274,7 +274,7 @@ describe('a host whose commands', () => {
   test.each(['mesh-hangs', 'mesh-fails', 'mesh-mute'] as const)(
     '18: of the mesh come late (%s) is in the plan meanwhile, serves nobody, and is ready when they do',
     async (kind) => {
-      const story: Story = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
+      const story: Scenario = { expect: 3, machines: machines(3), faults: [meshFault(kind, 1, 90_000)] }
       const meanwhile = await play({ ...story, calmAt: 90_000, endAt: 80_000 })
       const late = meanwhile.machine(1)
       expect(planOf(late).members).toHaveLength(3)
@@ -289,14 +289,14 @@ describe('a host whose commands', () => {
 
   test('of the mesh hang keeps its peers, and learns of a newcomer when they go on', async () => {
     const faults = [{ ...meshFault('mesh-hangs', 1, 60_000), at: 40_000 }]
-    const story: Story = {
+    const story: Scenario = {
       expect: 3,
       machines: [...machines(3), { startAt: 50_000 }],
       faults,
       calmAt: 100_000,
     }
     const meanwhile = await play({ ...story, endAt: 90_000 })
-    const knows = (of: PlayedStory, other: number): boolean => of.machine(1).mesh.knows(other) !== 0
+    const knows = (of: ScenarioResult, other: number): boolean => of.machine(1).mesh.knows(other) !== 0
     expect([knows(meanwhile, 0), knows(meanwhile, 3)]).toEqual([true, false])
     expect(stageOf(meanwhile.machine(1))).toBe('ready')
     const played = await play(story)
@@ -307,7 +307,7 @@ describe('a host whose commands', () => {
   test.each(['etcd', 'k3s'] as const)(
     'of %s fail on the initialiser gives its turn up, and joins what another made',
     async (distribution) => {
-      const story: Story = { expect: 3, machines: machines(3), distribution }
+      const story: Scenario = { expect: 3, machines: machines(3), distribution }
       const machine = await initialiserOf(story)
       const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 300_000 }]
       const meanwhile = await play({ ...story, faults, calmAt: 300_000, endAt: 290_000 })
@@ -323,7 +323,7 @@ describe('a host whose commands', () => {
   )
 
   test('of etcd fail on a joiner lets the others join before it', async () => {
-    const story: Story = { expect: 5, machines: machines(5), servers: 5 }
+    const story: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = ((await initialiserOf(story)) + 1) % 5
     const faults: Fault[] = [{ at: 0, machine, kind: 'datastore-fails', ms: 1_500_000 }]
     const meanwhile = await play({ ...story, faults, calmAt: 1_500_000, endAt: 1_490_000 })
@@ -336,7 +336,7 @@ describe('a host whose commands', () => {
 
 describe('strangers with the token', () => {
   const crowd = Array.from({ length: 8 }, (_, i) => ({ startAt: 20_000 + i, memoryMiB: 1_048_576 }))
-  const story: Story = {
+  const story: Scenario = {
     expect: 1,
     machines: [{}, ...crowd.map((machine) => ({ ...machine, preference: 'prefer' as const }))],
     servers: 5,
@@ -398,7 +398,7 @@ describe('network and clocks', () => {
       kind: 'clock-jump',
       byMs,
     })
-    const story: Story = {
+    const story: Scenario = {
       expect: 3,
       machines: [{ wallOffsetMs: 3_600_000 }, { wallOffsetMs: -3_600_000 }, { driftPpm: 500 }],
       calmAt: 40_000,

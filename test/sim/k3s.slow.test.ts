@@ -4,14 +4,14 @@
  */
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
-import { crash, ends, initialiserOf, type PlayedStory, planOf, play, problemsOf, stageOf } from './play.ts'
+import { crash, ends, initialiserOf, planOf, play, problemsOf, type ScenarioResult, stageOf } from './play.ts'
 
-const three: Story = { expect: 3, machines: machines(3), distribution: 'k3s' }
-const five: Story = { ...three, expect: 5, machines: machines(5), k3s: { version: 'v1.30.0+k3s1' } }
+const three: Scenario = { expect: 3, machines: machines(3), distribution: 'k3s' }
+const five: Scenario = { ...three, expect: 5, machines: machines(5), k3s: { version: 'v1.30.0+k3s1' } }
 const CRASHES = { ...plainKubernetes().server, args: ['crash'] }
 
 const configure = (at: number, k3s: Extract<Fault, { kind: 'configure' }>['k3s'], more = {}): Fault => ({
@@ -24,16 +24,16 @@ const configure = (at: number, k3s: Extract<Fault, { kind: 'configure' }>['k3s']
 })
 const upgrade = configure(90_000, { version: 'v1.31.2+k3s1' })
 
-const rolloutIn = ({ machines: all }: PlayedStory): StatusRollout => {
+const rolloutIn = ({ machines: all }: ScenarioResult): StatusRollout => {
   const machine = all.find(({ state }) => state !== null)
   if (machine?.state == null) throw new Error('all machines are off')
   const { rollout } = statusOf(machine.state, machine.clock())
   if (rollout === null) throw new Error('no rollout')
   return rollout
 }
-const versions = ({ machines: all }: PlayedStory): string[] =>
+const versions = ({ machines: all }: ScenarioResult): string[] =>
   all.map(({ datastore }) => datastore.k3s.version)
-const serving = (played: PlayedStory): boolean[] => {
+const serving = (played: ScenarioResult): boolean[] => {
   const { clusterId, members } = planOf(played.machine(0)).datastore
   return played.machines
     .filter(({ keys }) => members.includes(keys.id))
@@ -71,7 +71,7 @@ describe('k3s forms', () => {
   )
 
   test('13: the server through which others came dies: agents and joiners use another', async () => {
-    const story: Story = { ...five, servers: 3 }
+    const story: Scenario = { ...five, servers: 3 }
     const machine = await initialiserOf(story)
     const played = await play({
       ...story,
@@ -244,7 +244,7 @@ describe('a rollout', () => {
   })
 
   test('of one server alone asks for the downtime first', async () => {
-    const story: Story = { ...three, expect: 1, machines: machines(1) }
+    const story: Scenario = { ...three, expect: 1, machines: machines(1) }
     const asked = await play({ ...story, faults: [configure(60_000, { registry: true })], calmAt: 61_000 })
     expect(planOf(asked.machine(0)).rollout).toBeNull()
     const accepted = configure(60_000, { registry: true }, { acceptDowntime: true })

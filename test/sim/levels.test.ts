@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
-import type { Story } from '../../sim/scenario.ts'
+import type { Scenario } from '../../sim/scenario.ts'
 import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
 import { ends, planOf, play } from './play.ts'
 
 const ALL = [0, 1, 2]
-const founded: Story = {
+const founded: Scenario = {
   expect: 3,
   machines: ALL.map(() => ({ release: 'oldest' })),
   membership: { replaceAfterMs: 0 },

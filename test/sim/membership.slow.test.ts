@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { crash, ends, planOf, play, problemsOf, stageOf } from './play.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
@@ -12,7 +12,7 @@ const command = (
 ): Fault => ({ at, machine, other, kind: 'command', verb, as: 'server', lawful: true })
 
 /** Three servers with a datastore, and two agents that may take their place. */
-const five: Story = {
+const five: Scenario = {
   expect: 5,
   machines: machines(5),
   servers: 3,
@@ -97,7 +97,7 @@ describe('servers lost', () => {
         return crash(at, i, day * dayMs + 450_000 - at)
       }),
     )
-    const school: Story = { ...five, expect: 7, machines: machines(7) }
+    const school: Scenario = { ...five, expect: 7, machines: machines(7) }
     const played = await play({ ...school, faults, calmAt: 8 * dayMs })
     ends(played)
     expect(played.count('removals begun')).toBeGreaterThan(0)
@@ -136,7 +136,7 @@ describe('servers lost', () => {
     const { servers } = await roles()
     const [sleeper, gone, giver] = servers
     if (sleeper === undefined || gone === undefined || giver === undefined) throw new Error('no servers')
-    const story: Story = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
+    const story: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
     const faults = [command(60_000, giver, 'remove', gone), crash(75_000, sleeper, 30_000)]
     const played = await play({ ...story, faults, calmAt: 106_000 })
     ends(played)

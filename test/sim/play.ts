@@ -5,12 +5,12 @@
 import { expect } from 'vitest'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine.ts'
-import { type Story, scheduleOf } from '../../sim/scenario.ts'
+import { type Scenario, scheduleOf } from '../../sim/scenario.ts'
 import { createTrace } from '../../sim/trace.ts'
 import { type FinalWorld, runSchedule } from '../../sim/world.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
-export interface PlayedStory extends FinalWorld {
+export interface ScenarioResult extends FinalWorld {
   readonly counts: ReadonlyMap<string, number>
   readonly readyAt: number | null
   count(name: string): number
@@ -19,7 +19,7 @@ export interface PlayedStory extends FinalWorld {
 
 const isTold = process.env.MUSTER_TELL === '1'
 
-export async function play(story: Story): Promise<PlayedStory> {
+export async function play(story: Scenario): Promise<ScenarioResult> {
   let ending: FinalWorld | null = null
   const trace = isTold ? createTrace(console.log, { everything: false, hears: true }) : null
   const { violation, counts, readyAt, excuse } = await runSchedule(scheduleOf(story), trace, (end) => {
@@ -56,10 +56,10 @@ export const stageOf = (machine: Machine): string =>
   machine.state === null ? 'off' : statusOf(machine.state, machine.clock()).self.stage
 export const crash = (at: number, machine: number, offMs: number, more: Partial<Fault> = {}): Fault =>
   ({ at, machine, kind: 'crash', point: null, skip: 0, power: true, offMs, ...more }) as Fault
-export const ends = (played: PlayedStory): void => expect(played.readyAt).not.toBeNull()
+export const ends = (played: ScenarioResult): void => expect(played.readyAt).not.toBeNull()
 
 /** Without the story's faults. */
-export async function initialiserOf(story: Story): Promise<number> {
+export async function initialiserOf(story: Scenario): Promise<number> {
   const { machines } = await play(story)
   const [first] = machines
   return machines.findIndex(

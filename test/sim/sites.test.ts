@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest'
-import { machines, type Story } from '../../sim/scenario.ts'
+import { machines, type Scenario } from '../../sim/scenario.ts'
 import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
 import { crash, ends, planOf, play } from './play.ts'
 
-const sites = (of: readonly number[], apartMs: number): Pick<Story, 'network'> => ({
+const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'> => ({
   network: { delaysMs: [1, 2, 5], sites: { of, apartMs } },
 })
 

@@ -1,9 +1,14 @@
 /** Completion for bash and zsh. */
 import { shellQuoted } from '../../core/base/shell-quoted.ts'
-import type { CompletionOption, CompletionValue, CompletionVerb, CompletionWord } from './completion-words.ts'
+import type {
+  CompletionOption,
+  CompletionSubcommand,
+  CompletionValue,
+  CompletionWord,
+} from './completion-words.ts'
 
 /** For `eval` or ~/.local/share/bash-completion/completions. */
-export const bashScript = (verbs: readonly CompletionVerb[]): string => `${common(verbs)}
+export const bashScript = (verbs: readonly CompletionSubcommand[]): string => `${common(verbs)}
 _muster() {
   local typed=$2 before=$3 verb=muster line i lines=()
   for ((i = 1; i < COMP_CWORD; i++)); do
@@ -27,7 +32,7 @@ complete -F _muster muster
 `
 
 /** For `eval` after compinit, or as a file `_muster` in a folder of $fpath. */
-export const zshScript = (verbs: readonly CompletionVerb[]): string => `#compdef muster
+export const zshScript = (verbs: readonly CompletionSubcommand[]): string => `#compdef muster
 ${common(verbs)}
 _muster() {
   local typed=$words[CURRENT] before=$words[CURRENT-1] verb=muster word line
@@ -56,7 +61,7 @@ if [ "\${funcstack[1]-}" = _muster ]; then _muster; else compdef _muster muster;
  * `_muster_after VERB BEFORE TYPED` prints candidates for TYPED, each with a tab and its description, or
  * `:file`, `:node` and so on, for the shell to look up.
  */
-const common = (verbs: readonly CompletionVerb[]): string => `_muster_is_verb() {
+const common = (verbs: readonly CompletionSubcommand[]): string => `_muster_is_verb() {
   case "$1" in
     ${verbs.map(({ path }) => shellQuoted(path)).join(' | ')}) return 0 ;;
   esac
@@ -85,7 +90,7 @@ ${verbs.flatMap((verb) => following(verb)).join('\n')}
 const valueRules = (path: string, { word, value }: CompletionOption): string[] =>
   value === null ? [] : [`    ${shellQuoted(`${path} ${word}`)}) ${said(value)}; return ;;`]
 
-function following({ path, verbs, takes }: CompletionVerb): string[] {
+function following({ path, verbs, takes }: CompletionSubcommand): string[] {
   if (verbs.length > 0) return [`      ${shellQuoted(path)}) ${listed(verbs)} ;;`]
   return takes === null ? [] : [`      ${shellQuoted(path)}) ${said(takes)} ;;`]
 }

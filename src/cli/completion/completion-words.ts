@@ -13,7 +13,7 @@ export interface CompletionOption extends CompletionWord {
   readonly value: CompletionValue | null
 }
 
-export interface CompletionVerb {
+export interface CompletionSubcommand {
   /** `muster token new`. */
   readonly path: string
   readonly about: string
@@ -22,19 +22,23 @@ export interface CompletionVerb {
   readonly takes: CompletionValue | null
 }
 
-export function verbsOf(program: Command, path = program.name(), root = program): CompletionVerb[] {
+export function subcommandsOf(
+  program: Command,
+  path = program.name(),
+  root = program,
+): CompletionSubcommand[] {
   const help = program.createHelp()
   const commands = help.visibleCommands(program)
   const verbs = commands.map((verb) => ({ word: verb.name(), about: verb.summary() }))
   const [argument] = program.registeredArguments
-  const own: CompletionVerb = {
+  const own: CompletionSubcommand = {
     path,
     about: program.summary() || program.description(),
     verbs,
     options: help.visibleOptions(program).flatMap(wordsOf),
     takes: argument === undefined ? null : argumentValue(argument, root),
   }
-  return [own, ...commands.flatMap((verb) => verbsOf(verb, `${path} ${verb.name()}`, root))]
+  return [own, ...commands.flatMap((verb) => subcommandsOf(verb, `${path} ${verb.name()}`, root))]
 }
 
 function wordsOf(option: Option): CompletionOption[] {

@@ -1,7 +1,7 @@
 import { Argument, type Command } from 'commander'
 import type { Context } from '../framework/context.ts'
 import { bashScript, zshScript } from './bash-and-zsh.ts'
-import { verbsOf } from './completion-words.ts'
+import { subcommandsOf } from './completion-words.ts'
 import { fishScript } from './fish.ts'
 
 const SCRIPTS = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
@@ -23,5 +23,5 @@ export function addCompletion(program: Command, context: Context): void {
     .summary('print the script for completion in your shell')
     .description('Prints a script that lets bash, zsh or fish complete the command lines of muster.')
     .addHelpText('after', HELP)
-    .action((shell: Shell) => context.print(SCRIPTS[shell](verbsOf(program)).trimEnd()))
+    .action((shell: Shell) => context.print(SCRIPTS[shell](subcommandsOf(program)).trimEnd()))
 }

@@ -1,8 +1,8 @@
 /** Completion for fish: one rule for each word. */
-import type { CompletionOption, CompletionValue, CompletionVerb } from './completion-words.ts'
+import type { CompletionOption, CompletionSubcommand, CompletionValue } from './completion-words.ts'
 
 /** For `source`, or ~/.config/fish/completions. */
-export const fishScript = (verbs: readonly CompletionVerb[]): string => `function __muster_nodes
+export const fishScript = (verbs: readonly CompletionSubcommand[]): string => `function __muster_nodes
   muster node list 2>/dev/null | sed -n '2,$s/ .*//p'
 end
 function __muster_clusters
@@ -23,7 +23,7 @@ complete -c muster -f
 ${verbs.flatMap(rulesOf).join('\n')}
 `
 
-function rulesOf({ path, verbs, options, takes }: CompletionVerb): string[] {
+function rulesOf({ path, verbs, options, takes }: CompletionSubcommand): string[] {
   const at = `complete -c muster -n ${quoted(`__muster_at ${quoted(path)}`)}`
   return [
     ...verbs.map(({ word, about }) => `${at} -a ${quoted(word)} -d ${quoted(about)}`),

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { readClusterFiles } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
@@ -9,7 +9,7 @@ import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { manifestWarnings } from '../../features/apps/cli/manifest-warnings.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
@@ -20,9 +20,9 @@ import {
   diffLines,
   effectLines,
   refuseFixedKeys,
-  remarkAdvice,
   sendAndPrintSettings,
   uploadManifests,
+  warningAdvice,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -42,7 +42,7 @@ Examples:
   muster config apply --keep --yes my-cluster.yaml
   muster config apply /etc/muster/muster.yaml --why "k3s v1.34"`
 
-export function addConfigApply(config: Verb, context: Context): void {
+export function addConfigApply(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('apply')))
     .option('--keep', 'keep the settings that the files leave out')
     .summary('apply a configuration file to the whole cluster')
@@ -76,7 +76,7 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
         cluster,
         keepable.filter((setting) => stays.includes(setting)),
       )
-  remarkAdvice(advice, context)
+  warningAdvice(advice, context)
   if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
     context.remark(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
   const changes = changesBetween(current, wanted)
@@ -123,7 +123,7 @@ async function refuseForeignToken(token: FileToken, options: ApplyOptions, conte
   const { cluster } = await context.connect(options).status()
   const foreign = foreignCluster(token, cluster)
   if (foreign !== null)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `the configuration has the token of ${foreign}, but this cluster is ${cluster.network}; nothing was changed`,
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',

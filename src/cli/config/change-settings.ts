@@ -1,6 +1,6 @@
 /** Changes the cluster's settings: shows the difference, asks, sends. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -21,7 +21,7 @@ import {
   withYesOption,
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
@@ -41,7 +41,7 @@ export interface ChangeOptions extends CommandOptions {
 export const CHANGE_HELP = `
 With --dry-run --json {"settings": [{"key", "from", "to"}]}; secrets are hidden.`
 
-export const withChangeOptions = (command: Verb): Verb =>
+export const withChangeOptions = (command: CliCommand): CliCommand =>
   withYesOption(withCommandOptions(command))
     .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
     .option(
@@ -50,7 +50,7 @@ export const withChangeOptions = (command: Verb): Verb =>
     )
 
 /** For the verbs that can change the version. */
-export const withDowngradeOption = (command: Verb): Verb =>
+export const withDowngradeOption = (command: CliCommand): CliCommand =>
   command.option(DOWNGRADE_FLAG, 'even if k3s or k0s goes back to an older release of the same minor version')
 
 interface ChangeTexts {
@@ -161,7 +161,7 @@ export async function effectLines(
 }
 
 /** Such as what Kubernetes will refuse in a manifest. */
-export function remarkAdvice(advice: readonly HostProblem[], context: Context): void {
+export function warningAdvice(advice: readonly HostProblem[], context: Context): void {
   for (const { message, hint } of advice) context.remark(`warning: ${message}; ${hint}`)
 }
 
@@ -173,7 +173,7 @@ export async function uploadManifests(
   const client = context.connect(options)
   for (const { name, text } of manifests) {
     const taken = await client.takeManifest({ name, text })
-    if (!taken.ok) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
+    if (!taken.ok) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
   }
 }
 
@@ -206,7 +206,7 @@ export async function sendSettings(
 ): Promise<string> {
   // Settings of k3s are sent as a whole, which would undo somebody else's change.
   if (!isDeepStrictEqual((await context.connect(options).settings()).settings, current))
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       'somebody else changed the settings in the meantime',
       'run the command again',
@@ -238,7 +238,7 @@ function reasonFor(changes: readonly SettingChange[], why: string | undefined): 
 export function refuseFixedKeys(changes: readonly SettingChange[]): void {
   const fixed = changes.find(({ key }) => FIXED_KEYS.includes(key))
   if (fixed === undefined) return
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     `${settingChangeLines(fixed).join()}: this cannot be changed in an existing cluster`,
     'keep the value, or form a new cluster with the other one and move there',

@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs'
 import type { Command } from 'commander'
-import { type ConfigFault, faultLine } from '../../config/config-error.ts'
+import { type ConfigIssue, errorLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../../config/kairos/kairos.ts'
@@ -38,13 +38,13 @@ export function addConfigCheck(config: Command, context: Context): void {
 
 /** As the next boot would take it. @returns what is no fault */
 async function checkOwnFile(): Promise<string[]> {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   readMachineFile(`/${CLOUD_CONFIG}`, faults)
   const document = ConfigDocument.read(`/${CLOUD_CONFIG}`, [])
   const judged = document && (await judge(reviewMachineConfig(document), '/'))
   faults.push(...(judged?.faults ?? []))
   if (faults.length > 0) throw new ConfigError(faults)
-  return judged?.remarks.map(faultLine) ?? []
+  return judged?.remarks.map(errorLine) ?? []
 }
 
 function isAboutMachines(file: string): boolean {
@@ -56,10 +56,10 @@ function isAboutMachines(file: string): boolean {
   )
 }
 
-function buildFaults(file: string, isAlone: boolean): readonly ConfigFault[] {
+function buildErrors(file: string, isAlone: boolean): readonly ConfigIssue[] {
   try {
     readSystemRecipe(file)
-    return readDiskConfig(file, isAlone, {}).machineFaults
+    return readDiskConfig(file, isAlone, {}).machineErrors
   } catch (error) {
     if (error instanceof ConfigError) return error.faults
     throw error
@@ -75,7 +75,7 @@ async function check(
 ): Promise<void> {
   const { sources, warnings, settings } = readConfig({ files, env: io.env, flags: {} })
   const forImages = files.filter(isAboutMachines)
-  const imageFaults = forImages.flatMap((file) => buildFaults(file, settings.expect === 1))
+  const imageFaults = forImages.flatMap((file) => buildErrors(file, settings.expect === 1))
   const notChecked =
     files.length === 0 && appliesCloudConfig('/')
       ? await checkOwnFile()
@@ -95,6 +95,6 @@ async function check(
     print(`${terminal.warn(`${severity}:`)} ${message}\n  hint: ${hint}`)
   }
   if (imageFaults.length > 0) print(`${terminal.warn('note:')} \`muster image build\` would refuse the file:`)
-  for (const fault of imageFaults) print(plain(`  ${faultLine(fault)}`))
+  for (const fault of imageFaults) print(plain(`  ${errorLine(fault)}`))
   for (const what of notChecked) print(plain(`not checked: ${what}`))
 }

@@ -1,18 +1,18 @@
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { execa } from 'execa'
 import { clusterText, readClusterText } from '../../config/cluster/cluster-edits.ts'
 import { splitShellWords } from '../../config/reading/shell-words.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import {
   CHANGE_HELP,
   type ChangeOptions,
   changeSettings,
-  remarkAdvice,
+  warningAdvice,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -25,7 +25,7 @@ ${CHANGE_HELP}
 Example:
   EDITOR=nano muster config edit`
 
-export function addConfigEdit(config: Verb, context: Context): void {
+export function addConfigEdit(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('edit')))
     .summary('change the cluster’s settings in your editor')
     .description('Opens the settings of the cluster in your editor, and applies what you changed.')
@@ -46,7 +46,7 @@ async function edit(options: ChangeOptions, context: Context): Promise<void> {
   await openEditor(file, context)
   // If this throws, the file stays, and the errors name it.
   const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
-  remarkAdvice(wanted.advice, context)
+  warningAdvice(wanted.advice, context)
   try {
     await changeSettings(settings, wanted.settings, options, context, { manifests: wanted.manifests })
   } finally {
@@ -67,7 +67,7 @@ async function openEditor(file: string, { io: { env } }: Context): Promise<void>
       'set EDITOR to yours, such as `EDITOR=nano muster config edit`',
     )
   if (failed)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_DECLINED',
       `${named} failed (${exitCode ?? code}): nothing was changed`,
       `your text is in ${file}`,

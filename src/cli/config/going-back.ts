@@ -7,7 +7,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { downgradeIn } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 
 export interface VersionChange {
   /** On the machine that was asked; null also if the program stays the same. */
@@ -34,12 +34,12 @@ export async function checkVersionChange(
   )
   const newer = running.find((each) => wanted.version !== null && isStepBack(each, wanted.version))
   if (newer !== undefined)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `${wanted.version} is an older minor version than ${newer}: going back takes a snapshot from before`,
       `an older minor version may not read what the newer one wrote: stay with ${newer}, or use a later release`,
     )
   const back = downgradeIn(current, wanted, running)
-  if (back !== null && !isAllowed) throw new VerbError('MUSTER_E_REFUSED', back.fault, back.hint)
+  if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.fault, back.hint)
   return { running: distribution.version, warnings: back === null ? [] : [`Mind that ${back.fault}.`] }
 }

@@ -13,7 +13,7 @@ import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/setti
 import { checksumIn } from '../../host/base/files/checksum-list.ts'
 import { fetchText } from '../../host/downloads/fetch-text.ts'
 import type { Context } from '../framework/context.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 
 interface ReleaseEdits {
   readonly edits: readonly SettingEdit[]
@@ -125,9 +125,9 @@ class ReleaseFiles {
     }
   }
 
-  #refused(message: string): VerbError {
+  #refused(message: string): CliError {
     const kind = this.#isK3s ? 'k3s' : 'k0s'
-    return new VerbError(
+    return new CliError(
       'MUSTER_E_NOT_REACHED',
       message,
       `check the version; or give the binary as a file: \`muster k3s upgrade ./${kind}\`; or set its address too: distribution.download '{amd64: {url: …, checksum: …}}'`,

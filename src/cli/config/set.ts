@@ -1,5 +1,5 @@
 /** `muster config set`, `unset`, `add` and `remove`. */
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
@@ -8,7 +8,7 @@ import {
   CHANGE_HELP,
   type ChangeOptions,
   changeSettings,
-  remarkAdvice,
+  warningAdvice,
   withChangeOptions,
   withDowngradeOption,
 } from './change-settings.ts'
@@ -39,7 +39,7 @@ Examples:
   muster config remove distribution.args --disable=traefik
   muster config remove distribution.images shop.tar         images and manifests go by their names`
 
-export function addConfigSet(config: Verb, context: Context): void {
+export function addConfigSet(config: CliCommand, context: Context): void {
   withDowngradeOption(withChangeOptions(config.command('set')))
     // Values may look like options: --disable=traefik.
     .allowUnknownOption()
@@ -117,7 +117,7 @@ async function change(
   const { settings } = await context.connect(options).settings()
   const release = await downloadsOfRelease(settings, edits, context)
   const wanted = applyEdits(settings, [...edits, ...release.edits])
-  remarkAdvice(wanted.advice, context)
+  warningAdvice(wanted.advice, context)
   await changeSettings(settings, wanted.settings, options, context, {
     manifests: wanted.manifests,
     ...(release.remark !== null && { remark: release.remark }),

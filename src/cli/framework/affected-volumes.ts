@@ -6,7 +6,7 @@ import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
 import type { Context } from './context.ts'
-import { VerbError } from './errors.ts'
+import { CliError } from './errors.ts'
 
 export const VOLUMES_UNKNOWN = 'Kubernetes cannot be asked, so it is not known which volumes this affects.'
 
@@ -34,7 +34,7 @@ export function refuseLastReplicas(
   const alive = nodes.flatMap(({ name, alive, role }) => (alive && role !== 'pending' ? name : []))
   const last = lastReplicasOn(volumes, machine, alive)
   if (last.length === 0) return
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     `${machine} has the last good replica of ${joinNames(last.map(({ claim, name }) => claim ?? name))}; nothing was changed`,
     `wait until Longhorn has rebuilt another, or have it move them: \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`; delete a claim that you no longer need`,
@@ -42,6 +42,6 @@ export function refuseLastReplicas(
 }
 
 /** For a script, which gets no question. */
-export function remarkVolumes(lines: readonly string[], { remark }: Context): void {
+export function warnOfVolumes(lines: readonly string[], { remark }: Context): void {
   for (const line of lines) if (line !== VOLUMES_UNKNOWN) remark(line)
 }

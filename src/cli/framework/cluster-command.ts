@@ -1,6 +1,6 @@
 /** Sends a command about the cluster: who and why, the question, the signature, the answer. */
 import { hostname, userInfo } from 'node:os'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
 import { type Command, type CommandAnswer, levelOfCommand } from '../../core/plan/commands.ts'
@@ -17,7 +17,7 @@ import {
   withJson,
   withSocket,
 } from './context.ts'
-import { UsageError, VerbError } from './errors.ts'
+import { CliError, UsageError } from './errors.ts'
 import { raiseLines } from './level-question.ts'
 import { nearest } from './nearest.ts'
 
@@ -37,13 +37,13 @@ that no operator signed. \`muster history\` shows who ran it, where and why.
 Exit codes: 0 done, 1 it failed, was refused, or you said no, 2 wrong usage, 3 no daemon answers. With --json
 {"ok": true, "message"}.`
 
-export const withCommandOptions = (command: Verb): Verb =>
+export const withCommandOptions = (command: CliCommand): CliCommand =>
   withSocket(withJson(command))
     .option('--why <text>', 'the reason, for the history')
     .option('--key <file>', "an operator's private key, to sign the command with")
 
 /** Also for commands that ask nothing, so that a script can give it to all of them. */
-export const withYesOption = (command: Verb): Verb => command.option('--yes', 'do not ask')
+export const withYesOption = (command: CliCommand): CliCommand => command.option('--yes', 'do not ask')
 
 export async function confirmSendPrint(
   command: Command,
@@ -76,7 +76,7 @@ export async function confirmAndSend(
   }
   const { ok, message, hint } = await send(command, options, context)
   if (!ok)
-    throw new VerbError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
+    throw new CliError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
   return message
 }
 
@@ -92,7 +92,7 @@ export async function sendCommand(
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster
   if (era === null || planIndex === null)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       'this node is not in a cluster yet',
       '`muster status` says what it is waiting for',
@@ -110,7 +110,7 @@ export async function requireAccepted(
   command: Extract<Command, { verb: 'config' | 'manifest' | 'raise' }>,
   options: CommandOptions,
   context: Context,
-  data: VerbError['data'] = {},
+  data: CliError['data'] = {},
 ): Promise<void> {
   const missing = await missingLevel(command, context.connect(options))
   if (missing !== null)
@@ -118,7 +118,7 @@ export async function requireAccepted(
   const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
   const answer = await sendCommand({ ...checked, dryRun: true }, options, context)
   if (!answer.ok)
-    throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint ?? 'see `muster status`', data)
+    throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? 'see `muster status`', data)
 }
 
 /** The format level that the command needs, unless the cluster has it. */
@@ -136,7 +136,7 @@ export async function checkRaise(
   const status = await context.connect(options).status()
   // Its daemon does not know the command. @until 15
   if (status.cluster.era !== null && status.cluster.level === undefined)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_OLDER',
       `muster on ${status.self.name} is too old for format level ${level}`,
       'update muster there first',
@@ -185,7 +185,7 @@ async function requireKnownMachines(
   if (word === undefined) return
   const names = nodes.map(({ name }) => name)
   const hint = names.length > NAMED_MAX ? 'see `muster node list`' : nearest(word, names, 'machines')
-  throw new VerbError('MUSTER_E_REFUSED', `no machine is called ${word}`, hint)
+  throw new CliError('MUSTER_E_REFUSED', `no machine is called ${word}`, hint)
 }
 
 /** By name, by the beginning or end of the ID, or by the host name if the node's name has a suffix. */

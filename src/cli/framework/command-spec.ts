@@ -1,12 +1,12 @@
 /** A command about the cluster, for its verb and its button of `muster page`. */
 
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
 import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { offerMove } from '../../features/volumes/cli/offer-move.ts'
 import { diskLines } from './affected-disks.ts'
-import { nullIfUnanswered, refuseLastReplicas, remarkVolumes, volumeLines } from './affected-volumes.ts'
+import { nullIfUnanswered, refuseLastReplicas, volumeLines, warnOfVolumes } from './affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -76,7 +76,12 @@ export async function departureEffects(
   return checksDisks ? [...lines, ...(await diskLines(client, [machine.id]))] : lines
 }
 
-export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, context: Context): void {
+export function addClusterCommand(
+  group: CliCommand,
+  verb: string,
+  spec: CommandSpec,
+  context: Context,
+): void {
   const command = withCommandOptions(group.command(verb)).summary(spec.summary).description(spec.description)
   withYesOption(command)
   for (const [name, help] of Object.entries(spec.args)) command.argument(`<${name}>`, help)
@@ -94,7 +99,7 @@ export function addCommandVerb(group: Verb, verb: string, spec: CommandSpec, con
       isAsked || options.yes
         ? await departureEffects(spec.departure, command.args, options, context, { offersMove: isAsked })
         : []
-    if (!isAsked) remarkVolumes(effects, context)
+    if (!isAsked) warnOfVolumes(effects, context)
     const whole = question === null ? null : [question, ...effects].join('\n')
     const recheck = (): Promise<unknown> =>
       departureEffects(spec.departure, command.args, options, context, { checksDisks: false })

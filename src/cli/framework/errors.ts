@@ -11,7 +11,7 @@ export class UsageError extends HintedError {
   }
 }
 
-export type VerbErrorCode =
+export type CliErrorCode =
   | 'MUSTER_E_NOT_REACHED'
   | 'MUSTER_E_NOT_FOUNDED'
   | 'MUSTER_E_PINNED'
@@ -24,12 +24,12 @@ export type VerbErrorCode =
   | 'MUSTER_E_OLDER'
   | 'MUSTER_E_CONTEXTS'
 
-export class VerbError extends HintedError<VerbErrorCode> {
-  override readonly name = 'VerbError'
+export class CliError extends HintedError<CliErrorCode> {
+  override readonly name = 'CliError'
   readonly data: Readonly<Record<string, unknown>>
 
   constructor(
-    code: VerbErrorCode,
+    code: CliErrorCode,
     message: string,
     hint: string,
     data: Readonly<Record<string, unknown>> = {},

@@ -5,7 +5,7 @@ import { TokenError } from '../../core/base/token.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { NetworkError } from '../../host/net/p2p/errors.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
-import { EXIT, UsageError, VerbError } from './errors.ts'
+import { CliError, EXIT, UsageError } from './errors.ts'
 
 export interface Failure {
   readonly exitCode: number
@@ -23,7 +23,7 @@ export interface Explanation {
 
 /** Null: unexpected. */
 export function failureOf(error: unknown): Failure | null {
-  if (error instanceof VerbError) {
+  if (error instanceof CliError) {
     return failure(error.code === 'MUSTER_E_NOT_RUN' ? EXIT.notRun : EXIT.failed, error, error.data)
   }
   if (error instanceof UsageError || error instanceof TokenError) return failure(EXIT.usage, error)

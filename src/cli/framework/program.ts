@@ -4,10 +4,10 @@ import { chooseCluster } from '../sites/choose-cluster.ts'
 import type { Io, Output } from '../terminal/io.ts'
 import { reflowed } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
-import { fromVerbOn } from './argv.ts'
+import { fromSubcommandOn } from './argv.ts'
 import { type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
-import { addHelp, misplacedOption, refuseUnknownVerbs } from './unknown-commands.ts'
+import { addHelp, misplacedOption, refuseUnknownSubcommands } from './unknown-commands.ts'
 
 const HELP = `
 Exit codes: 0 fine, 1 it failed, 2 wrong usage or configuration, 3 no daemon answers.
@@ -38,20 +38,20 @@ interface ClusterOption {
   readonly cluster?: string
 }
 
-type VerbAdder = (program: Command, context: Context) => unknown
+type CommandAdder = (program: Command, context: Context) => unknown
 
-export type Verbs = Readonly<Record<string, () => Promise<VerbAdder>>>
+export type CommandLoaders = Readonly<Record<string, () => Promise<CommandAdder>>>
 
 /** Loading all takes most of a second on a slow core. */
-function verbsNeededFor(argv: readonly string[], all: Verbs): Verbs {
-  const [first = ''] = fromVerbOn(argv)
+function subcommandsNeededFor(argv: readonly string[], all: CommandLoaders): CommandLoaders {
+  const [first = ''] = fromSubcommandOn(argv)
   const verb = all[first]
   if (first !== 'completion' && Object.hasOwn(all, first) && verb !== undefined) return { [first]: verb }
   return ['--version', '-V'].includes(first) ? {} : all
 }
 
-export async function runVerb(
-  verbs: Verbs,
+export async function runCli(
+  verbs: CommandLoaders,
   argv: readonly string[],
   version: string,
   io: Io,
@@ -61,7 +61,7 @@ export async function runVerb(
   const context = contextOf(io, version, connectTo, (code) => {
     exitCode = code
   })
-  const program = await programOf(context, verbsNeededFor(argv, verbs))
+  const program = await programOf(context, subcommandsNeededFor(argv, verbs))
   try {
     await program.parseAsync([...argv], { from: 'user' })
     return exitCode
@@ -79,7 +79,7 @@ export async function runVerb(
   }
 }
 
-export async function programOf(context: Context, verbs: Verbs): Promise<Command> {
+export async function programOf(context: Context, verbs: CommandLoaders): Promise<Command> {
   const { stdout, stderr } = context.io
   const program = new Command('muster')
     .usage('<verb> [options]')
@@ -107,7 +107,7 @@ export async function programOf(context: Context, verbs: Verbs): Promise<Command
   for (const load of Object.values(verbs)) (await load())(program, context)
   addHelp(program)
   for (const group of [program, ...program.commands.filter(({ commands }) => commands.length > 0)])
-    refuseUnknownVerbs(group)
+    refuseUnknownSubcommands(group)
   return program
 }
 
@@ -119,7 +119,7 @@ const helpWidth = ({ columns }: Output): number => columns || HELP_WIDTH
 function helpFor(argv: readonly string[], program: Command): string {
   const words = ['muster']
   let group: Command | undefined = program
-  for (const word of fromVerbOn(argv)) {
+  for (const word of fromSubcommandOn(argv)) {
     group = group.commands.find((verb) => verb.name() === word)
     if (group === undefined) break
     words.push(word)

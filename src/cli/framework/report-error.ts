@@ -16,7 +16,7 @@ export function reportError(error: unknown, help: string, isJson: boolean, conte
 }
 
 /** Hints name them with `--cluster NAME` if the user asked a cluster elsewhere. */
-const REMOTE_VERBS =
+const REMOTE_SUBCOMMANDS =
   /`muster (?=(?:status|history|node|rollout|act (?:list|break|output)|snapshot|logs|events|upgrade|operator list|token)\b)/g
 /** The hint says on which machine to run the command: then it needs no `--cluster`. */
 const NAMES_A_MACHINE = /\b(?:on|to) (?:a|an|the|that|one|another|this)\b[^`]*\b(?:server|machine)\b/
@@ -24,7 +24,7 @@ const NAMES_A_MACHINE = /\b(?:on|to) (?:a|an|the|that|one|another|this)\b[^`]*\b
 const withClusterOption = (hint: string, cluster: string | null): string =>
   cluster === null || NAMES_A_MACHINE.test(hint)
     ? hint
-    : hint.replace(REMOTE_VERBS, `\`muster --cluster ${cluster} `)
+    : hint.replace(REMOTE_SUBCOMMANDS, `\`muster --cluster ${cluster} `)
 
 function explain({ message, hint }: Explanation, { io }: Context): void {
   const [first = '', ...more] = message.split('\n').map(plain)

@@ -1,6 +1,6 @@
 /** `muster help VERB`, and help with mistyped command lines. */
 import { type Command, CommanderError, type Option } from 'commander'
-import { fromVerbOn } from './argv.ts'
+import { fromSubcommandOn } from './argv.ts'
 import { UsageError } from './errors.ts'
 import { nearest } from './nearest.ts'
 
@@ -12,13 +12,13 @@ export function addHelp(program: Command): void {
     .description('Shows the help of a verb, as `muster VERB --help` does.')
     .action((words: readonly string[]) => {
       let found = program
-      for (const word of words) found = verbOf(found, word)
+      for (const word of words) found = subcommandOf(found, word)
       found.outputHelp()
     })
 }
 
-export function refuseUnknownVerbs(group: Command): void {
-  group.on('command:*', ([word = '']: readonly string[]) => void verbOf(group, word))
+export function refuseUnknownSubcommands(group: Command): void {
+  group.on('command:*', ([word = '']: readonly string[]) => void subcommandOf(group, word))
 }
 
 /**
@@ -54,7 +54,7 @@ export function misplacedOption(
 
 /** `muster up my.yaml`: other verbs take the file as an argument. */
 function withoutOption(argv: readonly string[], program: Command): UsageError | null {
-  const [name] = fromVerbOn(argv)
+  const [name] = fromSubcommandOn(argv)
   const verb = program.commands.find((each) => each.name() === name)
   const file = argv.find((word) => /\.ya?ml$/.test(word))
   if (file === undefined || verb === undefined || optionOf(verb, '--config') === undefined) return null
@@ -80,7 +80,7 @@ const ALIASES_IN_GROUPS: readonly (readonly string[])[] = [
 const aliasOf = (word: string, known: readonly string[]): string =>
   ALIASES_IN_GROUPS.find((words) => words.includes(word))?.find((each) => known.includes(each)) ?? word
 
-function verbOf(group: Command, word: string): Command {
+function subcommandOf(group: Command, word: string): Command {
   const known = group.commands.map((verb) => verb.name())
   const found = group.commands[known.indexOf(word)]
   if (found !== undefined) return found

@@ -7,7 +7,7 @@ import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { writtenKeys } from '../../core/base/settings.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { makeOperatorKey, readOperatorKey } from '../operator/operator-key.ts'
 import { readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
@@ -77,7 +77,7 @@ function newKey(person: Person, file: string): ReturnType<typeof makeOperatorKey
   try {
     makeFolderFor(person, dirname(file))
   } catch (error) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_OPERATOR_KEY',
       `there is no place for your key: ${errorText(error)}`,
       'name a contexts.yaml elsewhere with MUSTER_CONTEXTS: the key goes beside it',

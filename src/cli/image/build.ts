@@ -1,7 +1,7 @@
 import { rm } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { ConfigError, type ConfigFault, faultLine } from '../../config/config-error.ts'
+import { ConfigError, type ConfigIssue, errorLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
 import { RECIPE_KEYS, readSystemRecipe } from '../../config/image/system-recipe.ts'
 import { readReleaseSource } from '../../config/local/k3s-release.ts'
@@ -69,7 +69,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const disk = { ...read, others: read.others.filter((key) => !RECIPE_KEYS.includes(key)) }
   const { config } = disk
   const recipe = readSystemRecipe(file)
-  const faults: ConfigFault[] = [...disk.machineFaults]
+  const faults: ConfigIssue[] = [...disk.machineErrors]
   const releases = readReleaseSource(env, faults)
   if (faults.length > 0) throw new ConfigError(faults)
   if (options.recoveryKey !== undefined && !disk.isEncrypted)
@@ -118,7 +118,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
       run.step('letting netplan and cloud-init check the cloud-config')
       const judged = await judge(disk.review, root)
       if (judged.faults.length > 0) throw new ConfigError(judged.faults)
-      for (const remark of judged.remarks) run.warn(faultLine(remark))
+      for (const remark of judged.remarks) run.warn(errorLine(remark))
       return await run.makeDisk(root, wanted)
     }),
   )

@@ -1,7 +1,7 @@
 /** What `muster image build` and `make` share: their options, making the disk, and what they say about it. */
 import { basename, dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
-import { faultLine } from '../../config/config-error.ts'
+import { errorLine } from '../../config/config-error.ts'
 import type { readDiskConfig } from '../../config/image/disk-config.ts'
 import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/image/system-recipe.ts'
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
@@ -109,7 +109,7 @@ export class DiskRun {
         program: programOf(config),
         blocks,
         others,
-        machineFaults: [...this.#disk.machineFaults, ...this.#disk.review.remarks].map(faultLine),
+        machineErrors: [...this.#disk.machineErrors, ...this.#disk.review.remarks].map(errorLine),
         files,
       },
       slotBytes: this.#slotBytes,
@@ -117,7 +117,7 @@ export class DiskRun {
       env: config.origin.proxies.reveal(),
       signal: this.signal,
       onStep: (step) => this.step(step),
-      onRemark: (said) => this.warn(said),
+      onWarning: (said) => this.warn(said),
     })
     // `muster upgrade` reads it without sudo.
     giveTo(await personOf(this.#context.io), this.output)

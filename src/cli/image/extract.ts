@@ -8,7 +8,7 @@ import { sha256Of } from '../../host/base/files/checksum.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { openImageFile } from '../../tools/disk-images/image-file.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
 import { withConfig } from './with-config.ts'
 
@@ -51,7 +51,7 @@ async function extract(disk: string, file: string, options: Options, context: Co
       throw new UsageError(`${file} already exists`, 'move it away, or name another file')
     await rm(file, { force: true })
     if (error instanceof DiskError) throw error
-    throw new VerbError('MUSTER_E_FILE', `cannot write ${file}: ${errorText(error)}`, 'name another place')
+    throw new CliError('MUSTER_E_FILE', `cannot write ${file}: ${errorText(error)}`, 'name another place')
   }
   const sha256 = await sha256Of(file)
   if (options.json) return context.printJson({ file, sha256 })

@@ -13,7 +13,7 @@ import { shellWord } from '../../core/base/shell-quoted.ts'
 import { memberAddressText } from '../../host/api/remote/https-client.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { ClusterOnDisk, HeardMember } from '../../tools/pxe/serve.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { type ClusterContext, readContexts } from '../sites/contexts-file.ts'
 import { expandHome } from '../sites/contexts-path.ts'
@@ -140,7 +140,7 @@ export class FirstContext {
       try {
         return this.#cluster.keys.includes(readOperatorKey(expandHome(file, behindSudo?.home)).operator)
       } catch (error) {
-        if (error instanceof VerbError) return false
+        if (error instanceof CliError) return false
         throw error
       }
     }

@@ -39,11 +39,11 @@ export function addImageMake(image: Command, context: Context): void {
 
 async function make(system: string, file: string, options: DiskOptions, context: Context): Promise<void> {
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
-  if (disk.isEncrypted || disk.machineFaults.some(({ key }) => key?.startsWith('disk_encryption')))
+  if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption')))
     throw new UsageError('`disk_encryption` works only in muster’s own system', 'use `muster image build`')
   const run = new DiskRun(disk, options, context)
   // Kairos takes accounts in forms that muster's own Debian does not, such as keys from GitHub.
-  const mayHaveLogin = disk.machineFaults.some(({ key }) => key?.startsWith('users'))
+  const mayHaveLogin = disk.machineErrors.some(({ key }) => key?.startsWith('users'))
   run.warn(lockedOut(disk.config, disk.hasLogin || mayHaveLogin))
   await run.toItsEnd(() => run.makeDisk(system, { text: disk.text, arch: run.arch, replaces: false }))
 }

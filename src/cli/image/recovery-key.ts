@@ -1,14 +1,14 @@
 /** Gets the recovery key for an encrypted image, and makes sure that the person has it. Only its public half stays here. */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { ConfigError, type ConfigFault } from '../../config/config-error.ts'
+import { ConfigError, type ConfigIssue } from '../../config/config-error.ts'
 import { readConfigFile } from '../../config/reading/config-files.ts'
 import type { NodeConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { newRecoveryKey, recoveryName, recoveryPair } from '../../host/os/encrypted-layout/recovery-key.ts'
 import type { Context } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { giveTo, makeFolderFor, type Person, personOf } from '../sites/person.ts'
 import { askFirst } from '../terminal/confirm.ts'
 import type { Io } from '../terminal/io.ts'
@@ -41,7 +41,7 @@ export async function recoveryKeyFor(
 }
 
 function inFile(file: string, person: Person): string {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   try {
     if (!existsSync(file)) {
       writeDurablySync(file, `${newRecoveryKey()}\n`)
@@ -73,11 +73,7 @@ async function typedBack(network: string, io: Io): Promise<string> {
     io.stderr.write(CLEAR_SCREEN)
     const typed = await askFirst('Type the recovery key, or an earlier one that you want to keep:', io)
     if (typed === '')
-      throw new VerbError(
-        'MUSTER_E_DECLINED',
-        'nothing was built',
-        'type the key, or add --recovery-key FILE',
-      )
+      throw new CliError('MUSTER_E_DECLINED', 'nothing was built', 'type the key, or add --recovery-key FILE')
     try {
       return recoveryPair(typed).publicHalf
     } catch (error) {

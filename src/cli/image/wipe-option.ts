@@ -10,7 +10,7 @@ const CARD = /^[0-9a-f]{1,2}(:[0-9a-f]{1,2}){5}$/
  * As labels, switches, Linux and PXE have it: 525400123456, 52-54-00-12-34-56, 5254.0012.3456, enx525400123456,
  * 01-52-54-00-12-34-56. A serial number may look the same.
  */
-const CARD_OTHERWISE = /^(?:enx|01-)?([0-9a-f]{2}(?:[-.]?[0-9a-f]{2}){5})$/
+const INTERFACE_OTHERWISE = /^(?:enx|01-)?([0-9a-f]{2}(?:[-.]?[0-9a-f]{2}){5})$/
 const SERIAL = /^[\w-]{4,64}$/
 /** These would pass for a serial number, and name nothing. */
 const MISTAKES: readonly (readonly [RegExp, string])[] = [
@@ -22,7 +22,7 @@ const MISTAKES: readonly (readonly [RegExp, string])[] = [
 export function addWipeTarget(text: string, before: readonly string[]): readonly string[] {
   const name = text.toLowerCase()
   if (CARD.test(name)) return [...before, name.replace(/\b\w\b/g, '0$&')]
-  const card = CARD_OTHERWISE.exec(name)?.[1]?.match(/\w\w/g)?.join(':')
+  const card = INTERFACE_OTHERWISE.exec(name)?.[1]?.match(/\w\w/g)?.join(':')
   if (card !== undefined) return [...before, ...(SERIAL.test(name) ? [name] : []), card]
   const mistake = MISTAKES.find(([pattern]) => pattern.test(name))?.[1]
   if (mistake === undefined && SERIAL.test(name)) return [...before, name]

@@ -3,8 +3,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { unzipSync } from 'node:zlib'
-import { ConfigError, type ConfigFault } from '../../config/config-error.ts'
-import { EXPOSURE_CURE, exposureOf, keysText, trailerOf } from '../../config/machine/carried.ts'
+import { ConfigError, type ConfigIssue } from '../../config/config-error.ts'
+import { EXPOSURE_HINT, exposureOf, keysText, trailerOf } from '../../config/machine/carried.ts'
 import { type MachineConfig, readMachineFile } from '../../config/machine/machine-config.ts'
 import { holdsToken } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
@@ -29,7 +29,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
   const work = await mkdtemp(join(tmpdir(), 'muster-config-'))
   try {
     const file = await copyCloudConfig(disk, work)
-    const faults: ConfigFault[] = []
+    const faults: ConfigIssue[] = []
     const { config, written } = readMachineFile(file, faults)
     if (faults.length > 0)
       throw new ConfigError(faults.map((fault) => ({ ...fault, file: `the cloud-config in ${name}` })))
@@ -41,7 +41,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
       )
     // An encrypted machine refuses it whatever this file says, but only after the upload.
     const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
-    if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_CURE)
+    if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)
     const { token, formerTokens } = readConfig({
       files: [file],
       env: {},

@@ -1,7 +1,7 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
-import { actWord } from '../../core/plan/plan.ts'
-import type { StatusAct, StatusDocument } from '../../core/status/status.ts'
+import { lockWord } from '../../core/plan/plan.ts'
+import type { StatusDocument, StatusLock } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
 import {
   COMMAND_HELP,
@@ -17,12 +17,12 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
-import { addActOutput } from './output.ts'
-import { addActRun } from './run.ts'
+import { addRunOutput } from './output.ts'
+import { addRun } from './run.ts'
 
-export const ACT_BREAK_DESCRIPTION =
+export const LOCK_BREAK_DESCRIPTION =
   'Ends the act, whatever its holder is doing. First make sure that the holder is off or healthy: the next act may start at once.'
 
 const LIST_HELP = `
@@ -31,7 +31,7 @@ another image are listed too. With --json {"apiVersion", "acts": […]}, an act 
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
-export function addAct(program: Verb, context: Context): Verb {
+export function addLock(program: CliCommand, context: Context): CliCommand {
   const act = program
     .command('act')
     .usage('<verb> [options]')
@@ -46,44 +46,45 @@ export function addAct(program: Verb, context: Context): Verb {
     )
     .addHelpText('after', LIST_HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
-  addActRun(act, context)
-  addActOutput(act, context)
+  addRun(act, context)
+  addRunOutput(act, context)
   withYesOption(withCommandOptions(act.command('break')))
     .summary('end an act whose holder does not come back')
-    .description(ACT_BREAK_DESCRIPTION)
+    .description(LOCK_BREAK_DESCRIPTION)
     .argument('[number]', 'its number in `muster act list` (default: the current act)')
     .addHelpText('after', COMMAND_HELP)
-    .action((number: string | undefined, options: CommandOptions) => breakAct(number, options, context))
+    .action((number: string | undefined, options: CommandOptions) => breakLock(number, options, context))
   return act
 }
 
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const status = await context.connect(options).status()
-  const acts = actsOf(status)
+  const acts = locksOf(status)
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', acts })
   if (acts.length === 0) return context.print('no act is under way')
   context.print(acts.map((act) => plain(lineOf(act, status))).join('\n'))
 }
 
-const actsOf = ({ act, turns }: StatusDocument): StatusAct[] => (act === null ? [...turns] : [act, ...turns])
+const locksOf = ({ act, turns }: StatusDocument): StatusLock[] =>
+  act === null ? [...turns] : [act, ...turns]
 
-function lineOf({ attempt, node, kind, ageMs, by }: StatusAct, { nodes }: StatusDocument): string {
+function lineOf({ attempt, node, kind, ageMs, by }: StatusLock, { nodes }: StatusDocument): string {
   const asked = by === null ? '' : `, requested by ${by.who}${by.why === null ? '' : `: ${by.why}`}`
   const holder = nodes.find(({ name }) => name === node)
   const silent = holder?.alive === false ? ` (silent for ${durationText(holder.lastSeenMs ?? ageMs)})` : ''
-  return `${attempt}: ${actWord(kind)} on ${node}${silent}, for ${durationText(ageMs)}${asked}`
+  return `${attempt}: ${lockWord(kind)} on ${node}${silent}, for ${durationText(ageMs)}${asked}`
 }
 
-async function breakAct(
+async function breakLock(
   number: string | undefined,
   options: CommandOptions,
   context: Context,
 ): Promise<void> {
-  const { command, question } = actBreakCommand(number, await context.connect(options).status())
+  const { command, question } = lockBreakCommand(number, await context.connect(options).status())
   await confirmSendPrint(command, question, options, context)
 }
 
-export function actBreakCommand(
+export function lockBreakCommand(
   number: string | undefined,
   status: StatusDocument,
 ): { readonly command: Command; readonly question: string } {
@@ -93,10 +94,10 @@ export function actBreakCommand(
       '`muster act list` shows the numbers',
     )
   }
-  const acts = actsOf(status)
+  const acts = locksOf(status)
   const [first, ...others] = acts
   if (first === undefined) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       'no act is under way',
       '`muster history` shows how the last one ended',
@@ -109,6 +110,6 @@ export function actBreakCommand(
     )
   const attempt = number === undefined ? first.attempt : Number(number)
   const act = acts.find((one) => one.attempt === attempt) ?? first
-  const question = `${act.node} has held act ${act.attempt} (${actWord(act.kind)}) for ${durationText(act.ageMs)}. This ends the act, and another may start at once.`
+  const question = `${act.node} has held act ${act.attempt} (${lockWord(act.kind)}) for ${durationText(act.ageMs)}. This ends the act, and another may start at once.`
   return { command: { verb: 'act-break', attempt }, question }
 }

@@ -1,9 +1,9 @@
 import { stripVTControlCharacters } from 'node:util'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { durationText } from '../../host/api/status-text.ts'
-import type { ErrandOutput } from '../../host/os/guarded-commands/output.ts'
+import type { GuardedCommandOutput } from '../../host/os/guarded-commands/output.ts'
 import {
   type Context,
   type JsonOption,
@@ -26,7 +26,7 @@ Example:
   muster act run --all -- df -h /usr/local
   muster act output`
 
-export function addActOutput(act: Verb, context: Context): void {
+export function addRunOutput(act: CliCommand, context: Context): void {
   withSocket(withJson(act.command('output')))
     .summary('show what the last command of `act run --all` printed on each machine')
     .description(
@@ -37,7 +37,7 @@ export function addActOutput(act: Verb, context: Context): void {
     .action((names: string[], options: JsonOption & SocketOption) => output(names, options, context))
 }
 
-type Run = Omit<Extract<ErrandOutput, { kind: 'run' }>, 'kind'> & { readonly lines: string[] }
+type Run = Omit<Extract<GuardedCommandOutput, { kind: 'run' }>, 'kind'> & { readonly lines: string[] }
 type MachineOutput = { readonly name: string } & (
   | Run
   | { readonly error?: { message: string; hint: string } }
@@ -67,7 +67,7 @@ const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|INQUIRY|NOT_SERVE
 async function outputOf(name: string, client: DaemonClient): Promise<MachineOutput> {
   let run: Run | null = null
   try {
-    for await (const item of client.errandOutput({ node: name })) {
+    for await (const item of client.guardedCommandOutput({ node: name })) {
       if (item.kind === 'line') run?.lines.push(item.text)
       else
         run = {

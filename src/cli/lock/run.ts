@@ -4,8 +4,8 @@
  */
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Command as Verb } from 'commander'
-import { errandSchema } from '../../core/plan/command-rollout.ts'
+import type { Command as CliCommand } from 'commander'
+import { guardedCommandSchema } from '../../core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -19,7 +19,7 @@ import {
   withYesOption,
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
-import { EXIT, UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, EXIT, UsageError } from '../framework/errors.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
 import { parseDuration } from '../terminal/duration.ts'
 
@@ -36,7 +36,7 @@ interface Options extends CommandOptions {
 const RETRY_MS = 1_000
 const POLL_MS = 250
 /** By then this node sees its own act in the plan, or somebody ended it. */
-const OWN_ACT_VISIBLE_MS = 15_000
+const OWN_LOCK_VISIBLE_MS = 15_000
 /** 128 + SIGINT, as in shells. */
 const INTERRUPTED = 130
 
@@ -69,7 +69,7 @@ Examples:
     apt-get -y --with-new-pkgs -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=600 upgrade &&
     { [ ! -e /run/reboot-required ] || reboot; }'`
 
-export function addActRun(act: Verb, context: Context): void {
+export function addRun(act: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(act.command('run')))
     .summary('run a command that may take this node down, or any command on all machines')
     .description('Runs a command that may take this node down, while no other server is down.')
@@ -92,7 +92,7 @@ export function addActRun(act: Verb, context: Context): void {
 }
 
 async function runAll(words: string[], options: Options, context: Context): Promise<void> {
-  const errand = errandSchema.safeParse({
+  const errand = guardedCommandSchema.safeParse({
     words,
     reboots: options.reboots === true || isReboot(words),
     drains: options.drain === true,
@@ -123,7 +123,7 @@ async function run(words: readonly string[], options: Options, context: Context)
   // With --json, stdout is one document.
   const gated = await startGatedProcess(words, ['inherit', options.json === true ? 2 : 'inherit', 'inherit'])
   if (gated === null)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_RUN',
       'the shell that should run the command exited at once',
       'check /bin/sh',
@@ -136,12 +136,12 @@ async function run(words: readonly string[], options: Options, context: Context)
     stop.abort()
   })
   try {
-    const asking: ActRequest = { client, options, context, self, timeoutMs, stop: stop.signal, said: '' }
+    const asking: LockRequest = { client, options, context, self, timeoutMs, stop: stop.signal, said: '' }
     const attempt = await waitForPermission(asking, gated, reboots)
     isBegun = true
     gated.open()
     const exitCode = await gated.ended
-    await client.endErrand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
+    await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
     if (isGone) context.remark(`this machine holds act ${attempt} until it has booted and is healthy`)
     const returned = !isGone && (await waitUntilReleased(asking, attempt, settleMs, context))
@@ -173,7 +173,7 @@ function isReboot(words: readonly string[]): boolean {
 
 class Interrupted extends Error {}
 
-interface ActRequest {
+interface LockRequest {
   readonly client: DaemonClient
   readonly options: Options
   readonly context: Context
@@ -184,14 +184,18 @@ interface ActRequest {
   said: string
 }
 
-async function waitForPermission(asking: ActRequest, gated: GatedProcess, reboots: boolean): Promise<number> {
+async function waitForPermission(
+  asking: LockRequest,
+  gated: GatedProcess,
+  reboots: boolean,
+): Promise<number> {
   const { client, options, context, self } = asking
   const over = context.io.timeout(asking.timeoutMs)
   let held: number | null = null
   for (;;) {
     if (over.aborted || asking.stop.aborted) {
       gated.shut()
-      await releaseAct(asking, gated, held)
+      await releaseLock(asking, gated, held)
       if (asking.stop.aborted) throw new Interrupted('interrupted before the command started: no act is held')
       throw notInTime(asking)
     }
@@ -200,29 +204,29 @@ async function waitForPermission(asking: ActRequest, gated: GatedProcess, reboot
         const attempt = held
         const drained = options.drain === true ? await drain(asking, attempt) : null
         if (drained?.ok === false) return drained
-        return await client.beginErrand({ attempt, process: gated.process, reboots })
+        return await client.beginGuardedCommand({ attempt, process: gated.process, reboots })
       }
       const { acceptDowntime = false } = options
       return await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, asking.context)
     })
     if (answer?.ok === true && held !== null) return held
-    if (answer?.ok === true) held = await actOfThisNode(asking, over)
+    if (answer?.ok === true) held = await lockOfThisNode(asking, over)
     else if (answer !== null && held !== null && !answer.later) held = null
     else if (answer !== null && !answer.later)
-      throw new VerbError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    else await remarkWhyWaiting(asking, answer)
+      throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
+    else await explainWait(asking, answer)
     if (answer?.ok !== true) await pause(RETRY_MS, over, asking.stop)
   }
 }
 
 /** @throws if pods stay. The act then ends, and they may come back. */
-async function drain({ client, self }: ActRequest, attempt: number): Promise<CommandAnswer> {
-  const answer = await client.drainForErrand({ attempt })
+async function drain({ client, self }: LockRequest, attempt: number): Promise<CommandAnswer> {
+  const answer = await client.drainForGuardedCommand({ attempt })
   if (answer.ok || answer.later) return answer
   const { act } = await client.status()
   if (act?.attempt !== attempt || act.node !== self.name) return answer
-  await client.cancelErrand({ attempt })
-  throw new VerbError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
+  await client.cancelGuardedCommand({ attempt })
+  throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
 }
 
 /** Null while the daemon restarts: ask again. */
@@ -236,8 +240,11 @@ async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
 }
 
 /** Null if somebody ended it. */
-async function actOfThisNode({ client, self, stop }: ActRequest, over: AbortSignal): Promise<number | null> {
-  for (let ms = 0; ms < OWN_ACT_VISIBLE_MS && !stop.aborted && !over.aborted; ms += POLL_MS) {
+async function lockOfThisNode(
+  { client, self, stop }: LockRequest,
+  over: AbortSignal,
+): Promise<number | null> {
+  for (let ms = 0; ms < OWN_LOCK_VISIBLE_MS && !stop.aborted && !over.aborted; ms += POLL_MS) {
     const act = (await ifDaemonAnswers(() => client.status()))?.act ?? null
     if (act?.kind === 'run' && act.node === self.name) return act.attempt
     await pause(POLL_MS, over, stop)
@@ -245,8 +252,8 @@ async function actOfThisNode({ client, self, stop }: ActRequest, over: AbortSign
   return null
 }
 
-async function releaseAct(
-  { client, self }: ActRequest,
+async function releaseLock(
+  { client, self }: LockRequest,
   gated: GatedProcess,
   held: number | null,
 ): Promise<void> {
@@ -254,19 +261,19 @@ async function releaseAct(
   const act = (await ifDaemonAnswers(() => client.status()))?.act ?? null
   const isOurs = act?.kind === 'run' && act.node === self.name && (held === null || act.attempt === held)
   if (!isOurs) return
-  await client.endErrand({ process: gated.process, code: EXIT.notRun }).catch(ignoreAbsence)
-  await client.cancelErrand({ attempt: act.attempt }).catch(ignoreAbsence)
+  await client.endGuardedCommand({ process: gated.process, code: EXIT.notRun }).catch(ignoreAbsence)
+  await client.cancelGuardedCommand({ attempt: act.attempt }).catch(ignoreAbsence)
 }
 
-function notInTime({ timeoutMs, said }: ActRequest): VerbError {
-  return new VerbError(
+function notInTime({ timeoutMs, said }: LockRequest): CliError {
+  return new CliError(
     'MUSTER_E_NOT_RUN',
     `the command did not start within ${durationText(timeoutMs)}${said === '' ? '' : `: ${said}`}`,
     'allow more time with --timeout; `muster act list` and `muster status` show what it waited for',
   )
 }
 
-async function remarkWhyWaiting(asking: ActRequest, answer: CommandAnswer | null): Promise<void> {
+async function explainWait(asking: LockRequest, answer: CommandAnswer | null): Promise<void> {
   const act = (await ifDaemonAnswers(() => asking.client.status()))?.act ?? null
   const why = answer?.message ?? 'the daemon does not answer'
   const by =
@@ -278,7 +285,7 @@ async function remarkWhyWaiting(asking: ActRequest, answer: CommandAnswer | null
 }
 
 async function waitUntilReleased(
-  { client, self, stop }: ActRequest,
+  { client, self, stop }: LockRequest,
   attempt: number,
   settleMs: number,
   context: Context,

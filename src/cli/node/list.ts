@@ -1,4 +1,4 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { stageWord } from '../../core/plan/plan.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import {
@@ -17,7 +17,7 @@ Machines with the role pending have the token, and are not members yet. If newco
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
-export function addNodeList(node: Verb, context: Context): void {
+export function addNodeList(node: CliCommand, context: Context): void {
   withSocket(withJson(node.command('list')))
     .summary('show the machines, and those that wait to join')
     .description('Shows the machines of the cluster, and those that wait to join.')

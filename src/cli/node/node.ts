@@ -1,11 +1,11 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { addNodeReset } from '../../features/factory-reset/cli/node-reset.ts'
-import { addCommandVerb } from '../framework/command-spec.ts'
+import { addClusterCommand } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { addNodeList } from './list.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
 
-export function addNode(program: Verb, context: Context): Verb {
+export function addNode(program: CliCommand, context: Context): CliCommand {
   const node = program
     .command('node')
     .usage('<verb> [options]')
@@ -14,7 +14,7 @@ export function addNode(program: Verb, context: Context): Verb {
     .summary('list, approve, promote, demote, remove, revoke, replace and reset machines')
     .description('The machines of the cluster, and their roles.')
   addNodeList(node, context)
-  for (const [verb, offer] of Object.entries(NODE_COMMANDS)) addCommandVerb(node, verb, offer, context)
+  for (const [verb, offer] of Object.entries(NODE_COMMANDS)) addClusterCommand(node, verb, offer, context)
   addNodeReset(node, context)
   return node
 }

@@ -1,6 +1,6 @@
 /** `muster operator add`, `remove` and `list`: the keys in the plan, which all members know at once. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
 import { type AuthorizedKeys, KEYS_MAX, writtenKeys } from '../../core/base/settings.ts'
 import {
@@ -17,7 +17,7 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { table } from '../terminal/table.ts'
 
@@ -45,7 +45,7 @@ Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 /** Of the history's 256 characters, some name the change and the key. */
 const REASON_MAX = 200
 
-export function addKeyVerbs(operator: Verb, context: Context): void {
+export function addKeySubcommands(operator: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(operator.command('add')))
     .argument('<key>', 'the public key, as `muster operator new` and `public` print it')
     .summary('allow a key')
@@ -87,7 +87,7 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
   }
   if (writtenKeys(after).length > KEYS_MAX) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `there are ${KEYS_MAX} keys already, of operators and readers`,
       'remove one first: `muster operator list` shows them',
@@ -117,7 +117,7 @@ async function remove(word: string, options: CommandOptions, context: Context): 
 /** Root on a server needs no key, but from elsewhere nobody could command any more. */
 export function refuseLockout(before: readonly NodeId[], after: readonly NodeId[], context: Context): void {
   if (context.cluster() === null || before.length === 0 || after.length > 0) return
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     'this is the last operator’s key: nobody could command the cluster from elsewhere any more',
     'add another operator first, or remove it on a server',
@@ -145,7 +145,7 @@ async function change(
     await confirm(question, context.io)
     // The whole list is sent, which would undo somebody else's change.
     if (!isDeepStrictEqual(await peopleOf(options, context), before))
-      throw new VerbError(
+      throw new CliError(
         'MUSTER_E_REFUSED',
         'somebody else changed the keys in the meantime',
         'look at `muster operator list`, and run the command again',

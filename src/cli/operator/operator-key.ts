@@ -8,7 +8,7 @@ import { dirname } from 'node:path'
 import { bytesOf } from '../../core/base/codec.ts'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
-import { type Era, eraStatement } from '../../core/generations/generation.ts'
+import { type ClusterGeneration, generationStatement } from '../../core/generations/generation.ts'
 import {
   type Command,
   commandSchema,
@@ -18,7 +18,7 @@ import {
 import { credentialsOf, type KeyCredentials } from '../../host/api/remote/certificate.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { peerIdOf } from '../../host/state/identity/peer-id.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 
 /** It has 119 bytes. */
 const FILE_BYTES_MAX = 4_096
@@ -28,7 +28,7 @@ export interface OperatorKey {
   readonly operator: NodeId
   /** @param index the plan's at that time */
   sign(era: Digest, command: Command, index: number): SignedCommand
-  signEra(id: Digest): NonNullable<Era['operator']>
+  signEra(id: Digest): NonNullable<ClusterGeneration['operator']>
   /** For TLS to members, from elsewhere. */
   credentials(): Promise<KeyCredentials>
 }
@@ -50,7 +50,7 @@ export function makeOperatorKey(file: string): OperatorKey {
   return keyOf(privateKey, peerIdOf(publicKey) as NodeId)
 }
 
-/** @throws VerbError also if others can read the file */
+/** @throws CliError also if others can read the file */
 export function readOperatorKey(file: string): OperatorKey {
   let privateKey: KeyObject
   const pem = readPrivately(file)
@@ -96,7 +96,7 @@ function keyOf(privateKey: KeyObject, operator: NodeId): OperatorKey {
     },
     signEra: (id) => ({
       operator,
-      signature: new Uint8Array(signBytes(null, bytesOf(eraStatement(id)), privateKey)),
+      signature: new Uint8Array(signBytes(null, bytesOf(generationStatement(id)), privateKey)),
     }),
     credentials: () => {
       credentials ??= credentialsOf(privateKey)
@@ -105,5 +105,5 @@ function keyOf(privateKey: KeyObject, operator: NodeId): OperatorKey {
   }
 }
 
-const failed = (message: string, hint: string): VerbError =>
-  new VerbError('MUSTER_E_OPERATOR_KEY', message, hint)
+const failed = (message: string, hint: string): CliError =>
+  new CliError('MUSTER_E_OPERATOR_KEY', message, hint)

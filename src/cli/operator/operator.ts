@@ -1,6 +1,6 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { addKeyVerbs } from './allowed-keys.ts'
+import { addKeySubcommands } from './allowed-keys.ts'
 import { makeOperatorKey, type OperatorKey, readOperatorKey } from './operator-key.ts'
 
 const HELP = `
@@ -14,7 +14,7 @@ Examples:
   muster operator new operator.pem
   muster node revoke rack-7 --key operator.pem --why "it was stolen"`
 
-export function addOperator(program: Verb, context: Context): Verb {
+export function addOperator(program: CliCommand, context: Context): CliCommand {
   const operator = program
     .command('operator')
     .usage('<verb> [options]')
@@ -34,7 +34,7 @@ export function addOperator(program: Verb, context: Context): Verb {
     .argument('<file>', 'written by `muster operator new`')
     .addHelpText('after', HELP)
     .action((file: string, options: JsonOption) => show(readOperatorKey(file), options, context))
-  addKeyVerbs(operator, context)
+  addKeySubcommands(operator, context)
   return operator
 }
 

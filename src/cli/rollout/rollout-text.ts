@@ -1,7 +1,7 @@
 /** The text of `muster rollout status`. Sanitize the document first. */
 
 import { joinNames } from '../../core/base/join-names.ts'
-import { actWord } from '../../core/plan/plan.ts'
+import { lockWord } from '../../core/plan/plan.ts'
 import { CHECKS, failurePrefix, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import { countDone, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
@@ -26,7 +26,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     ]),
   )
   const underWay =
-    act === null ? [] : [`under way  ${act.node}: ${actWord(act.kind)}, for ${durationText(act.ageMs)}`]
+    act === null ? [] : [`under way  ${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`]
   const hints = problems
     .filter(({ code }) => HELD_UP.has(code))
     .flatMap(({ hint }) => wrapped('hint: ', hint, terminal.width))

@@ -1,6 +1,6 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import type { z } from 'zod'
-import { OS_TURN_MS } from '../../core/base/timing.ts'
+import { OS_ROLLOUT_STEP_MS } from '../../core/base/timing.ts'
 import { limitsSchema } from '../../core/plan/os.ts'
 import { rolloutKind, type StatusDocument } from '../../core/status/status.ts'
 import {
@@ -10,7 +10,7 @@ import {
   withCommandOptions,
   withYesOption,
 } from '../framework/cluster-command.ts'
-import { addCommandVerb } from '../framework/command-spec.ts'
+import { addClusterCommand } from '../framework/command-spec.ts'
 import {
   type Context,
   type JsonOption,
@@ -18,7 +18,7 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { type WatchedPart, watch } from '../status/watch.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plainly } from '../terminal/plain.ts'
@@ -48,7 +48,7 @@ it halted or was aborted.
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
-export function addRollout(program: Verb, context: Context): Verb {
+export function addRollout(program: CliCommand, context: Context): CliCommand {
   const rollout = program
     .command('rollout')
     .usage('<verb> [options]')
@@ -63,7 +63,8 @@ export function addRollout(program: Verb, context: Context): Verb {
     .option('--os', OS_HELP)
     .addHelpText('after', STATUS_HELP)
     .action((options: StatusOptions) => status(options, context))
-  for (const [verb, offer] of Object.entries(ROLLOUT_COMMANDS)) addCommandVerb(rollout, verb, offer, context)
+  for (const [verb, offer] of Object.entries(ROLLOUT_COMMANDS))
+    addClusterCommand(rollout, verb, offer, context)
   withYesOption(withCommandOptions(rollout.command('limit')))
     .summary('change its limits (for settings of Kubernetes only --accept-downtime)')
     .description('Changes these limits of the current rollout, from now on.')
@@ -140,7 +141,8 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
     case 'aborted': {
       // Machines that are changing still finish, unless lost.
       const holders = [act, ...turns].map((one) => one?.node)
-      const isLost = (lastSeenMs: number | null): boolean => lastSeenMs === null || lastSeenMs > OS_TURN_MS
+      const isLost = (lastSeenMs: number | null): boolean =>
+        lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
       return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
     }
     // An act held now is the failed machine's.
@@ -155,7 +157,7 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   const { rollout } = last === null ? { rollout: null } : withOsRollout(last, isOs)
   if (rollout?.state !== 'halted' && rollout?.state !== 'aborted') return
   if (rollout.state === 'aborted' && rollout.command !== undefined)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the rollout is aborted',
       '`muster act run --all` begins a new one',
@@ -163,7 +165,7 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   const flag = isOs ? ' --os' : ''
   const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`
   const end = rollout.command === undefined ? back : 'rollout abort'
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the rollout is ${rollout.state}`,
     `fix what stopped it and run \`muster rollout resume${flag}\`, or run \`muster ${end}\``,

@@ -6,7 +6,7 @@ import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_PIECE_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
 import type { Context } from '../framework/context.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
 import { plain } from '../terminal/plain.ts'
 import { PieceSender, type UploadAnswer } from './piece-sender.ts'
@@ -48,7 +48,7 @@ export async function sendFile(
       if (bytes !== offset) break
     }
     if (bytes === offset && bytes < wanted.size)
-      throw new VerbError(
+      throw new CliError(
         'MUSTER_E_REFUSED',
         `${file.name} changed while it was sent`,
         'run the command again',
@@ -64,7 +64,7 @@ function arrived(answer: UploadAnswer, file: ImageFile): number {
   const before = isToSign
     ? `get the system by \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''
-  throw new VerbError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
+  throw new CliError('MUSTER_E_REFUSED', `${name}: ${answer.message}`, `${before}${answer.hint}`)
 }
 
 async function patiently<T>(ask: () => Promise<T>, remark: Context['remark'], { io }: Context): Promise<T> {
@@ -76,7 +76,7 @@ async function patiently<T>(ask: () => Promise<T>, remark: Context['remark'], { 
       if (over === null) remark(`${errorText(error)}; trying again`)
       over ??= io.timeout(PATIENCE_MS)
       if (over.aborted)
-        throw new VerbError(
+        throw new CliError(
           'MUSTER_E_NOT_REACHED',
           `the file was not sent to its end: ${errorText(error)}`,
           'run the command again within a day: it goes on where it stopped',

@@ -3,7 +3,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'
 import type { Context } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 
 /** Whoever rolls back means to go back, also to an older release. */
 export const ROLLBACK = { allowDowngrade: true, isRollback: true } as const
@@ -25,7 +25,7 @@ export async function settingsToRollBack(
   if (!flags.has('settings') && (await client.status()).rollout?.kind !== 'distribution') return null
   const { settings: current, before } = await client.settings()
   if (before != null) return { current, wanted: { ...current, k3s: before } }
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     'this machine does not know the former settings',
     'run it on another server; or change single settings with `muster config set KEY VALUE`',

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { basename } from 'node:path'
-import { InvalidArgumentError, type Command as Verb } from 'commander'
+import { type Command as CliCommand, InvalidArgumentError } from 'commander'
 import type { ZodError } from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import {
@@ -22,7 +22,7 @@ import {
   withYesOption,
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { withConfig } from '../image/with-config.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
@@ -104,7 +104,7 @@ export const SNAPSHOT_HELP =
   'first take a snapshot of the datastore: for images with another minor version of Kubernetes'
 export const WINDOW_HELP = 'when machines may reboot, by their own clocks: 02:00-05:00'
 
-export function addUpgrade(program: Verb, context: Context): void {
+export function addUpgrade(program: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(program.command('upgrade')))
     .summary('boot another image on every machine, one after another')
     .description('Upgrades the operating system of all machines that boot from images.')
@@ -273,7 +273,7 @@ export async function dryRun(
   const asked = { verb: 'upgrade', target: planned, policy, dryRun: true } as const
   const { ok, message, hint } = await sendCommand(asked, options, context)
   if (ok) return message
-  throw new VerbError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status`', { order, target })
+  throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status`', { order, target })
 }
 
 /** The daemon first has to make an image of it, or resolve the name. */
@@ -297,7 +297,7 @@ export async function resolveTarget(
     if (!answer.ok) {
       // The member knows the file only by its checksum.
       const message = answer.message.replace(/\S*\/content\/[0-9a-f]{64}/, () => file.name)
-      throw new VerbError('MUSTER_E_REFUSED', message, answer.hint)
+      throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
     }
     made.push({ version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images })
   }
@@ -308,7 +308,7 @@ export async function resolveTarget(
     context.remark(`resolving ${source} and making the image; a large one takes minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
   const answer = await client.image(wanted)
-  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   return { version: options.named ?? answer.version, images: answer.images }
 }
 

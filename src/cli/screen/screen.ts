@@ -17,7 +17,7 @@ import { type ScreenFacts, screenText } from './screen-text.ts'
 /** Somebody who plugs in a cable waits this long to see it. Each look asks the daemon, and starts `ip`. */
 const EVERY_MS = 10_000
 const PROGRAM = { timeoutMs: 60_000 }
-const CLOUD_CONFIG_FAULTS = '/run/muster-cloud-config/faults'
+const CLOUD_CONFIG_ERRORS = '/run/muster-cloud-config/faults'
 const CLOUD_INIT_RESULT = '/run/cloud-init/result.json'
 
 export function addScreen(program: Command, context: Context): void {
@@ -36,7 +36,7 @@ async function keepUp(file: string, client: DaemonClient, { io }: Context): Prom
   for (;;) {
     const [links, muster] = await Promise.all([readLinks().catch(() => []), musterOf(client, leaving)])
     if (leaving.aborted) return
-    const text = screenText({ name: hostname(), links, muster, cloudConfig: cloudConfigFault() }, io.now())
+    const text = screenText({ name: hostname(), links, muster, cloudConfig: cloudConfigError() }, io.now())
     if (text !== shown) {
       writeFileSync(`${file}.new`, text, { mode: 0o600 })
       renameSync(`${file}.new`, file)
@@ -101,9 +101,9 @@ export function complaintIn(output: string): Explanation | null {
 
 const resultSchema = z.object({ v1: z.object({ errors: z.array(z.unknown()) }) })
 
-function cloudConfigFault(): Explanation | null {
+function cloudConfigError(): Explanation | null {
   const textOf = (file: string): string => (existsSync(file) ? readFileSync(file, 'utf8') : '')
-  const fault = complaintIn(textOf(CLOUD_CONFIG_FAULTS))
+  const fault = complaintIn(textOf(CLOUD_CONFIG_ERRORS))
   if (fault !== null) return fault
   // Its own words may quote a command, with a password in it.
   const errors = resultSchema.safeParse(jsonOrNull(textOf(CLOUD_INIT_RESULT))).data?.v1.errors ?? []

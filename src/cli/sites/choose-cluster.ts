@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 import { contextsPath } from './contexts-path.ts'
 
@@ -14,7 +14,7 @@ import { contextsPath } from './contexts-path.ts'
  * For this machine only. If environment or `muster context use` choose a cluster, `always` ignores that, and
  * `never` refuses: the user may mean a machine there.
  */
-const LOCAL_VERBS: Readonly<Record<string, 'always' | 'never'>> = {
+const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
   up: 'always',
   doctor: 'always',
   adopt: 'never',
@@ -34,7 +34,7 @@ export async function chooseCluster(
   const { socket } = verb.opts<SocketOption>()
   const { env } = context.io
   // `muster act run --all` is about the cluster.
-  const here = verb.getOptionValue('all') === true ? undefined : LOCAL_VERBS[path]
+  const here = verb.getOptionValue('all') === true ? undefined : LOCAL_SUBCOMMANDS[path]
   if (named !== undefined && (!asksDaemon || here !== undefined)) {
     throw new UsageError(
       `\`muster ${path}\` only works on the machine where you type it, not with --cluster`,
@@ -78,7 +78,7 @@ export async function chooseCluster(
   // As `muster image build` leaves it. Whoever answered would be called a stranger.
   if (Object.keys(site.members).length === 0) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `this computer knows no machine of ${name} yet`,
       `\`muster image serve\` adds those that it installs; if they run already: \`${add.join(' ')}\``,

@@ -6,7 +6,7 @@ import type { StatusDocument } from '../../core/status/status.ts'
 import { clientOver } from '../../host/api/client.ts'
 import { memberAddressText, overHttps } from '../../host/api/remote/https-client.ts'
 import { type Context, collectValues, type JsonOption, withJson } from '../framework/context.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { readOperatorKey } from '../operator/operator-key.ts'
 import { confirm } from '../terminal/confirm.ts'
 import { plain, plainly } from '../terminal/plain.ts'
@@ -79,7 +79,7 @@ async function add(
   const status = await client.status()
   const { id, address } = answering ?? { id: '', address: '' }
   if (status.cluster.id === null || !status.nodes.some((node) => node.id === id && node.role !== 'pending')) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_FOUNDED',
       `${address} is not in a cluster yet`,
       'try again once `muster status` there says that the cluster is formed',

@@ -34,7 +34,7 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { nodeIdSchema } from '../../core/base/record.ts'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
 
 export const CONTEXT_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
@@ -162,7 +162,7 @@ function parsed(path: string): ParsedFile {
       `${line === undefined ? '' : `line ${line}: `}this is not valid YAML (${fault.code})`,
     )
   }
-  const faultAt = (place: readonly PropertyKey[], what: string): UsageError => {
+  const violationAt = (place: readonly PropertyKey[], what: string): UsageError => {
     const line = lineAt(document, lines, place)
     return unusableFile(
       path,
@@ -170,18 +170,18 @@ function parsed(path: string): ParsedFile {
     )
   }
   const file = fileSchema.safeParse(dataIn(document, path))
-  if (!file.success) throw faultAt(...mistakeIn(file.error, []))
+  if (!file.success) throw violationAt(...mistakeIn(file.error, []))
   const faulty = new Map<string, UsageError>()
   for (const place of repeated(document.contents, [], DEPTH)) {
-    const twice = faultAt(place, 'appears twice; keep one of the two')
+    const twice = violationAt(place, 'appears twice; keep one of the two')
     if (place.length === 1) throw twice
     faulty.set(String(place[1]), twice)
   }
   const sites = new Map<string, z.infer<typeof siteSchema>>()
   for (const [name, entry] of Object.entries(file.data.contexts ?? {})) {
     const site = siteSchema.safeParse(entry)
-    if (!CONTEXT_NAME.test(name)) faulty.set(name, faultAt(['contexts', name], NAME_RULE))
-    else if (!site.success) faulty.set(name, faultAt(...mistakeIn(site.error, ['contexts', name])))
+    if (!CONTEXT_NAME.test(name)) faulty.set(name, violationAt(['contexts', name], NAME_RULE))
+    else if (!site.success) faulty.set(name, violationAt(...mistakeIn(site.error, ['contexts', name])))
     else if (!faulty.has(name)) sites.set(name, site.data)
   }
   return { document, current: file.data.current, sites, faulty }
@@ -319,8 +319,8 @@ export async function changeContexts(
       unlock()
     }
   } catch (error) {
-    if (error instanceof UsageError || error instanceof VerbError) throw error
-    throw new VerbError(
+    if (error instanceof UsageError || error instanceof CliError) throw error
+    throw new CliError(
       'MUSTER_E_CONTEXTS',
       `${path} cannot be written (${errorCode(error) ?? errorText(error)})`,
       'name another file with MUSTER_CONTEXTS',

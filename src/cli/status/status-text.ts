@@ -1,6 +1,6 @@
 /** The text of `muster status`. Sanitize the document first. */
 
-import { actWord } from '../../core/plan/plan.ts'
+import { lockWord } from '../../core/plan/plan.ts'
 import { type ClusterHealth, isDown, isUp, overloads } from '../../core/status/health.ts'
 import {
   countDone,
@@ -229,7 +229,7 @@ export function factLines(
     ])
   }
   if (act !== null)
-    items.push(['under way', `${act.node}: ${actWord(act.kind)}, for ${durationText(act.ageMs)}`])
+    items.push(['under way', `${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`])
   if (rollout !== null && rollout.state !== 'done') items.push(['rollout', rolloutWords(rollout, terminal)])
   for (const [label, text] of more) items.push([label, text])
   for (const text of waitingFor) items.push(['waiting for', terminal.warn(waitingText(text, now))])

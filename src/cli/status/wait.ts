@@ -4,7 +4,7 @@ import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import { durationText, waitingText } from '../../host/api/status-text.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import type { Io } from '../terminal/io.ts'
 import { plain } from '../terminal/plain.ts'
 import { type DaemonAway, isDaemonAway } from './daemon-away.ts'
@@ -79,7 +79,7 @@ function notReached(
       .filter(({ severity }) => severity !== 'info')
       .map(({ severity, message, hint }) => `${severity}: ${message} (${hint})`),
   ]
-  return new VerbError(
+  return new CliError(
     'MUSTER_E_NOT_REACHED',
     [state, ...reasons].map(plain).join('\n'),
     'see `muster status`; allow more time with --timeout',

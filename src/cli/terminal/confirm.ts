@@ -1,6 +1,6 @@
 /** Questions before what cannot be undone. */
 import { Readable } from 'node:stream'
-import { UsageError, VerbError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import type { Io } from './io.ts'
 import { plain } from './plain.ts'
 import { readLine } from './stdin.ts'
@@ -17,8 +17,8 @@ export async function confirm(question: string, io: Io): Promise<void> {
 
 export const isYes = (answer: string): boolean => /^y(es)?$/i.test(answer)
 
-export const declined = (): VerbError =>
-  new VerbError('MUSTER_E_DECLINED', 'nothing was changed', 'answer y, or add --yes')
+export const declined = (): CliError =>
+  new CliError('MUSTER_E_DECLINED', 'nothing was changed', 'answer y, or add --yes')
 
 /** For a question that another follows. `ask` closes the input, as leaving a stream's own iterator does. */
 export function askFirst(question: string, io: Io): Promise<string> {

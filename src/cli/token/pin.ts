@@ -9,7 +9,7 @@ import {
   withJson,
   withSocket,
 } from '../framework/context.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import { foreignCluster } from '../framework/foreign-token.ts'
 import { configuredToken, tokenOfFile } from './read-token.ts'
 
@@ -48,7 +48,7 @@ async function pin(options: Options, context: Context): Promise<void> {
   const genesis = options.genesis ?? (await genesisOfDaemon(options, token, context))
   const pinned = pinToken(token, genesis)
   if (token.pin !== null && token.pin !== pinned.pin) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_PINNED',
       `the token is pinned to another cluster, ${token.pin}`,
       'use the token that the network was made with',
@@ -67,13 +67,13 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
     const { generation, token } = await context.connect(options).networkToken()
     if (token !== null) return parseToken(token)
     if (generation > 0)
-      throw new VerbError(
+      throw new CliError(
         'MUSTER_E_REFUSED',
         'the token was rotated, and this machine does not know the new one',
         'run it on a server of the cluster',
       )
     if (context.cluster() !== null)
-      throw new VerbError(
+      throw new CliError(
         'MUSTER_E_REFUSED',
         'only the configuration of the machines has the token, because it was never rotated',
         'run it on a machine of the cluster, or use --token-file',
@@ -87,14 +87,14 @@ async function genesisOfDaemon(options: Options, token: Token, context: Context)
   // The caller reports a wrong pin.
   const foreign = foreignCluster({ token: { ...token, pin: null }, formerTokens: [] }, cluster)
   if (foreign !== null) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_PINNED',
       `the daemon belongs to the network ${cluster.network}, but the token to ${foreign}`,
       'give the token of that network, or the right --genesis',
     )
   }
   if (cluster.id !== null) return cluster.id
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_NOT_FOUNDED',
     'there is no cluster yet to pin the token to',
     'wait for it with `muster status --wait ready`, or give --genesis',

@@ -1,5 +1,5 @@
 import { readToken, readTokenFile } from '../../config/cluster/network-token.ts'
-import { ConfigError, type ConfigFault, type ConfigLocation, NOWHERE } from '../../config/config-error.ts'
+import { ConfigError, type ConfigIssue, type ConfigLocation, NOWHERE } from '../../config/config-error.ts'
 import { withoutComments } from '../../config/reading/pasted-text.ts'
 import { readConfig } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -22,7 +22,7 @@ export async function tokenOfFile(file: string, context: Context): Promise<Token
         : await readAll(stdin)
     return tokenOf(withoutComments(text), { ...NOWHERE, key: 'standard input' }, context)
   }
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const warnings: HostProblem[] = []
   const found = readTokenFile(file, NOWHERE, faults, warnings)
   warn(warnings, context)
@@ -35,7 +35,7 @@ export function configuredToken(files: readonly string[], { io }: Context): Toke
 }
 
 function tokenOf(text: string, place: ConfigLocation, context: Context): Token {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const warnings: HostProblem[] = []
   const read = readToken({ text, place, isKairos: false }, null, faults, warnings)
   warn(warnings, context)

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
 import {
   COMMAND_HELP,
@@ -9,7 +9,7 @@ import {
   withYesOption,
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
-import { VerbError } from '../framework/errors.ts'
+import { CliError } from '../framework/errors.ts'
 import { sendWhenPossible } from '../framework/send-when-possible.ts'
 import { plain } from '../terminal/plain.ts'
 
@@ -33,7 +33,7 @@ Examples:
   muster token rotate --why "rack-7 was stolen"
   muster token rotate --yes --json | jq -r .token`
 
-export function addTokenRotate(token: Verb, context: Context): void {
+export function addTokenRotate(token: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(token.command('rotate')))
     .summary('give the network and k3s new tokens')
     .description('Makes the old tokens useless to everybody outside of the cluster.')
@@ -72,7 +72,7 @@ async function tokenAfter(generation: number, client: DaemonClient): Promise<str
     const now = await client.networkToken()
     if (now.generation > generation && now.token !== null) return now.token
     if (performance.now() >= until)
-      throw new VerbError(
+      throw new CliError(
         'MUSTER_E_REFUSED',
         'the tokens are rotated, but this node does not know the new one yet',
         'run `muster token pin` in a moment, or on a server',

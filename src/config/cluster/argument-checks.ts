@@ -12,12 +12,12 @@ import {
   reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
-import { type ConfigFault, type ConfigLocation, locationText, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, locationText, shown } from '../config-error.ts'
 import { withoutSecrets } from '../reading/secrecy.ts'
 
 const ARGUMENT_MAX = 512
 
-export function argumentFault(argument: string): string | null {
+export function argumentError(argument: string): string | null {
   if (argument.length > ARGUMENT_MAX) return `has more than ${ARGUMENT_MAX} characters`
   // The rest would become a line of its own in the service file.
   if (/\p{Cc}/u.test(argument))
@@ -28,7 +28,7 @@ export function argumentFault(argument: string): string | null {
     : `contains a space: write ${shown(`--${flag}=…`)}, or put the value into the next item`
 }
 
-export const variableFault = (name: string): string | null =>
+export const variableError = (name: string): string | null =>
   /^[A-Za-z_][A-Za-z0-9_]{0,127}$/.test(name) ? null : 'is not a valid name for an environment variable'
 
 export interface ArgumentLocations {
@@ -36,12 +36,12 @@ export interface ArgumentLocations {
   variable(name: string): ConfigLocation
 }
 
-export function startFaults(
+export function startErrors(
   kind: KubernetesKind,
   { args, env }: Pick<K3sArguments, 'args' | 'env'>,
   places: ArgumentLocations,
-): ConfigFault[] {
-  const faults: ConfigFault[] = []
+): ConfigIssue[] {
+  const faults: ConfigIssue[] = []
   for (const [index, argument] of args.entries()) {
     const place = places.argument(index)
     const before = args[index - 1] ?? ''

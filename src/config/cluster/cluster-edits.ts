@@ -4,7 +4,7 @@ import { isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { keysWhere, PLAIN_SETTINGS, SETTINGS, withDefaults } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { ConfigError, type ConfigFault, keyText, NOWHERE } from '../config-error.ts'
+import { ConfigError, type ConfigIssue, keyText, NOWHERE } from '../config-error.ts'
 import { readKairosBlocks } from '../kairos/kairos-blocks.ts'
 import { checkTopKeys } from '../merging/config-documents.ts'
 import { mergeBlocks } from '../merging/merged-config.ts'
@@ -36,7 +36,7 @@ export const clusterText = (cluster: ClusterSettings): string =>
   stringify({ muster: clusterKeys(cluster, (given) => given) }, { lineWidth: 0 })
 
 export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit[]): EditedSettings {
-  const faults = edits.flatMap(({ key }) => keyFault(key, cluster) ?? [])
+  const faults = edits.flatMap(({ key }) => keyError(key, cluster) ?? [])
   if (faults.length > 0) throw new ConfigError(faults)
   const document = parseDocument(clusterText(cluster))
   for (const edit of edits) {
@@ -80,12 +80,12 @@ export function readClusterText(text: string, file: string | null, before: Clust
 interface Reading {
   readonly cluster: ClusterSettings | null
   readonly manifests: readonly LocalManifest[]
-  readonly faults: readonly ConfigFault[]
+  readonly faults: readonly ConfigIssue[]
   readonly advice: readonly HostProblem[]
 }
 
 function read(text: string, before: ClusterSettings): Reading {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const brought: LocalManifest[] = []
   const advice: HostProblem[] = []
   // Relative paths start at the current directory.
@@ -96,7 +96,7 @@ function read(text: string, before: ClusterSettings): Reading {
   const block = readMusterBlock(document, faults)
   const muster = mergeBlocks(block === null ? [] : [block], false, faults)
   for (const key of musterKeys()) {
-    const fault = muster.isNamed(key) && !isOfCluster(key) ? ownKeyFault(key) : null
+    const fault = muster.isNamed(key) && !isOfCluster(key) ? ownKeyError(key) : null
     if (fault !== null) faults.push({ ...fault, ...muster.place(key) })
   }
   const kairos = readKairosBlocks([], () => true, [])
@@ -123,9 +123,9 @@ const isOfCluster = (key: string): boolean => OF_CLUSTER.some((known) => `${key}
 /** Fixed at the founding. */
 export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
 
-function keyFault(key: string, { distribution }: ClusterSettings): ConfigFault | null {
+function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue | null {
   const known = musterKeys()
-  const fault = (message: string, hint: string): ConfigFault => ({
+  const fault = (message: string, hint: string): ConfigIssue => ({
     ...NOWHERE,
     key: keyText(['muster', ...key.split('.')]),
     message,
@@ -140,14 +140,14 @@ function keyFault(key: string, { distribution }: ClusterSettings): ConfigFault |
   if (FIXED_KEYS.includes(key))
     return fault('cannot change after founding', 'create a new cluster with the other value, and move to it')
   if (distribution === 'etcd' && key.startsWith('distribution.download'))
-    return { ...fault('', ''), ...ownKeyFault(key) }
+    return { ...fault('', ''), ...ownKeyError(key) }
   if (isOfCluster(key)) return null
   const [example] = below.filter(isOfCluster).filter((each) => !FIXED_KEYS.includes(each))
   if (example !== undefined) return fault('is a group of settings', `name one of them, such as ${example}`)
-  return { ...fault('', ''), ...ownKeyFault(key) }
+  return { ...fault('', ''), ...ownKeyError(key) }
 }
 
-function ownKeyFault(key: string): Pick<ConfigFault, 'message' | 'hint'> {
+function ownKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   const message = 'is set on each machine, not for the whole cluster'
   const [first = ''] = key.split('.')
   if (first.startsWith('token'))

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import type { DistributionKind } from '../../core/base/settings.ts'
 import { FILE_NAME_PATTERN, k3sVersion } from '../../core/kubernetes/settings.ts'
 import { shown } from '../config-error.ts'
-import { externalDbFault } from '../local/external-db.ts'
+import { externalDbError } from '../local/external-db.ts'
 import { withoutQuotes } from '../reading/shell-words.ts'
 import {
   absolutePath,
@@ -16,7 +16,7 @@ import {
   trueOrFalse,
   wants,
 } from '../reading/values.ts'
-import { argumentFault, variableFault } from './argument-checks.ts'
+import { argumentError, variableError } from './argument-checks.ts'
 
 export const DISTRIBUTION_DEFAULTS = {
   kind: 'k3s',
@@ -37,9 +37,9 @@ const LABEL = /^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]([A-Za-z0-9.
 const LABEL_VALUE = /^([A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?)?$/
 const TAINT = /^([^=:]+)(?:=([^=:]*))?:(NoSchedule|PreferNoSchedule|NoExecute)$/
 
-const labelFault = (name: string): string | null => (LABEL.test(name) ? null : 'is not a valid label name')
+const labelError = (name: string): string | null => (LABEL.test(name) ? null : 'is not a valid label name')
 
-function taintFault(value: string): string | null {
+function taintError(value: string): string | null {
   const [, name = '', content = ''] = TAINT.exec(value) ?? []
   return LABEL.test(name) && LABEL_VALUE.test(content)
     ? null
@@ -55,14 +55,14 @@ export const manifestEntry = (value: unknown): unknown =>
 export function distributionKeys() {
   const argument = z.preprocess(
     (value) => (typeof value === 'string' ? withoutQuotes(value) : value),
-    checked('an argument such as --disable=traefik', argumentFault),
+    checked('an argument such as --disable=traefik', argumentError),
   )
   const args = z
     .array(argument, wants('a list of arguments'))
     .max(ARGUMENTS_MAX, `has more than ${ARGUMENTS_MAX} items`)
   const roleArguments = {
     args,
-    env: texts('a string', variableFault),
+    env: texts('a string', variableError),
     replace_args: trueOrFalse,
     replace_env: trueOrFalse,
   }
@@ -110,7 +110,7 @@ export function distributionKeys() {
   const rule = item({
     names: z.array(glob, wants('a list of names')).min(1, 'is empty').max(64, 'has more than 64 items'),
     role: oneOf(['server', 'agent'], 'server or agent'),
-    labels: texts('a string', labelFault).superRefine((labels, context) => {
+    labels: texts('a string', labelError).superRefine((labels, context) => {
       for (const [name, value] of Object.entries(labels)) {
         if (!LABEL_VALUE.test(value)) {
           context.addIssue({
@@ -122,7 +122,7 @@ export function distributionKeys() {
       }
     }),
     taints: z
-      .array(checked('a taint', taintFault), wants('a list of taints'))
+      .array(checked('a taint', taintError), wants('a list of taints'))
       .max(32, 'has more than 32 items'),
   })
 
@@ -154,7 +154,7 @@ export function distributionKeys() {
     agent: section(roleArguments),
     flannel: oneOf(['vxlan', 'host-gw', 'none'], 'vxlan, host-gw or none'),
     registry: trueOrFalse,
-    external_db: checked('the address of a datastore', externalDbFault),
+    external_db: checked('the address of a datastore', externalDbError),
     external_db_file: text('a path'),
     kubevip: section(kubevip),
     rules: z.array(rule, wants('a list of rules')).max(64, 'has more than 64 items'),

@@ -12,13 +12,13 @@ import {
   plainKubernetes,
 } from '../../core/kubernetes/settings.ts'
 import { parseAddress, portOf } from '../../host/net/p2p/addresses/addresses.ts'
-import { type ConfigFault, type ConfigLocation, keyText, NOWHERE, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, keyText, NOWHERE, shown } from '../config-error.ts'
 import type { KairosArguments } from '../kairos/kairos.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
-import { listenFault } from '../local/addresses.ts'
+import { listenError } from '../local/addresses.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
-import { type ArgumentLocations, flagValue, secretWarnings, startFaults } from './argument-checks.ts'
+import { type ArgumentLocations, flagValue, secretWarnings, startErrors } from './argument-checks.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { type LocalManifest, readManifests } from './manifests.ts'
 import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
@@ -26,9 +26,9 @@ import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 export interface KubernetesInputs {
   readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly faults: ConfigFault[]
+  readonly faults: ConfigIssue[]
   /** A member follows the plan, whatever its file says. */
-  readonly foundingFaults: ConfigFault[]
+  readonly foundingFaults: ConfigIssue[]
   readonly warnings: HostProblem[]
   /** Warnings for whoever checks or applies the file. A daemon would show them for good, so it leaves them out. */
   readonly advice: HostProblem[]
@@ -80,7 +80,7 @@ const LEFT_OUT = /traefik|servicelb/
 
 function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
   const taken = listen.find(
-    (place) => listenFault(place) === null && OF_INGRESS.has(portOf(parseAddress(place))),
+    (place) => listenError(place) === null && OF_INGRESS.has(portOf(parseAddress(place))),
   )
   if (taken === undefined || args.some((argument) => LEFT_OUT.test(argument))) return []
   return [
@@ -113,7 +113,7 @@ export function checkArguments(
     [agent, places('distribution.agent', 'k3s-agent')],
   ] as const
   for (const [given, where] of roles) {
-    foundingFaults.push(...startFaults(kind, given, where))
+    foundingFaults.push(...startErrors(kind, given, where))
     warnings.push(...secretWarnings(kind, given, where))
   }
 }
@@ -135,9 +135,9 @@ export function checkedKubernetes(
   const { version, artefacts } = settings
   if (version !== null) {
     const place = muster.place('distribution.version')
-    const fault = releaseFault(version, kind)
+    const fault = releaseError(version, kind)
     if (fault !== null) faults.push({ ...place, ...fault })
-    const age = ageFault(version)
+    const age = ageError(version)
     if (age !== null) foundingFaults.push({ ...place, ...age })
   }
   if (artefacts.length > 0 && version === null && !muster.mayBeMeant('distribution.version')) {
@@ -165,10 +165,10 @@ export function checkedKubernetes(
   return null
 }
 
-type Said = Pick<ConfigFault, 'message' | 'hint'>
+type Said = Pick<ConfigIssue, 'message' | 'hint'>
 const EXAMPLES = { k3s: 'v1.33.10+k3s1', k0s: 'v1.36.1+k0s.0' } as const
 
-const releaseFault = (version: string, kind: KubernetesKind): Said | null =>
+const releaseError = (version: string, kind: KubernetesKind): Said | null =>
   k3sVersion(version)?.kind === kind
     ? null
     : {
@@ -177,7 +177,7 @@ const releaseFault = (version: string, kind: KubernetesKind): Said | null =>
       }
 
 /** Prevents only a founding: a member's file may still name an old release. */
-function ageFault(version: string): Said | null {
+function ageError(version: string): Said | null {
   const releases = releasesWith('settings', version)
   const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
   if (releases === null) return null
@@ -247,7 +247,7 @@ export function readImages({ muster, faults }: KubernetesInputs): KubernetesSett
 }
 
 /** Downloads run as root on every machine, so they need a checksum. */
-function missingChecksum(place: ConfigLocation, faults: ConfigFault[]): [] {
+function missingChecksum(place: ConfigLocation, faults: ConfigIssue[]): [] {
   const hint = 'add checksum: the hash, or the checksum file that comes with the release'
   faults.push({ ...place, message: 'has no checksum: muster verifies every download', hint })
   return []

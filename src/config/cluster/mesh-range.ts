@@ -23,7 +23,7 @@ export const K0S_RANGES = [
 /** RFC 1918, and carrier-grade NAT (RFC 6598). */
 const PRIVATE = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10']
 
-export function cidrFault(text: string): string | null {
+export function cidrError(text: string): string | null {
   const prefix = read(text)
   if (prefix === null) return `must be an IPv4 prefix such as 10.86.0.0/16, not ${shown(text)}`
   const [, bits] = prefix
@@ -37,7 +37,7 @@ export function cidrFault(text: string): string | null {
   return null
 }
 
-export function kubernetesFault(cidr: string): string | null {
+export function kubernetesError(cidr: string): string | null {
   const taken = KUBERNETES_RANGES.find(({ range }) => overlaps(cidr, range))
   return taken === undefined
     ? null

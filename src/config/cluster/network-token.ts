@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import { foreignToken, parseToken, type Token, TokenError } from '../../core/base/token.ts'
-import { type ConfigFault, type ConfigLocation, locationText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MusterBlock } from '../merging/muster-block.ts'
 import { besideFile, readConfigFile, TOKEN_BYTES_MAX } from '../reading/config-files.ts'
@@ -46,7 +46,7 @@ const HOW = 'make one with `muster token new --expect N --network NAME`'
 export function readTokenFile(
   named: string,
   place: ConfigLocation,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
   const file = besideFile(place.file, named)
@@ -96,7 +96,7 @@ const readableByAll = (file: string): HostProblem => ({
 export function readToken(
   { text: written, place }: TokenText,
   kairos: KairosReading | null,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   warnings: HostProblem[],
 ): ConfiguredToken | null {
   const warn = (code: ProblemCode, message: string, hint: string, at: ConfigLocation = place): void => {

@@ -10,7 +10,7 @@ import {
 import { deriveKeys } from '../../core/base/token.ts'
 import { withoutUndefined } from '../../core/base/without-undefined.ts'
 import { fromOldKubernetes, OLD_VARIABLES } from '../../core/old-formats/settings.ts'
-import { foundingQuorum } from '../../core/plan/genesis.ts'
+import { bootstrapQuorum } from '../../core/plan/genesis.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
 import { type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
 import { isOfK3s } from '../kairos/kairos.ts'
@@ -18,7 +18,7 @@ import { DEFAULTS } from '../merging/schema.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { readK0s } from './k0s.ts'
 import { type KubernetesInputs, readK3s } from './k3s.ts'
-import { isPrivate, kubernetesFault } from './mesh-range.ts'
+import { isPrivate, kubernetesError } from './mesh-range.ts'
 import type { ConfiguredToken, TokenText } from './network-token.ts'
 import { readSharedAddress } from './shared-address.ts'
 
@@ -78,7 +78,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   if (kind === 'k0s') warnOfK3s(inputs, kind)
   if (kind !== null && !isKubernetes(kind)) {
     checkUnused(inputs, kind)
-    const message = kubernetesFault(vpnCidr)
+    const message = kubernetesError(vpnCidr)
     if (message !== null) faults.push({ ...muster.place('vpn.cidr'), message, hint: FREE_RANGE })
   }
   const maxNodes = values.max_nodes ?? Math.min(DEFAULTS.maxNodes, addressCapacity(vpnCidr))
@@ -263,7 +263,7 @@ function checkNetworkId({ kairos, text, token, faults }: SettingsInputs): void {
 
 function checkFounders({ muster, faults }: SettingsInputs, expect: number): void {
   const { founders } = muster.values
-  const quorum = foundingQuorum(expect)
+  const quorum = bootstrapQuorum(expect)
   if (founders === undefined || new Set(founders).size >= quorum) return
   faults.push({
     ...muster.place('founders'),

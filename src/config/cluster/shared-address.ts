@@ -11,12 +11,12 @@ import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 
 /** People copy it as `ip address` shows it. The prefix is dropped: a server uses that of its card. */
 export const addressKey = () =>
-  checked('an IP address', addressFault).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
+  checked('an IP address', addressError).transform((value) => ipaddr.parse(withoutPrefix(value)).toString())
 
 const withoutPrefix = (value: string): string =>
   ipaddr.isValidCIDR(value) ? value.replace(/\/\d+$/, '') : value
 
-function addressFault(value: string): string | null {
+function addressError(value: string): string | null {
   if (!isShareable(withoutPrefix(value)))
     return `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`
   if (!value.includes('/')) return null

@@ -3,7 +3,7 @@ import { isAbsolute } from 'node:path'
 import { type NodeConfig, readConfig } from '../../config.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 import { manifestEntry } from '../cluster/distribution.ts'
-import { ConfigError, type ConfigFault, NOWHERE } from '../config-error.ts'
+import { ConfigError, type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { proxiesIn } from '../local/host-settings.ts'
 import { hasLogin, type MachineReview, reviewMachineConfig } from '../machine/machine-config.ts'
@@ -11,7 +11,7 @@ import { checkAddresses } from '../machine/network.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { takeManifests } from './disk-manifests.ts'
-import { type NamedFile, plainPasswordFaults, takeSecretFiles } from './encrypted-files.ts'
+import { type NamedFile, plainPasswordErrors, takeSecretFiles } from './encrypted-files.ts'
 
 interface ForDisk {
   readonly config: NodeConfig
@@ -19,7 +19,7 @@ interface ForDisk {
   readonly blocks: CloudConfig
   readonly others: readonly string[]
   /** For muster's own Debian: keys that nothing reads there, and faults in those about the machine. */
-  readonly machineFaults: readonly ConfigFault[]
+  readonly machineErrors: readonly ConfigIssue[]
   /** For netplan and cloud-init to judge. */
   readonly review: MachineReview
   readonly isEncrypted: boolean
@@ -41,7 +41,7 @@ export function readDiskConfig(
   isAlone: boolean,
   env: Readonly<Record<string, string | undefined>>,
 ): ForDisk {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const source = readConfigFile(path, false, faults)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
   const named = filesIn(document?.block('muster', faults), ['muster'])
@@ -61,7 +61,7 @@ export function readDiskConfig(
   const left = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
   const secret = left.filter(({ at }) => isEncrypted && !isTokenFile(at))
   const oemFiles = new Map([...manifestFiles, ...takeSecretFiles(secret, review, faults)])
-  if (isEncrypted) faults.push(...plainPasswordFaults(review))
+  if (isEncrypted) faults.push(...plainPasswordErrors(review))
   const others = left.filter((one) => !secret.includes(one) || isAbsolute(one.file))
   for (const { at, file } of others) {
     const isToken = isTokenFile(at)
@@ -84,13 +84,13 @@ export function readDiskConfig(
   }
   if (faults.length > 0) throw new ConfigError(faults)
   const ours = ['muster', ...KAIROS_BLOCKS]
-  const { config: machine, faults: machineFaults } = review
+  const { config: machine, faults: machineErrors } = review
   if (machine.network !== undefined && !isAlone)
     checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
-      machineFaults.push({ ...document.place(['network', ...at]), message, hint })
+      machineErrors.push({ ...document.place(['network', ...at]), message, hint })
     })
   return {
-    machineFaults: machineFaults.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
+    machineErrors: machineErrors.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
     review,
     isEncrypted,
     hasLogin: hasLogin(machine),

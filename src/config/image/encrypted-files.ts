@@ -1,6 +1,6 @@
 /** With `disk_encryption`, secrets belong into /oem, which is encrypted. The system is not. */
 import { isAbsolute, normalize } from 'node:path'
-import type { ConfigFault } from '../config-error.ts'
+import type { ConfigIssue } from '../config-error.ts'
 import type { MachineReview } from '../machine/machine-config.ts'
 import { passwordOf } from '../machine/password.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
@@ -18,7 +18,7 @@ const UNFIT =
 export function takeSecretFiles(
   named: readonly NamedFile[],
   { document }: MachineReview,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
 ): Map<string, string> {
   const files = new Map<string, string>()
   for (const { at, file } of named) {
@@ -42,10 +42,10 @@ export function takeSecretFiles(
 }
 
 /** Recovery lets people in while the disk is shut, so their passwords lie outside of it. */
-export const plainPasswordFaults = ({
+export const plainPasswordErrors = ({
   config: { users = [], chpasswd },
   document,
-}: MachineReview): ConfigFault[] =>
+}: MachineReview): ConfigIssue[] =>
   [
     ...users.flatMap((user) =>
       passwordOf(user)?.plain_text_passwd === undefined ? [] : [['users', user.name]],

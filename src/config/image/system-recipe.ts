@@ -5,7 +5,7 @@
 import { statSync } from 'node:fs'
 import { dirname, relative, resolve } from 'node:path'
 import * as z from 'zod'
-import { ConfigError, type ConfigFault } from '../config-error.ts'
+import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 
@@ -56,17 +56,17 @@ const FORMS: Readonly<Record<string, readonly [string, string]>> = {
 
 /** @throws ConfigError */
 export function readSystemRecipe(path: string): SystemRecipe {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const source = readConfigFile(path, false, faults)
   const document = source === null ? null : ConfigDocument.parse(source, RECIPE_KEYS, faults)
   if (document === null) throw new ConfigError(faults)
   const { data, error } = schema.safeParse(
     Object.fromEntries(RECIPE_KEYS.map((key) => [key, document.block(key, faults)])),
   )
-  for (const issue of error?.issues ?? []) faults.push(...faultsOf(issue, document))
+  for (const issue of error?.issues ?? []) faults.push(...errorsOf(issue, document))
   const named = data?.image?.files
   const files = named === undefined ? null : resolve(dirname(path), named)
-  if (files !== null) faults.push(...folderFaults(files, resolve(path), document))
+  if (files !== null) faults.push(...folderErrors(files, resolve(path), document))
   if (data === undefined || faults.length > 0) throw new ConfigError(faults)
   return {
     packages: data.packages ?? [],
@@ -77,7 +77,7 @@ export function readSystemRecipe(path: string): SystemRecipe {
   }
 }
 
-function faultsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigFault[] {
+function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
   if (issue.code === 'unrecognized_keys') {
     const hint = `the keys here are ${Object.keys(image.shape).join(', ')}`
     return issue.keys.map((key) => ({ ...document.place(['image', key]), message: 'unknown key', hint }))
@@ -91,7 +91,7 @@ function faultsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigFaul
 /** The machine's own partitions are mounted there. */
 const COVERED = ['usr/local', 'oem', 'tmp', 'run']
 
-function folderFaults(folder: string, cloudConfig: string, document: ConfigDocument): ConfigFault[] {
+function folderErrors(folder: string, cloudConfig: string, document: ConfigDocument): ConfigIssue[] {
   const place = document.place(['image', 'files'])
   if (!isFolder(folder)) {
     const hint = 'name a folder beside this file: its usr/bin/x becomes /usr/bin/x'

@@ -9,9 +9,9 @@ import {
   reservedVariable,
 } from '../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
-import { argumentFault, variableFault } from '../cluster/argument-checks.ts'
+import { argumentError, variableError } from '../cluster/argument-checks.ts'
 import { shown } from '../config-error.ts'
-import { externalDbFault } from '../local/external-db.ts'
+import { externalDbError } from '../local/external-db.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 import { splitShellWords } from '../reading/shell-words.ts'
 import type { KairosArguments, KairosEntry, KairosK3s, Warn } from './kairos.ts'
@@ -40,8 +40,8 @@ export const argumentsEntry = (key: string, becomes: string, role: Role): Kairos
     if (words.some((word) => holdsToken(word))) return 'contains a network token'
     const datastore = separated(words).mine.find(({ name }) => name === 'datastore-endpoint')?.value
     return (
-      words.map(argumentFault).find((fault) => fault !== null) ??
-      (datastore ? externalDbFault(datastore) : null)
+      words.map(argumentError).find((fault) => fault !== null) ??
+      (datastore ? externalDbError(datastore) : null)
     )
   },
   take: (value, { k3s }, warn) => {
@@ -114,11 +114,11 @@ export const environmentEntry = (key: string, becomes: string, role: Role): Kair
     const texts = textsOf(value)
     if (Object.values(texts).some((each) => holdsToken(each))) return 'contains a network token'
     for (const name of Object.keys(texts)) {
-      const fault = variableFault(name)
+      const fault = variableError(name)
       if (fault !== null) return `${shown(name)} ${fault}`
     }
     const datastore = texts.K3S_DATASTORE_ENDPOINT
-    return datastore ? externalDbFault(datastore) : null
+    return datastore ? externalDbError(datastore) : null
   },
   take: (value, { k3s }, warn) => {
     const target = role(k3s)

@@ -1,7 +1,7 @@
 /** Merges Kairos' blocks of all files as it does: maps by key, lists joined, else the later file wins. */
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import {
-  type ConfigFault,
+  type ConfigIssue,
   type ConfigLocation,
   KEYS_TOLD,
   keyText,
@@ -40,7 +40,7 @@ export interface KairosReading {
 export function readKairosBlocks(
   documents: readonly ConfigDocument[],
   named: (musterKey: string) => boolean,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
 ): KairosReading {
   const warnings: HostProblem[] = []
   const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
@@ -124,7 +124,7 @@ const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
 class Collector {
   readonly #document: ConfigDocument
   readonly #given: Map<string, Given>
-  readonly #faults: ConfigFault[]
+  readonly #faults: ConfigIssue[]
   readonly #unknown: (place: ConfigLocation, name: string, hint: string) => void
   #told = 0
   passedOver = 0
@@ -132,7 +132,7 @@ class Collector {
   constructor(
     document: ConfigDocument,
     given: Map<string, Given>,
-    faults: ConfigFault[],
+    faults: ConfigIssue[],
     unknown: (place: ConfigLocation, name: string, hint: string) => void,
   ) {
     this.#document = document

@@ -6,7 +6,7 @@ import type { ProblemCode } from '../../core/base/problem.ts'
 import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { shown } from '../config-error.ts'
-import { externalDbFault } from '../local/external-db.ts'
+import { externalDbError } from '../local/external-db.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 import { numberOf, truthOf } from '../reading/values.ts'
 import { argumentsEntry, environmentEntry } from './kairos-arguments.ts'
@@ -282,7 +282,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     key: 'p2p.auto.ha.external_db',
     becomes: 'distribution.external_db',
     fault: (value) =>
-      typeof value === 'string' ? externalDbFault(value) : 'must be the address of a datastore',
+      typeof value === 'string' ? externalDbError(value) : 'must be the address of a datastore',
     take: (value, draft) => {
       if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
     },

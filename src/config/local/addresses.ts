@@ -4,7 +4,7 @@ import { ipOf, parseAddress, peerIdOf } from '../../host/net/p2p/addresses/addre
 import { NetworkError } from '../../host/net/p2p/errors.ts'
 import { shown } from '../config-error.ts'
 
-export function peerFault(text: string): string | null {
+export function peerError(text: string): string | null {
   try {
     parseAddress(text)
     return null
@@ -14,7 +14,7 @@ export function peerFault(text: string): string | null {
   }
 }
 
-export function rendezvousFault(text: string): string | null {
+export function rendezvousError(text: string): string | null {
   let names: readonly string[]
   try {
     const address = multiaddr(text)
@@ -29,8 +29,8 @@ export function rendezvousFault(text: string): string | null {
     : `uses ${names.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`
 }
 
-export function listenFault(text: string): string | null {
-  const fault = peerFault(text)
+export function listenError(text: string): string | null {
+  const fault = peerError(text)
   if (fault !== null) return fault
   return ipOf(parseAddress(text)) === null
     ? `must be an IP address of this machine, not ${shown(text)}`

@@ -5,8 +5,8 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../features/backups/core/schedule.ts'
 import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
-import { keysRemark } from '../../host/base/s3/s3-keys.ts'
-import type { ConfigFault } from '../config-error.ts'
+import { keysWarning } from '../../host/base/s3/s3-keys.ts'
+import type { ConfigIssue } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { absolutePath, checked, duration, text, whole } from '../reading/values.ts'
@@ -44,12 +44,12 @@ export const backupKeys = () => ({
   }),
   keep: whole(1, 100),
   folder: absolutePath,
-  s3: checked('an address', addressFault),
+  s3: checked('an address', addressError),
   s3_region: text('the name of a region'),
   s3_credentials_file: text('the name of a file'),
 })
 
-function addressFault(value: string): string | null {
+function addressError(value: string): string | null {
   if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isOfBucket(value))
     return 'is not the address of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
   const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
@@ -69,7 +69,7 @@ function isOfBucket(address: string): boolean {
 
 interface Inputs {
   readonly muster: MergedConfig
-  readonly faults: ConfigFault[]
+  readonly faults: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
@@ -128,7 +128,7 @@ function keysWarnings(file: string): HostProblem[] {
       message: `${file} holds the credentials for the backups’ bucket, and every user of this machine can read it`,
       hint: `chmod 600 ${file}`,
     })
-  const remark = remarkOn(file)
+  const remark = warningOn(file)
   if (remark !== null)
     warnings.push({
       code: 'config.backup-keys',
@@ -139,9 +139,9 @@ function keysWarnings(file: string): HostProblem[] {
   return warnings
 }
 
-function remarkOn(file: string): string | null {
+function warningOn(file: string): string | null {
   try {
-    return keysRemark(file)
+    return keysWarning(file)
   } catch (error) {
     // The daemon may read what this person may not.
     const isForbidden = error instanceof Error && errorCode(error.cause) === 'EACCES'

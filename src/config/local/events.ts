@@ -1,7 +1,7 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
 import { EVENT_FORMATS, type EventFormat } from '../../features/alerts/webhook-payload.ts'
-import type { ConfigFault } from '../config-error.ts'
+import type { ConfigIssue } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
@@ -21,12 +21,12 @@ const KEY_BYTES_MAX = 4_096
 const KEY_MIN = 16
 
 export const eventKeys = () => ({
-  webhook: checked('an http or https address', webhookFault),
+  webhook: checked('an http or https address', webhookError),
   key_file: text('a path'),
   format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
 })
 
-function webhookFault(value: string): string | null {
+function webhookError(value: string): string | null {
   const url = URL.canParse(value) ? new URL(value) : null
   if (url === null || !['http:', 'https:'].includes(url.protocol) || value.length > URL_MAX)
     return 'must be an address that begins with https:// or http://'
@@ -37,7 +37,7 @@ function webhookFault(value: string): string | null {
 
 interface Inputs {
   readonly muster: MergedConfig
-  readonly faults: ConfigFault[]
+  readonly faults: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 

@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
-import { type ConfigFault, type ConfigLocation, locationText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
@@ -12,7 +12,7 @@ import { bareValue, withoutComments } from '../reading/pasted-text.ts'
 const BYTES_MAX = 4_096
 const DATASTORES = /^(mysql|postgres|postgresql|https?|nats):\/\/./
 
-export function externalDbFault(value: string): string | null {
+export function externalDbError(value: string): string | null {
   if (value === '' || value.split(',').every((part) => DATASTORES.test(part.trim()))) return null
   return 'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)'
 }
@@ -20,7 +20,7 @@ export function externalDbFault(value: string): string | null {
 export interface ExternalDbInputs {
   readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly faults: ConfigFault[]
+  readonly faults: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
@@ -49,7 +49,7 @@ export function readExternalDb({
 function readFrom(
   named: string,
   place: ConfigLocation,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   warnings: HostProblem[],
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
@@ -57,7 +57,7 @@ function readFrom(
   if (source === null) return null
   const [line = ''] = withoutComments(source.text).split('\n')
   const text = bareValue(line)
-  const message = text === '' ? 'does not contain the address of a datastore' : externalDbFault(text)
+  const message = text === '' ? 'does not contain the address of a datastore' : externalDbError(text)
   if (message !== null) {
     const hint = 'write it as for k3s’ flag --datastore-endpoint'
     faults.push({ file, line: null, key: null, message, hint })

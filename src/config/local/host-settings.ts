@@ -5,12 +5,12 @@ import { Secret } from '../../core/base/secret.ts'
 import type { ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
-import { type ConfigFault, locationText, NOWHERE, shown } from '../config-error.ts'
+import { type ConfigIssue, locationText, NOWHERE, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.ts'
 import { isKairos } from '../reading/config-files.ts'
-import { listenFault } from './addresses.ts'
+import { listenError } from './addresses.ts'
 import { type BackupConfig, readBackups } from './backups.ts'
 import { type EventSettings, readEvents } from './events.ts'
 import { readExternalDb } from './external-db.ts'
@@ -89,7 +89,7 @@ export interface HostInputs {
   readonly root: string
   readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly faults: ConfigFault[]
+  readonly faults: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
@@ -137,7 +137,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     fault('--interface', message, 'use 1 to 15 letters, digits, _, . and -')
   }
   for (const address of flags.listen ?? []) {
-    const message = listenFault(address)
+    const message = listenError(address)
     if (message !== null) fault('--listen', message, 'write IP or IP:PORT, such as 0.0.0.0')
   }
   warnOfOneLan(inputs)

@@ -1,11 +1,11 @@
 /** Reads from the environment where releases of k3s come from. */
 import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
-import { type ConfigFault, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-export function readReleaseSource(env: Variables, faults: ConfigFault[]): ReleaseSource {
+export function readReleaseSource(env: Variables, faults: ConfigIssue[]): ReleaseSource {
   // Service managers write empty variables.
   const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
   return {
@@ -14,7 +14,7 @@ export function readReleaseSource(env: Variables, faults: ConfigFault[]): Releas
   }
 }
 
-function readMirror(text: string, faults: ConfigFault[]): string | null {
+function readMirror(text: string, faults: ConfigIssue[]): string | null {
   if (text === 'off') return null
   if (/^https?:\/\/[^\s?#]+$/.test(text) && URL.canParse(text)) return text.replace(/\/+$/, '')
   faults.push({
@@ -27,7 +27,7 @@ function readMirror(text: string, faults: ConfigFault[]): string | null {
 }
 
 /** `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`, for those who build k3s themselves. */
-function readTested(text: string, faults: ConfigFault[]): ReleaseSource['tested'] {
+function readTested(text: string, faults: ConfigIssue[]): ReleaseSource['tested'] {
   const [version = '', ...words] = text.split(/\s+/)
   const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))
   if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null))

@@ -7,7 +7,7 @@ import { Secret } from '../../core/base/secret.ts'
 import { parseSigningKey } from '../../host/os/images/minisign.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import { type HealthSettings, SLOT_KINDS, type SlotsSettings } from '../../host/os/slot-settings.ts'
-import { type ConfigFault, type ConfigLocation, locationText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
@@ -39,7 +39,7 @@ const OS_DEFAULTS = {
 } as const
 
 const HEALTH_MAX_MS = 600_000
-/** Less than a whole turn (OS_TURN_MS). */
+/** Less than a whole turn (OS_ROLLOUT_STEP_MS). */
 const DRAIN_MAX_MS = 900_000
 const PASSWORD_BYTES_MAX = 64 * 1024
 
@@ -90,7 +90,7 @@ export function osKeys() {
 
 interface OsInputs {
   readonly muster: MergedConfig
-  readonly faults: ConfigFault[]
+  readonly faults: ConfigIssue[]
   readonly warnings: HostProblem[]
 }
 
@@ -184,7 +184,7 @@ const CA_BYTES_MAX = 4 * 1024 * 1024
 export function readCaCertificates(
   path: string,
   place: ConfigLocation,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
 ): string | null {
   const found = readConfigFile(path, false, faults, place, CA_BYTES_MAX)?.text
   if (found === undefined) return null

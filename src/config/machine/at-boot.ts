@@ -8,10 +8,10 @@ import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { diskPlaces, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
-import type { ConfigFault } from '../config-error.ts'
+import type { ConfigIssue } from '../config-error.ts'
 import { CLOUD_CONFIG, clearRecord, machineFileOf, unpackCarried } from './carried.ts'
 import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
-import { cloudInitOf, type NetworkCard, nameOf, netplanOf, type UserIds } from './one-machine.ts'
+import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
 import { passwordOf } from './password.ts'
 
 /** What lets people in. The script brings it from the recovery partition, and takes it back there. */
@@ -35,7 +35,7 @@ export const appliesCloudConfig = (root: string): boolean => existsSync(join(roo
 
 export interface Machine {
   readonly root: string
-  readonly cards: readonly NetworkCard[]
+  readonly cards: readonly NetworkInterface[]
   /** muster has run here, so a cluster may know the machine by its name. */
   isKnown(): boolean
   /** netplan has refused the file's network. */
@@ -43,9 +43,9 @@ export interface Machine {
 }
 
 /** @returns the faults of the file; all that has none is applied */
-export function applyCloudConfig(machine: Machine): readonly ConfigFault[] {
+export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const { root } = machine
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
   unpackCarried(root)
   const { config, written } = readBoth(machine, faults)
@@ -74,7 +74,7 @@ export const encryptionOf = (root: string) =>
 export function keepClearCopy(root: string): void {
   if (!isEncrypted(root)) return
   const { clear } = diskPlaces(root)
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const name = basename(CLOUD_CONFIG)
   const now = clearPart(readMachineFile(join(root, CLOUD_CONFIG), faults))
   const last = faults.length > 0 && readMachineFile(join(clear, name), []).written
@@ -99,7 +99,7 @@ function clearPart({ config: { users, chpasswd }, written }: MachinePart): objec
 export const applyNetwork = (machine: Machine): void => writeNetwork(machine, readBoth(machine, []).config)
 
 /** A slip in the file must not lock people out: what it then lacks stays as in the last boot. */
-function readBoth({ root, takesLastNetwork }: Machine, faults: ConfigFault[]): MachinePart {
+function readBoth({ root, takesLastNetwork }: Machine, faults: ConfigIssue[]): MachinePart {
   const now = readMachineFile(machineFileOf(root), faults)
   const last = readMachineFile(join(root, LOGIN_COPY), [])
   const merged = <Keys extends { readonly network?: unknown }>(before: Keys, after: Keys): Keys => ({

@@ -13,7 +13,7 @@ import * as z from 'zod'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
-import { ConfigError, type ConfigFault } from '../config-error.ts'
+import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { isPrivateMode, MACHINE_KEYS, readMachineFile } from './machine-config.ts'
 import { outlineOf } from './outline.ts'
@@ -61,7 +61,7 @@ export function exposureOf(keys: unknown): string | null {
   return `${secret.path} of \`write_files\` is private, and would lie beside the system, which is not encrypted`
 }
 
-export const EXPOSURE_CURE = 'take it out and build again, or leave out --with-config'
+export const EXPOSURE_HINT = 'take it out and build again, or leave out --with-config'
 
 export const exposureIn = (system: string): string | null => exposureOf(parse(keysIn(system) || NO_KEYS))
 
@@ -116,7 +116,7 @@ export const machineOutline = (root: string) => outlineOf(readMachineFile(machin
  * A cluster's only server is its own leader, so it would pass the usual trial with any network.
  * @param others the other members
  */
-export function carriedFault(root: string, others: readonly { readonly alive: boolean }[]): string | null {
+export function carriedError(root: string, others: readonly { readonly alive: boolean }[]): string | null {
   if (others.length === 0 || others.some(({ alive }) => alive) || !stateOf(root).isPending) return null
   const [before, after] = [CLOUD_CONFIG, BROUGHT].map(
     (file) => readMachineFile(join(root, file), []).config.network,
@@ -146,7 +146,7 @@ export function undoCarried(root: string): void {
 
 /** @throws ConfigError: a file that cannot be read must not be replaced, for it has the token */
 function partsOf(root: string): { machine: string; rest: string } {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const document = ConfigDocument.read(join(root, CLOUD_CONFIG), faults)
   if (document === null) throw new ConfigError(faults)
   const { machine = [], rest = [] } = Object.groupBy(document.topKeys(), (key) =>

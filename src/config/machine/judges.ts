@@ -3,11 +3,11 @@ import { execa } from 'execa'
 import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
-import { type ConfigFault, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { accountsIn, yamlFor } from './at-boot.ts'
 import type { MachineReview } from './machine-config.ts'
 import { entriesOf, type Network, namesOn } from './network.ts'
-import { cloudInitOf, type NetworkCard, netplanOf } from './one-machine.ts'
+import { cloudInitOf, type NetworkInterface, netplanOf } from './one-machine.ts'
 
 const JUDGE = '/usr/lib/muster/judge'
 
@@ -52,7 +52,7 @@ export async function judge(
       ],
     }
   }
-  const fault = (path: readonly PropertyKey[], message: string, hint: string): ConfigFault => ({
+  const fault = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
     ...document.place(path),
     message,
     hint,
@@ -81,7 +81,7 @@ export async function judge(
 }
 
 /** A machine that the file does not name, and one for each card, with the cards that share a bond or bridge with it. */
-function machinesIn(network: Network): NetworkCard[][] {
+function machinesIn(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
   const everywhere = namesOn(entries, [])
   const cards = entries.flatMap(({ name, card }) =>

@@ -1,7 +1,7 @@
 /** The keys of a cloud-config that are about the machine, in muster's own Debian: accounts, name, time, files, network. */
 import { posix } from 'node:path'
 import * as z from 'zod'
-import { type ConfigFault, KEYS_TOLD } from '../config-error.ts'
+import { type ConfigIssue, KEYS_TOLD } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { musterKeys } from '../merging/schema.ts'
@@ -13,9 +13,9 @@ import { networkSchema } from './network.ts'
 import { checkPasswords, chpasswdSchema, isShadowField, LOCKED, passwordOf } from './password.ts'
 import {
   between,
-  cardAddress,
-  faultsOf,
+  errorsOf,
   flag,
+  interfaceAddress,
   listOf,
   mapOf,
   matching,
@@ -84,7 +84,7 @@ const hostName = matching(
   'use at most 58 small letters, digits and dashes, and no dots',
 )
 const commonName = text.transform((given) => given.replace(KAIROS_SUFFIX, '')).pipe(hostName)
-const namesByCard = named(cardAddress, hostName).superRefine((names, context) => {
+const namesByInterface = named(interfaceAddress, hostName).superRefine((names, context) => {
   const all = Object.entries(names)
   for (const [index, [card, name]] of all.entries())
     if (all.findIndex(([, other]) => other === name) < index)
@@ -122,7 +122,7 @@ const KEYS = {
   users: accounts,
   ssh_authorized_keys: oneOrMore(sshKey),
   ssh_pwauth: flag,
-  hostname: textOr(commonName, namesByCard),
+  hostname: textOr(commonName, namesByInterface),
   groups: z.unknown(),
   chpasswd: chpasswdSchema,
   timezone: text,
@@ -159,13 +159,13 @@ function otherKeys(document: ConfigDocument): { key: string; cure: string | null
   }))
 }
 
-export function readMachineFile(path: string, faults: ConfigFault[]): MachinePart {
+export function readMachineFile(path: string, faults: ConfigIssue[]): MachinePart {
   const document = ConfigDocument.read(path, faults)
   return document === null ? { config: {}, written: {} } : readMachineConfig(document, faults)
 }
 
 /** A key with a fault anywhere below it is left out as a whole: half a list of commands may do harm. */
-function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): MachinePart {
+function readMachineConfig(document: ConfigDocument, faults: ConfigIssue[]): MachinePart {
   for (const { key, cure } of otherKeys(document))
     if (cure !== null)
       faults.push({
@@ -178,7 +178,7 @@ function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): Mac
       const given = document.texts(key, faults)
       if (given == null) return []
       const issues = schema.safeParse(given).error?.issues ?? []
-      faults.push(...issues.flatMap((issue) => faultsOf(issue, [key], document)))
+      faults.push(...issues.flatMap((issue) => errorsOf(issue, [key], document)))
       return issues.length === 0 ? [[key, given]] : []
     }),
   )
@@ -187,18 +187,18 @@ function readMachineConfig(document: ConfigDocument, faults: ConfigFault[]): Mac
 
 export interface MachineReview extends MachinePart {
   readonly document: ConfigDocument
-  readonly faults: ConfigFault[]
-  readonly remarks: ConfigFault[]
+  readonly faults: ConfigIssue[]
+  readonly remarks: ConfigIssue[]
   /** Top-level keys without an effect, which cloud-init may or may not know. */
   readonly unread: readonly string[]
 }
 
 /** As the build reads it before it begins, which is stricter than a boot. */
 export function reviewMachineConfig(document: ConfigDocument): MachineReview {
-  const faults: ConfigFault[] = []
-  const remarks: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
+  const remarks: ConfigIssue[] = []
   const into =
-    (list: ConfigFault[]): Refuse =>
+    (list: ConfigIssue[]): Refuse =>
     (path, message, hint) =>
       void list.push({ ...document.place(path), message, hint })
   const { config, written } = readMachineConfig(document, faults)

@@ -6,8 +6,8 @@ import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import {
-  cardAddress,
   flag,
+  interfaceAddress,
   listOf,
   matching,
   named,
@@ -47,7 +47,7 @@ const withoutRenderer = <Rest extends z.ZodType>(rest: Rest) =>
 
 const entrySchema = withoutRenderer(
   openMapOf({
-    match: openMapOf({ macaddress: cardAddress }),
+    match: openMapOf({ macaddress: interfaceAddress }),
     'set-name': linkName,
     interfaces: listOf(text),
     link: text,

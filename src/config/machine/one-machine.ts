@@ -3,7 +3,7 @@ import type { Account, MachineConfig } from './machine-config.ts'
 import { besideEntries, entriesOf, type Network, type NetworkEntry, namesOn } from './network.ts'
 import { passwordOf } from './password.ts'
 
-export interface NetworkCard {
+export interface NetworkInterface {
   readonly name: string
   /** The one that it was made with, also inside a bond. */
   readonly address: string
@@ -13,7 +13,7 @@ export interface NetworkCard {
 export function nameOf(
   { hostname }: MachineConfig,
   machineId: string,
-  cards: readonly NetworkCard[],
+  cards: readonly NetworkInterface[],
 ): string | null {
   if (typeof hostname === 'string') return `${hostname}-${machineId.slice(0, 4)}`
   const found = Object.entries(hostname ?? {}).find(([card]) => cards.some(({ address }) => address === card))
@@ -30,17 +30,19 @@ const lastRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metric: 
  * Only the entries for this machine's cards, or null if there are none. netplan would also make the bonds and bridges of
  * other machines, and give them those machines' addresses.
  */
-export function netplanOf(network: Network, cards: readonly NetworkCard[]): object | null {
+export function netplanOf(network: Network, cards: readonly NetworkInterface[]): object | null {
   const entries = entriesOf(network)
   const here = namesOn(
     entries,
     cards.map(({ address }) => address),
   )
   // netplan finds a Wi-Fi card only by its name.
-  const cardName = ({ section, card }: NetworkEntry): string | undefined =>
+  const interfaceName = ({ section, card }: NetworkEntry): string | undefined =>
     section === 'wifis' ? cards.find(({ address }) => address === card)?.name : undefined
   const names = new Map(
-    entries.filter(({ name }) => here.has(name)).map((entry) => [entry.name, cardName(entry) ?? entry.name]),
+    entries
+      .filter(({ name }) => here.has(name))
+      .map((entry) => [entry.name, interfaceName(entry) ?? entry.name]),
   )
   const sections: Record<string, Record<string, object>> = {}
   for (const [index, { section, name, settings, lower, addresses, card, isInternal }] of entries.entries()) {

@@ -3,7 +3,7 @@
  * versions disagree on `0600`, `no` and `52:54:00:12:34:56`. No message quotes a value: it may be a password.
  */
 import * as z from 'zod'
-import type { ConfigFault } from '../config-error.ts'
+import type { ConfigIssue } from '../config-error.ts'
 import { inManual } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
@@ -37,7 +37,7 @@ export const between = (least: number, most: number) =>
     'write only digits',
   )
 
-export const cardAddress = matching(
+export const interfaceAddress = matching(
   /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/i,
   'is not the address of a network card',
   'write six pairs with colons, such as "52:54:00:12:34:56": `muster image serve` and the machine’s screen show it',
@@ -87,13 +87,13 @@ export const refusing =
   (path, message, hint) =>
     context.addIssue({ code: 'custom', path: [...path], message, params: { hint } })
 
-export function faultsOf(
+export function errorsOf(
   issue: z.core.$ZodIssue,
   below: readonly PropertyKey[],
   document: ConfigDocument,
-): ConfigFault[] {
+): ConfigIssue[] {
   const path = [...below, ...issue.path]
-  if (issue.code === 'invalid_key') return issue.issues.flatMap((inner) => faultsOf(inner, path, document))
+  if (issue.code === 'invalid_key') return issue.issues.flatMap((inner) => errorsOf(inner, path, document))
   const hint: unknown = issue.code === 'custom' ? issue.params?.hint : undefined
   const usual = `${inManual('docs/cloud-config.md')} has an example`
   return [{ ...document.place(path), message: issue.message, hint: typeof hint === 'string' ? hint : usual }]

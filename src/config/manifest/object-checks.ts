@@ -8,7 +8,7 @@ export const at = (value: unknown, ...path: readonly string[]): unknown =>
     value,
   )
 
-export function objectRemarks(value: unknown, { apiVersion, kind, name }: Names): Remark[] {
+export function objectWarnings(value: unknown, { apiVersion, kind, name }: Names): Remark[] {
   const called = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
   const remarks: Remark[] = []
   if (name === '')

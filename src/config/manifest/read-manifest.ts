@@ -4,7 +4,7 @@ import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
 import { type Remark, yamlDocuments } from './kubernetes-yaml.ts'
-import { at, objectRemarks } from './object-checks.ts'
+import { at, objectWarnings } from './object-checks.ts'
 
 /** etcd accepts objects up to 1.5 MiB; the largest sets of CRDs have about four megabytes. */
 export const MANIFEST_BYTES_MAX = 8 * 1024 ** 2
@@ -59,7 +59,7 @@ export function readManifest(bytes: Uint8Array, source: string): ManifestReading
       const object = objectOf(item)
       if (object === null) return refuse(otherFile(text) ?? pasted(text) ?? noObject(number, document.line))
       objects.push(object)
-      if (warnings.length < WARNINGS_MAX) warnings.push(...objectRemarks(item, object))
+      if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object))
     }
   }
   if (number === 0) return refuse({ message: 'is empty', hint: 'write Kubernetes’ objects into it' })

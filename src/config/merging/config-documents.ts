@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { distance } from 'fastest-levenshtein'
-import { type ConfigFault, KEYS_TOLD, keyText, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, KEYS_TOLD, keyText, NOWHERE } from '../config-error.ts'
 import { RECIPE_KEYS } from '../image/system-recipe.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { MACHINE_KEYS } from '../machine/machine-config.ts'
@@ -29,7 +29,7 @@ export function readDocuments(
   variable: string | undefined,
   root: string,
   hasToken: boolean,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   texts: Map<string, string>,
 ): ConfigDocument[] {
   const fromVariable = (variable ?? '').split(/[:,]/).filter((file) => file !== '')
@@ -57,7 +57,7 @@ export function readDocuments(
     ) {
       const overlooked = overlookedFiles(root)
       const isUnconfigured = ours.length === 0 && overlooked.length === 0 && !hasToken
-      const unreadable: ConfigFault[] = []
+      const unreadable: ConfigIssue[] = []
       const userData = isUnconfigured ? userDataWithBlock(root, unreadable) : null
       if (userData !== null) return [ConfigDocument.parse(userData, OURS, faults) ?? []].flat()
       const message = `no configuration found in ${defaultPlaces(root)}`
@@ -73,14 +73,14 @@ export function readDocuments(
 }
 
 /** Returns cloud-init's local copy of the user data, if it has a top-level `muster:` block. */
-function userDataWithBlock(root: string, faults: ConfigFault[]): ConfigFile | null {
+function userDataWithBlock(root: string, faults: ConfigIssue[]): ConfigFile | null {
   const file = join(root, USER_DATA_COPY)
   const source = existsSync(file) ? readConfigFile(file, true, faults) : null
   return source !== null && mentions(source.text, ['muster']) ? source : null
 }
 
 /** Explains a missing token: a file that was added later hides the block in the user data. */
-export function ignoredUserData(root: string, [first]: readonly ConfigDocument[]): ConfigFault[] {
+export function ignoredUserData(root: string, [first]: readonly ConfigDocument[]): ConfigIssue[] {
   const file = userDataWithBlock(root, [])?.file
   if (file === undefined || first === undefined || first.file === file) return []
   const message = `is ignored, because ${first.file} configures muster`
@@ -114,7 +114,7 @@ function defaultSources(root: string): Place[] {
 }
 
 /** In muster's own files any other top-level key is a fault: the person meant something by it. */
-export function checkTopKeys(document: ConfigDocument, faults: ConfigFault[]): void {
+export function checkTopKeys(document: ConfigDocument, faults: ConfigIssue[]): void {
   if (document.isCloudConfig) return
   const { almostHeader } = document
   const almost = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
@@ -143,7 +143,7 @@ function hintForStray(key: string, needsHeader: string): string {
 
 const isMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2
 
-function withoutBlock(document: ConfigDocument): ConfigFault {
+function withoutBlock(document: ConfigDocument): ConfigIssue {
   const elsewhere = oldToken(document) ?? writtenLater(document)
   if (elsewhere !== null) return elsewhere
   const meant = document.topKeys().find(isMuster)

@@ -1,4 +1,4 @@
-import { type ConfigFault, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, locationText, NOWHERE } from '../config-error.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { bareToken } from '../reading/pasted-token.ts'
 import type { MusterBlock } from './muster-block.ts'
@@ -20,7 +20,7 @@ export interface MergedConfig {
 export function mergeBlocks(
   blocks: readonly MusterBlock[],
   isPartial: boolean,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
 ): MergedConfig {
   for (const key of SAME_EVERYWHERE) {
     const [first, ...others] = blocks.filter(({ values }) => values[key] !== undefined)

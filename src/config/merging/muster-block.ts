@@ -1,6 +1,6 @@
 /** Validates the `muster:` block of one file. Invalid values are left out, to find all faults at once. */
 import type { z } from 'zod'
-import { type ConfigFault, type ConfigLocation, KEYS_TOLD, keyText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, KEYS_TOLD, keyText } from '../config-error.ts'
 import { inManual } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
@@ -41,7 +41,7 @@ const HINTS: Readonly<Record<string, string>> = {
   founders: 'leave it out to let every machine with the token take part in the founding',
 }
 
-export function readMusterBlock(document: ConfigDocument, faults: ConfigFault[]): MusterBlock | null {
+export function readMusterBlock(document: ConfigDocument, faults: ConfigIssue[]): MusterBlock | null {
   if (!document.topKeys().includes('muster')) return null
   const before = faults.length
   const place = (key: string): ConfigLocation => document.place(['muster', ...key.split('.')])
@@ -53,7 +53,7 @@ export function readMusterBlock(document: ConfigDocument, faults: ConfigFault[])
     const result = schema.safeParse(data)
     if (result.success) return { document, values: result.data, faulty, place }
     for (const issue of result.error.issues.filter(isOfItsOwn)) {
-      faults.push(...faultsOf(issue, document))
+      faults.push(...errorsOf(issue, document))
       const paths = pathsOf(issue)
       for (const path of paths) faulty.push(path.join('.'))
       data = without(data, paths)
@@ -86,7 +86,7 @@ function without(data: unknown, paths: readonly (readonly string[])[]): unknown 
   )
 }
 
-function faultsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigFault[] {
+function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
   if (issue.code === 'unrecognized_keys') {
     const known = musterKeys()
     const isInList = issue.path.some((part) => typeof part === 'number')

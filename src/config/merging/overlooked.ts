@@ -1,13 +1,13 @@
 /** Finds ignored settings, to explain why no configuration was found. */
 import { otherProvider, otherProviderProblem } from '../../host/os/kairos/other-provider.ts'
-import { type ConfigFault, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
 
 const OURS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 
-export function overlookedFiles(root: string): ConfigFault[] {
+export function overlookedFiles(root: string): ConfigIssue[] {
   const { others, cloud } = defaultFiles(root)
   const misnamed = others.filter((file) => mentions(found(file)?.text ?? '', ['muster']))
   return [
@@ -23,7 +23,7 @@ export function overlookedFiles(root: string): ConfigFault[] {
 
 const found = (file: string): ConfigFile | null => readConfigFile(file, true, [])
 
-function overlookedIn(source: ConfigFile | null): ConfigFault | null {
+function overlookedIn(source: ConfigFile | null): ConfigIssue | null {
   if (source === null) return null
   if (!hasHeader(source.text)) {
     if (!mentions(source.text, OURS)) return null
@@ -35,7 +35,7 @@ function overlookedIn(source: ConfigFile | null): ConfigFault | null {
 }
 
 /** As Kairos called `p2p:` before version 2. */
-export function oldToken(document: ConfigDocument): ConfigFault | null {
+export function oldToken(document: ConfigDocument): ConfigIssue | null {
   const block = document.block('kairos', [])
   if (typeof block !== 'object' || block === null || !('network_token' in block)) return null
   return {
@@ -46,7 +46,7 @@ export function oldToken(document: ConfigDocument): ConfigFault | null {
 }
 
 /** Kairos downloads more configuration. Its agent passes that on only if it started muster. */
-export function remoteConfig(document: ConfigDocument): ConfigFault | null {
+export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
   const url = document.isCloudConfig ? document.block('config_url', []) : null
   if (typeof url !== 'string' || url === '') return null
   return {
@@ -57,7 +57,7 @@ export function remoteConfig(document: ConfigDocument): ConfigFault | null {
 }
 
 /** Another Kairos provider in the image would form another cluster with this. */
-export function forOtherProvider(document: ConfigDocument, root: string): ConfigFault | null {
+export function forOtherProvider(document: ConfigDocument, root: string): ConfigIssue | null {
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {
     const other = otherProvider(root, { [key]: document.block(key, []) })

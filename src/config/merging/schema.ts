@@ -7,10 +7,10 @@ import { MESH_INTERFACE, MESH_PORT } from '../../core/base/mesh-defaults.ts'
 import type { ServerTarget, VpnMode } from '../../core/base/settings.ts'
 import { DISCOVERY_MS, FAILOVER_AFTER_MAX_MS } from '../../core/base/timing.ts'
 import { distributionKeys } from '../cluster/distribution.ts'
-import { cidrFault } from '../cluster/mesh-range.ts'
+import { cidrError } from '../cluster/mesh-range.ts'
 import { addressKey } from '../cluster/shared-address.ts'
 import { shown } from '../config-error.ts'
-import { listenFault, peerFault, rendezvousFault } from '../local/addresses.ts'
+import { listenError, peerError, rendezvousError } from '../local/addresses.ts'
 import { backupKeys } from '../local/backups.ts'
 import { eventKeys } from '../local/events.ts'
 import { osKeys } from '../local/os.ts'
@@ -78,11 +78,11 @@ export const INTERFACE_PATTERN = /^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$/
 const SETTLE_MAX_MS = 3_600_000
 const REPLACE_AFTER_MAX_MS = 720 * 3_600_000
 
-const founderFault = (value: string): string | null =>
+const founderError = (value: string): string | null =>
   isEd25519(value)
     ? null
     : 'is not a node ID, which begins with 12D3KooW: see self.id in `muster status --json`'
-const operatorFault = (value: string): string | null =>
+const operatorError = (value: string): string | null =>
   isEd25519(value.replace(/^reader:/, ''))
     ? null
     : 'is not an operator’s public key, which begins with 12D3KooW: see `muster operator new`'
@@ -107,7 +107,7 @@ function makeKeys() {
   const [backups, events, os, distribution] = [backupKeys(), eventKeys(), osKeys(), distributionKeys()]
   const vpn = {
     mode: oneOf(VPN_MODES, 'wireguard or none'),
-    cidr: checked('an IPv4 prefix', cidrFault),
+    cidr: checked('an IPv4 prefix', cidrError),
     interface: text('the name of an interface').regex(
       INTERFACE_PATTERN,
       wants('an interface name of 1 to 15 letters, digits, _, . and -'),
@@ -119,10 +119,10 @@ function makeKeys() {
     mdns: trueOrFalse,
     dht: trueOrFalse,
     peers: z
-      .array(checked('an address', peerFault), wants('a list of addresses'))
+      .array(checked('an address', peerError), wants('a list of addresses'))
       .max(256, 'has more than 256 items'),
     rendezvous: z
-      .array(checked('an address', rendezvousFault), wants('a list of addresses'))
+      .array(checked('an address', rendezvousError), wants('a list of addresses'))
       .max(32, 'has more than 32 items'),
     rendezvous_protocol: checked('the name of a protocol', (value) =>
       /^(\/[\w.-]+)+$/.test(value)
@@ -156,7 +156,7 @@ function makeKeys() {
       error: 'must be at least a minute, or never',
     }),
     operators: z
-      .array(checked('a public key', operatorFault).transform(nodeId), wants('a list of public keys'))
+      .array(checked('a public key', operatorError).transform(nodeId), wants('a list of public keys'))
       .max(16, 'has more than 16 items'),
     max_nodes: whole(1, 4_096),
     address: addressKey(),
@@ -171,7 +171,7 @@ function makeKeys() {
     events: section(events),
     os: section(os),
     founders: z
-      .array(checked('a node ID', founderFault).transform(nodeId), wants('a list of node IDs'))
+      .array(checked('a node ID', founderError).transform(nodeId), wants('a list of node IDs'))
       .min(1, 'is empty, so no machine could found the cluster')
       .max(512, 'has more than 512 items'),
     role: oneOf(['auto', 'agent'], 'auto or agent'),
@@ -179,7 +179,7 @@ function makeKeys() {
     allow_ephemeral: trueOrFalse,
     settle: duration(SETTLE_MAX_MS, '60m'),
     listen: z
-      .array(checked('an IP address', listenFault), wants('a list of IP addresses'))
+      .array(checked('an IP address', listenError), wants('a list of IP addresses'))
       .min(1, 'has no address to listen on')
       .max(32, 'has more than 32 items'),
     state: absolutePath,

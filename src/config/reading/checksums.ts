@@ -1,6 +1,6 @@
 /** Reads a checksum: the hash, or a release's file of them, inline or as a path (`sha256sum-amd64.txt`). */
 import { CHECKSUM_LINE, checksumIn } from '../../host/base/files/checksum-list.ts'
-import { type ConfigFault, type ConfigLocation, shown } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 
 const LIST_BYTES_MAX = 65_536
@@ -13,11 +13,11 @@ export function readChecksum(
   value: string,
   name: string,
   place: ConfigLocation,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
 ): string | null {
   const [, whole] = HASH.exec(value.trim()) ?? []
   if (whole !== undefined) return whole.toLowerCase()
-  const message = faultOf(value.trim())
+  const message = errorOf(value.trim())
   if (message !== null) {
     faults.push({ ...place, message, hint: HINT })
     return null
@@ -30,7 +30,7 @@ export function readChecksum(
   return null
 }
 
-function faultOf(value: string): string | null {
+function errorOf(value: string): string | null {
   const [, digits] = ALMOST.exec(value) ?? []
   if (digits !== undefined) return `has ${digits.length} digits, but a SHA-256 hash has 64: copy it again`
   return /^[a-z][a-z0-9+.-]*:\/\//i.test(value)
@@ -38,7 +38,7 @@ function faultOf(value: string): string | null {
     : null
 }
 
-function readList(value: string, place: ConfigLocation, faults: ConfigFault[]): string | null {
+function readList(value: string, place: ConfigLocation, faults: ConfigIssue[]): string | null {
   const file = besideFile(place.file, value)
   return readConfigFile(file, false, faults, place, LIST_BYTES_MAX)?.text ?? null
 }

@@ -1,6 +1,6 @@
 /** Forms of cloud-init's user data that only cloud-init can read. muster reads the file as it is. */
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type ConfigFault, locationText } from '../config-error.ts'
+import { type ConfigIssue, locationText } from '../config-error.ts'
 import type { ConfigDocument } from './document.ts'
 
 type Cause = readonly [message: string, hint: string]
@@ -41,7 +41,7 @@ function placeholders(value: unknown, path: readonly string[]): (readonly string
 }
 
 /** cloud-init writes files by `write_files`, and Kairos by `stages`. */
-export function writtenLater(document: ConfigDocument): ConfigFault | null {
+export function writtenLater(document: ConfigDocument): ConfigIssue | null {
   const key = ['write_files', 'stages'].find((each) =>
     /\/etc\/muster\/|muster:/.test(JSON.stringify(document.block(each, []) ?? '')),
   )

@@ -13,7 +13,7 @@ import { dirname, join, resolve } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
-import { type ConfigFault, type ConfigLocation, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
 import { stray } from './pasted-text.ts'
 
 /** A cloud-config may have scripts of some hundred kilobytes. */
@@ -91,14 +91,14 @@ export function isKairos(root: string): boolean {
 const ABSENT = 'does not exist'
 
 /** Tokens and checksums are needed here. A machine's own file may be missing. */
-export const isAbsence = ({ key, message }: ConfigFault): boolean =>
+export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)
 
 /** @param place where another file names this one */
 export function readConfigFile(
   file: string,
   isFound: boolean,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   place: ConfigLocation = NOWHERE,
   bytesMax: number = CONFIG_BYTES_MAX,
 ): ConfigFile | null {
@@ -108,7 +108,7 @@ export function readConfigFile(
   const { bytes, isPublic } = read
   const { text, brokenLine } = decodeText(bytes)
   if (text === null && !isFound) {
-    faults.push(faultOf(file, place, ...notText(bytes, brokenLine)))
+    faults.push(errorOf(file, place, ...notText(bytes, brokenLine)))
     return null
   }
   return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
@@ -116,13 +116,13 @@ export function readConfigFile(
 
 export function readBytes(
   file: string,
-  faults: ConfigFault[],
+  faults: ConfigIssue[],
   place: ConfigLocation,
   bytesMax: number,
-  tooLarge: Pick<ConfigFault, 'message' | 'hint'>,
+  tooLarge: Pick<ConfigIssue, 'message' | 'hint'>,
 ): { readonly bytes: Buffer; readonly isPublic: boolean } | null {
   const refuse = (message: string, hint: string): null => {
-    faults.push(faultOf(file, place, message, hint))
+    faults.push(errorOf(file, place, message, hint))
     return null
   }
   let fd: number
@@ -144,7 +144,7 @@ export function readBytes(
   }
 }
 
-const faultOf = (file: string, place: ConfigLocation, message: string, hint: string): ConfigFault =>
+const errorOf = (file: string, place: ConfigLocation, message: string, hint: string): ConfigIssue =>
   place.key === null
     ? { file, line: null, key: null, message, hint }
     : { ...place, message: `${file} ${message}`, hint }

@@ -12,7 +12,7 @@ import {
   visit,
   type YAMLError,
 } from 'yaml'
-import { type ConfigFault, type ConfigLocation, keyText } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.ts'
 import { isTemplate, otherForm } from './cloud-init.ts'
 import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
 
@@ -59,13 +59,13 @@ export class ConfigDocument {
   }
 
   /** Null, with a fault, if it cannot be read. */
-  static read(path: string, faults: ConfigFault[]): ConfigDocument | null {
+  static read(path: string, faults: ConfigIssue[]): ConfigDocument | null {
     const source = readConfigFile(path, false, faults)
     return source === null ? null : ConfigDocument.parse(source, ['muster'], faults)
   }
 
   /** Null: does not concern muster or, with a fault, cannot be read. */
-  static parse(source: ConfigFile, ours: readonly string[], faults: ConfigFault[]): ConfigDocument | null {
+  static parse(source: ConfigFile, ours: readonly string[], faults: ConfigIssue[]): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
     if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
     const refuse = (line: number | null, message: string, hint: string): null => {
@@ -120,7 +120,7 @@ export class ConfigDocument {
   }
 
   /** Duplicate keys are a fault: programs differ in which one counts. */
-  block(key: string, faults: ConfigFault[]): unknown {
+  block(key: string, faults: ConfigIssue[]): unknown {
     const node = this.#nodeAt([key])
     if (node === undefined) return undefined
     try {
@@ -140,7 +140,7 @@ export class ConfigDocument {
   }
 
   /** As `block`, with numbers and booleans as the text that was written. */
-  texts(key: string, faults: ConfigFault[]): unknown {
+  texts(key: string, faults: ConfigIssue[]): unknown {
     if (this.block(key, faults) === undefined) return undefined
     const copy = this.#document.clone()
     visit(copy, {

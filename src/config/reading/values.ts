@@ -38,9 +38,9 @@ export const whole = (min: number, max: number) => {
 /** People also write `Approve`. */
 export const oneOf = <const T extends string | number>(choices: readonly T[], what: string) =>
   z.preprocess(wordOf, z.literal(choices, wants(what)))
-export const checked = (what: string, faultOf: (value: string) => string | null) =>
+export const checked = (what: string, errorOf: (value: string) => string | null) =>
   withoutTokens(z.string(wants(what)).trim(), what).superRefine((value, context) => {
-    const message = faultOf(value)
+    const message = errorOf(value)
     if (message !== null) context.addIssue({ code: 'custom', message })
   })
 export const absolutePath = checked('a path', (path) =>
@@ -65,7 +65,7 @@ export const item = <S extends z.ZodRawShape>(shape: S) =>
     .partial()
 
 /** Numbers and booleans are taken as written. */
-export const texts = (what: string, nameFault: (name: string) => string | null) =>
+export const texts = (what: string, nameError: (name: string) => string | null) =>
   z
     .record(
       z.string(),
@@ -76,7 +76,7 @@ export const texts = (what: string, nameFault: (name: string) => string | null) 
     )
     .superRefine((map, context) => {
       for (const name of Object.keys(map)) {
-        const message = nameFault(name)
+        const message = nameError(name)
         if (message !== null) context.addIssue({ code: 'custom', path: [name], message })
       }
     })

@@ -2,7 +2,7 @@
 import { isAbsolute } from 'node:path'
 import { Document, isAlias, isMap, isSeq, parseDocument, Scalar, YAMLSeq } from 'yaml'
 import { type NodeConfig, readConfig } from '../../config.ts'
-import { ConfigError, type ConfigFault } from '../config-error.ts'
+import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { filesIn } from '../image/disk-config.ts'
 import { KAIROS_BLOCKS } from '../kairos/kairos.ts'
 import { readConfigFile } from '../reading/config-files.ts'
@@ -20,7 +20,7 @@ const FORMAT = { lineWidth: 0, flowCollectionPadding: false, directives: false }
 
 /** @param path a file with a `muster:` block. If it is a cloud-config, its other keys are kept. */
 export function makeUserData(path: string, packageSource: PackageSource): UserData {
-  const errors: ConfigFault[] = []
+  const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
   const input = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   if (input !== null) errors.push(...mergeErrors(input), ...localFileErrors(input))
@@ -69,8 +69,8 @@ function render(document: Document, input: ConfigDocument): string {
   }
 }
 
-function mergeErrors(input: ConfigDocument): ConfigFault[] {
-  const errors: ConfigFault[] = []
+function mergeErrors(input: ConfigDocument): ConfigIssue[] {
+  const errors: ConfigIssue[] = []
   const refuse = (key: string, message: string, hint: string): void =>
     void errors.push({ ...input.place([key]), message, hint })
   if (input.isTemplate)
@@ -91,7 +91,7 @@ function mergeErrors(input: ConfigDocument): ConfigFault[] {
 }
 
 /** The machines get only the user data, and no file that lies beside it. */
-function localFileErrors(input: ConfigDocument): ConfigFault[] {
+function localFileErrors(input: ConfigDocument): ConfigIssue[] {
   return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(({ at, file }) => {
     const hint = localFileHint(at.at(-1), file)
     return hint === null

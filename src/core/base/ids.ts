@@ -21,7 +21,7 @@ export const millis = (value: number): Millis => value as Millis
 export const term = (value: number): Term => value as Term
 
 /** For heartbeats, most of an idle network's traffic. */
-export const eraTag = (era: Digest): string => era.slice(0, 8)
+export const generationTag = (era: Digest): string => era.slice(0, 8)
 
 /** By code unit, never by locale. */
 export function compareText(a: string, b: string): number {

@@ -26,7 +26,7 @@ export const PLANS_REMEMBERED = 16
 /** Each entry makes every node write a plan. */
 export const ADMIT_PAUSE_MS = 2_000
 
-export const GOSSIP_FOUNDING_MS = 1_000
+export const GOSSIP_BOOTSTRAP_MS = 1_000
 /** Work that is not urgent waits so long for another reason to wake up. */
 export const TIMER_SLACK_MS = 1_000
 /** Heartbeats carry the news, and gossip only repairs. */
@@ -46,16 +46,16 @@ export const PUSH_MAX = 64
 /** For each rank, so that there is usually one candidate. */
 export const CANDIDATE_RANK_WAIT_MS = 1_500
 /** Longer than a round trip on a bad link. */
-export const FOUNDING_RETRY_MS = 400
+export const BOOTSTRAP_RETRY_MS = 400
 /** A founding waits for the latency to a new peer: three pings from anywhere. */
 export const LATENCY_MEASURED_MS = 2_000
 /** Between servers, if nearer machines can serve: each write to the datastore takes a round trip. */
 export const SERVER_LATENCY_MAX_MS = 100
 /** A quorum of promises waits this long for the other founders. */
-export const FOUNDING_GRACE_MS = 600
+export const BOOTSTRAP_GRACE_MS = 600
 /** Plus as much jitter. Each refusal doubles it. */
-export const FOUNDING_BACKOFF_MS = 700
-export const FOUNDING_BACKOFF_MAX_MS = 10_000
+export const BOOTSTRAP_BACKOFF_MS = 700
+export const BOOTSTRAP_BACKOFF_MAX_MS = 10_000
 /** Until a founder listens to the same candidate again: a Byzantine one must leave others some seconds. */
 export const CANDIDACY_PAUSE_MAX_MS = 60_000
 /**
@@ -63,7 +63,7 @@ export const CANDIDACY_PAUSE_MAX_MS = 60_000
  */
 export const ORPHAN_DATA_MS = 10 * 60_000
 /** After this, a candidacy without a genesis is dead. */
-export const FOUNDING_PATIENCE_MS = 3_000
+export const BOOTSTRAP_PATIENCE_MS = 3_000
 /** So that no liar uses up the terms with one message. */
 export const TERM_JUMP_MAX = 1_000
 
@@ -84,11 +84,11 @@ export const LEADER_RECONNECT_MS = 4_000
 /** For the second voter to sign: some round trips and a write. */
 export const SECOND_VOTER_MS = 5_000
 /** Between nodes of different eras. */
-export const ERA_RETRY_MS = 2_000
+export const GENERATION_RETRY_MS = 2_000
 /** A node that hears of the next era follows at once, or not at all. Then both sides report it. */
-export const ERA_BEHIND_MS = 10_000
+export const GENERATION_BEHIND_MS = 10_000
 /** In status, after the last message: three rounds of gossip. */
-export const ERA_SHOWN_MS = 30_000
+export const GENERATION_SHOWN_MS = 30_000
 /** A round trip, a plan and a write of a slow server. */
 export const SURVEY_MS = 3_000
 /** Per era, without ends of removals and ways back (plan.ts). A node that was off verifies all. */
@@ -202,11 +202,11 @@ export const UPGRADE_DEADLINE_MS = 10 * 60_000
 export const HEARTBEAT_SLOWER_AFTER_MS = 10 * 60_000
 export const HEARTBEAT_FASTER_AFTER_MS = 24 * 60 * 60_000
 /** Many errors pass while something starts. */
-export const UPGRADE_FAULT_MS = 60_000
+export const UPGRADE_ERROR_MS = 60_000
 /** A machine is healthy after this long without a break. */
 export const OS_STEADY_MS = 10_000
 /** For the reboot: drain, firmware, memory tests. Becoming healthy comes on top. */
-export const OS_TURN_MS = 20 * 60_000
+export const OS_ROLLOUT_STEP_MS = 20 * 60_000
 /** Then a server without a leader counts for no quorum: above any election, lease or permit. */
 export const ISOLATED_MS = 90_000
 /** A node checks every second or two. After a longer gap it was frozen. */
@@ -214,11 +214,11 @@ export const ISOLATED_GAP_MS = 10_000
 /** After the datastore reported no leader: k3s ends without a quorum, and its etcd is slow to answer. */
 export const DATASTORE_SILENT_MS = 30_000
 /** Two rounds of permits. Then the command hears who is missing. */
-export const ERRAND_ASK_MS = 6_000
+export const GUARDED_COMMAND_ASK_MS = 6_000
 /** Until an unused act that no command wants is given back: above a slow start. */
-export const ERRAND_ABANDONED_MS = 15_000
+export const GUARDED_COMMAND_ABANDONED_MS = 15_000
 /** A waiting command asks once a second. */
-export const ERRAND_FRESH_MS = 4_000
+export const GUARDED_COMMAND_FRESH_MS = 4_000
 /** Most reboots take less. */
 export const HOLDER_SILENT_MS = 2 * 60_000
 /** Then an agent asks the next server. */
@@ -251,7 +251,7 @@ export const CLONE_SOUGHT_MS = 3_000
 export const CLONE_GONE_MS = 60_000
 export const REMOVED_TOLD_MS = 5_000
 /** By then people look for a reason, so status shows the act. */
-export const ACT_LONG_MS = 5 * 60_000
+export const LOCK_LONG_MS = 5 * 60_000
 
 /** Records live in the DHT for hours, peers do not. */
 export const PUBLISH_MS = 10 * 60_000

@@ -32,13 +32,13 @@ export interface Token {
   readonly networkId: Digest | null
 }
 
-export type TokenFault = 'not-a-token' | 'checksum' | 'truncated' | 'version' | 'expect' | 'network' | 'pin'
+export type TokenIssue = 'not-a-token' | 'checksum' | 'truncated' | 'version' | 'expect' | 'network' | 'pin'
 
 export class TokenError extends HintedError {
   override readonly name = 'TokenError'
-  readonly fault: TokenFault
+  readonly fault: TokenIssue
 
-  constructor(fault: TokenFault, message: string, hint: string) {
+  constructor(fault: TokenIssue, message: string, hint: string) {
     super('MUSTER_E_TOKEN', message, hint)
     this.fault = fault
   }

@@ -11,37 +11,37 @@ import { compareText, type Digest, type Millis, type NodeId, type Term, term } f
 import type { NodeRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, NEVER, persist, refuse, type Step, send } from '../base/step.ts'
 import {
+  BOOTSTRAP_BACKOFF_MAX_MS,
+  BOOTSTRAP_BACKOFF_MS,
+  BOOTSTRAP_GRACE_MS,
+  BOOTSTRAP_PATIENCE_MS,
+  BOOTSTRAP_RETRY_MS,
   CANDIDATE_RANK_WAIT_MS,
-  FOUNDING_BACKOFF_MAX_MS,
-  FOUNDING_BACKOFF_MS,
-  FOUNDING_GRACE_MS,
-  FOUNDING_PATIENCE_MS,
-  FOUNDING_RETRY_MS,
   LATENCY_MEASURED_MS,
   TERM_JUMP_MAX,
 } from '../base/timing.ts'
 import { latencyKnownAt } from '../consensus/latencies.ts'
 import { isFresh, mayPromise } from '../gossip/gossip.ts'
 import type { KnownRecord } from '../gossip/record-store.ts'
-import { acceptanceStatement, foundingQuorum, genesisIdOf } from '../plan/genesis.ts'
-import type { FoundingPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
+import { acceptanceStatement, bootstrapQuorum, genesisIdOf } from '../plan/genesis.ts'
+import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { type CandidacyCount, noteCandidacy, termToExceed } from './candidates.ts'
 import {
   highestAccepted,
   newGenesis,
   promiseStatement,
-  proposalFault,
+  proposalError,
   proposalStatement,
   provesAccepted,
   validPromise,
 } from './proposal.ts'
-import { type FoundingRefusal, foundingRefusal } from './refusal.ts'
+import { type BootstrapRefusal, bootstrapRefusal } from './refusal.ts'
 
 /** In memory only, so that a restart never proposes twice in one term. */
 interface Candidacy {
   readonly term: Term
-  readonly promises: Map<NodeId, FoundingPromise>
+  readonly promises: Map<NodeId, BootstrapPromise>
   /** They came with the promises. */
   readonly proposals: Map<Digest, Proposal>
   quorumAt: Millis | null
@@ -53,7 +53,7 @@ interface Candidacy {
   retryMs: number
 }
 
-export interface FoundingState {
+export interface BootstrapState {
   candidacy: Candidacy | null
   /** Back-off after a refusal. */
   standAt: Millis
@@ -69,10 +69,10 @@ export interface FoundingState {
   hasAccepted: boolean
 }
 
-export const startFounding = (now: Millis): FoundingState => ({
+export const startBootstrap = (now: Millis): BootstrapState => ({
   candidacy: null,
   standAt: now,
-  backoffMs: FOUNDING_BACKOFF_MS,
+  backoffMs: BOOTSTRAP_BACKOFF_MS,
   readySince: null,
   othersAt: null,
   stood: new Map(),
@@ -97,7 +97,7 @@ export function eligibleFounders(state: NodeState, now: Millis): NodeRecord[] {
 
 // --- standing ------------------------------------------------------------------------------------------
 
-export function tickFounding(step: Step): void {
+export function tickBootstrap(step: Step): void {
   const { state, now } = step
   const { founding } = state
   // Certified in this step: written first, and entered afterwards (node.ts).
@@ -105,7 +105,7 @@ export function tickFounding(step: Step): void {
     founding.candidacy = null
     return
   }
-  if (foundingRefusal(state, now) !== null) {
+  if (bootstrapRefusal(state, now) !== null) {
     founding.candidacy = null
     founding.readySince = null
     return
@@ -125,7 +125,7 @@ function standingDue(state: NodeState, now: Millis): Millis | null {
   const { founding, settings } = state
   const eligible = eligibleFounders(state, now)
   const rank = eligible.findIndex((record) => record.id === state.id)
-  const quorum = foundingQuorum(settings.expect)
+  const quorum = bootstrapQuorum(settings.expect)
   if (rank < 0 || eligible.length < quorum || !mayStand(state)) {
     founding.readySince = null
     return null
@@ -137,7 +137,7 @@ function standingDue(state: NodeState, now: Millis): Millis | null {
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
   // After a silent candidate the ranks take turns again, or all would stand at once.
-  const patience = founding.othersAt === null ? 0 : founding.othersAt + FOUNDING_PATIENCE_MS
+  const patience = founding.othersAt === null ? 0 : founding.othersAt + BOOTSTRAP_PATIENCE_MS
   const turnAt =
     Math.max(founding.readySince, complete ? 0 : settledAt, patience) + rank * CANDIDATE_RANK_WAIT_MS
   return Math.max(turnAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
@@ -160,7 +160,7 @@ function stand(step: Step): void {
     acceptances: new Map(),
     refusals: new Map(),
     retryAt: step.now,
-    retryMs: FOUNDING_RETRY_MS,
+    retryMs: BOOTSTRAP_RETRY_MS,
   }
   log(step, 'info', 'founding.candidate', { term: next })
   const promise = makePromise(step, next, state.id)
@@ -170,7 +170,7 @@ function stand(step: Step): void {
 
 function pursue(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
-  const quorum = foundingQuorum(state.settings.expect)
+  const quorum = bootstrapQuorum(state.settings.expect)
   const known = eligibleFounders(state, now).map((record) => record.id)
   if (candidacy.proposal === null && candidacy.promises.size >= quorum) {
     candidacy.quorumAt ??= now
@@ -182,7 +182,7 @@ function pursue(step: Step, candidacy: Candidacy): void {
   // From here on a request or its answer carries a genesis. On a link of 32 kbit/s, one every 400 ms fills the queue
   // until every answer comes too late.
   if (state.durable.founding.accepted !== null)
-    candidacy.retryMs = Math.min(2 * candidacy.retryMs, FOUNDING_BACKOFF_MAX_MS)
+    candidacy.retryMs = Math.min(2 * candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
   for (const id of known) {
     if (candidacy.proposal === null) {
       if (!candidacy.promises.has(id)) {
@@ -201,7 +201,7 @@ const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly 
     ...missing.map((id) => {
       const linkedAt = links.get(id)
       const measuredAt = linkedAt === undefined ? 0 : Math.min(linkedAt, quorumAt) + LATENCY_MEASURED_MS
-      return Math.max(quorumAt, measuredAt) + FOUNDING_GRACE_MS
+      return Math.max(quorumAt, measuredAt) + BOOTSTRAP_GRACE_MS
     }),
   )
 
@@ -210,13 +210,13 @@ function stepBack(step: Step): void {
   if (founding.candidacy === null) return
   founding.candidacy = null
   founding.standAt = after(step, founding.backoffMs + jitter(step.state, founding.backoffMs))
-  founding.backoffMs = Math.min(founding.backoffMs * 2, FOUNDING_BACKOFF_MAX_MS)
+  founding.backoffMs = Math.min(founding.backoffMs * 2, BOOTSTRAP_BACKOFF_MAX_MS)
 }
 
 // --- promising -----------------------------------------------------------------------------------------
 
 /** On disk before anyone hears of it. */
-function makePromise(step: Step, promised: Term, candidate: NodeId): FoundingPromise {
+function makePromise(step: Step, promised: Term, candidate: NodeId): BootstrapPromise {
   const { state, crypto } = step
   const { accepted } = state.durable.founding
   const last = accepted?.layers.at(-1)
@@ -272,17 +272,17 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
 const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
 
-function refusalFor(step: Step, from: NodeId, asked: Term, expect: number): FoundingRefusal | null {
+function refusalFor(step: Step, from: NodeId, asked: Term, expect: number): BootstrapRefusal | null {
   const { state, now } = step
   const { founders } = state.settings
-  const against = foundingRefusal(state, now)
+  const against = bootstrapRefusal(state, now)
   if (against !== null) return against
   if (expect !== state.settings.expect) return 'expect'
   if (founders !== null && !founders.includes(from)) return 'not-founder'
   return asked > state.durable.founding.term + TERM_JUMP_MAX ? 'term-jump' : null
 }
 
-function sendRefusal(step: Step, to: NodeId, asked: Term, reason: FoundingRefusal): void {
+function sendRefusal(step: Step, to: NodeId, asked: Term, reason: BootstrapRefusal): void {
   const { state } = step
   log(step, 'debug', 'founding.refused', { to, reason, term: asked })
   send(step, to, {
@@ -343,7 +343,7 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
 function collectPromise(
   step: Step,
   candidacy: Candidacy,
-  promise: FoundingPromise,
+  promise: BootstrapPromise,
   proposal: Proposal | null,
 ): void {
   candidacy.promises.set(promise.node, promise)
@@ -375,7 +375,7 @@ function propose(step: Step, candidacy: Candidacy): void {
   const value: Proposal = { genesis, layers: [...(adopted?.layers ?? []), layer] }
   candidacy.proposal = { value, id }
   candidacy.retryAt = step.now
-  candidacy.retryMs = FOUNDING_RETRY_MS
+  candidacy.retryMs = BOOTSTRAP_RETRY_MS
   log(step, 'info', adopted === null ? 'founding.propose' : 'founding.adopt', {
     term: candidacy.term,
     genesis: id,
@@ -415,7 +415,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
     const wrong =
       last?.term !== message.term || last.candidate !== from
         ? 'it is not this candidate’s for this term'
-        : proposalFault(step, proposal)
+        : proposalError(step, proposal)
     if (wrong !== null) {
       refuse(step, from, 'propose', wrong)
       sendRefusal(step, from, message.term, 'invalid')
@@ -461,7 +461,7 @@ export function handleAccepted(step: Step, from: NodeId, message: MessageOf<'acc
 function collectAcceptance(step: Step, candidacy: Candidacy, node: NodeId, signature: Uint8Array): void {
   const { state } = step
   candidacy.acceptances.set(node, signature)
-  if (candidacy.proposal === null || candidacy.acceptances.size < foundingQuorum(state.settings.expect))
+  if (candidacy.proposal === null || candidacy.acceptances.size < bootstrapQuorum(state.settings.expect))
     return
   const acceptances = sortedBy(candidacy.acceptances, ([id]) => id).map(([id, s]) => ({
     node: id,
@@ -476,9 +476,9 @@ function collectAcceptance(step: Step, candidacy: Candidacy, node: NodeId, signa
   })
 }
 
-export function foundingDeadlines(state: NodeState, now: Millis): Deadline[] {
+export function bootstrapDeadlines(state: NodeState, now: Millis): Deadline[] {
   const { candidacy } = state.founding
-  if (state.genesisId !== null || foundingRefusal(state, now) !== null) return []
+  if (state.genesisId !== null || bootstrapRefusal(state, now) !== null) return []
   if (candidacy === null) return [{ at: standingDue(state, now) ?? NEVER, why: 'standing as candidate' }]
   const deadlines = [{ at: candidacy.retryAt, why: 'asking founders again' }]
   const { quorumAt, promises, proposal } = candidacy

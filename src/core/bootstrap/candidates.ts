@@ -7,8 +7,8 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
-import { CANDIDACY_PAUSE_MAX_MS, FOUNDING_BACKOFF_MS } from '../base/timing.ts'
-import { foundingQuorum } from '../plan/genesis.ts'
+import { BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS } from '../base/timing.ts'
+import { bootstrapQuorum } from '../plan/genesis.ts'
 
 export interface CandidacyCount {
   readonly times: number
@@ -21,7 +21,7 @@ const STOOD_MAX = 1_024
 export function noteCandidacy(stood: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
   const last = stood.get(candidate)
   const times = last?.times ?? 0
-  const pauseMs = times === 0 ? 0 : Math.min(FOUNDING_BACKOFF_MS * 2 ** (times - 1), CANDIDACY_PAUSE_MAX_MS)
+  const pauseMs = times === 0 ? 0 : Math.min(BOOTSTRAP_BACKOFF_MS * 2 ** (times - 1), CANDIDACY_PAUSE_MAX_MS)
   if (last !== undefined && now < last.at + pauseMs) return false
   setBounded(stood, candidate, { times: times + 1, at: now }, STOOD_MAX)
   return true
@@ -36,6 +36,6 @@ export function termToExceed(
   expect: number,
 ): Term | null {
   const terms = founders.flatMap((id) => refusals.get(id) ?? []).sort((a, b) => a - b)
-  const lacking = foundingQuorum(expect) - (founders.length - terms.length)
+  const lacking = bootstrapQuorum(expect) - (founders.length - terms.length)
   return lacking <= 0 ? null : (terms[lacking - 1] ?? terms.at(-1) ?? null)
 }

@@ -5,15 +5,18 @@ import { FIRST_LEVEL } from '../base/levels.ts'
 import { drawSecret, type Step } from '../base/step.ts'
 import { settingsAt } from '../old-formats/settings.ts'
 import {
+  bootstrapQuorum,
   type Founder,
-  foundingQuorum,
   type Genesis,
   genesisIdOf,
   genesisWithoutSecrets,
 } from '../plan/genesis.ts'
-import type { FoundingPromise, Proposal, ProposalLayer } from '../protocol.ts'
+import type { BootstrapPromise, Proposal, ProposalLayer } from '../protocol.ts'
 
-export const promiseStatement = (networkId: Digest, promise: Omit<FoundingPromise, 'signature'>): Statement =>
+export const promiseStatement = (
+  networkId: Digest,
+  promise: Omit<BootstrapPromise, 'signature'>,
+): Statement =>
   statement(
     'promise',
     networkId,
@@ -25,7 +28,12 @@ export const promiseStatement = (networkId: Digest, promise: Omit<FoundingPromis
     promise.claim,
   )
 
-export function validPromise(step: Step, promise: FoundingPromise, inTerm: Term, candidate: NodeId): boolean {
+export function validPromise(
+  step: Step,
+  promise: BootstrapPromise,
+  inTerm: Term,
+  candidate: NodeId,
+): boolean {
   const { settings } = step.state
   return (
     promise.term === inTerm &&
@@ -47,14 +55,16 @@ export function provesAccepted(
     proposal !== null &&
     proposal.layers.at(-1)?.term === accepted.term &&
     genesisIdOf(step.crypto, proposal.genesis) === accepted.genesis &&
-    proposalFault(step, proposal) === null
+    proposalError(step, proposal) === null
   )
 }
 
 export const proposalStatement = (networkId: Digest, expect: number, inTerm: Term, id: Digest): Statement =>
   statement('proposal', networkId, expect, inTerm, id)
 
-export function highestAccepted(promises: Iterable<FoundingPromise>): { term: Term; genesis: Digest } | null {
+export function highestAccepted(
+  promises: Iterable<BootstrapPromise>,
+): { term: Term; genesis: Digest } | null {
   let highest: { term: Term; genesis: Digest } | null = null
   for (const { accepted } of promises) {
     if (accepted !== null && (highest === null || accepted.term > highest.term)) highest = accepted
@@ -62,7 +72,7 @@ export function highestAccepted(promises: Iterable<FoundingPromise>): { term: Te
   return highest
 }
 
-export function newGenesis(step: Step, promises: readonly FoundingPromise[]): Genesis {
+export function newGenesis(step: Step, promises: readonly BootstrapPromise[]): Genesis {
   const { state, crypto } = step
   const content = genesisContent(step, promises, settingsAt(FIRST_LEVEL, state.settings.cluster))
   const secret = drawSecret(step, 'servers')
@@ -76,20 +86,20 @@ export function newGenesis(step: Step, promises: readonly FoundingPromise[]): Ge
   return { ...content, secrets }
 }
 
-function genesisContent(step: Step, promises: readonly FoundingPromise[], cluster: Genesis['settings']) {
+function genesisContent(step: Step, promises: readonly BootstrapPromise[], cluster: Genesis['settings']) {
   const { network, networkId, expect } = step.state.settings
   const founders = promises.map(({ node, claim }): Founder => ({ node, claim }))
   return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, founders)
 }
 
 /** Null if the proposal follows from its promises. */
-export function proposalFault(step: Step, proposal: Proposal): string | null {
+export function proposalError(step: Step, proposal: Proposal): string | null {
   const { crypto } = step
   const { genesis, layers } = proposal
   const id = genesisIdOf(crypto, genesis)
   let previous: ProposalLayer | null = null
   for (const layer of layers) {
-    const fault = layerFault(step, layer, id)
+    const fault = layerError(step, layer, id)
     if (fault !== null) return fault
     const highest = highestAccepted(layer.promises)
     if (previous === null) {
@@ -109,10 +119,10 @@ export function proposalFault(step: Step, proposal: Proposal): string | null {
   return null
 }
 
-function layerFault(step: Step, layer: ProposalLayer, id: Digest): string | null {
+function layerError(step: Step, layer: ProposalLayer, id: Digest): string | null {
   const { networkId, expect } = step.state.settings
   const nodes = new Set(layer.promises.map((promise) => promise.node))
-  if (nodes.size !== layer.promises.length || nodes.size < foundingQuorum(expect)) return 'it lacks a quorum'
+  if (nodes.size !== layer.promises.length || nodes.size < bootstrapQuorum(expect)) return 'it lacks a quorum'
   if (!layer.promises.every((promise) => validPromise(step, promise, layer.term, layer.candidate))) {
     return 'a promise in it is not valid'
   }

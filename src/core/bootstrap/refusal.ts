@@ -6,16 +6,16 @@ import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { isDataSeen, isSeen } from './joining.ts'
 
-export type FoundingRefusal = MessageOf<'founding.refused'>['reason']
+export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
 /**
  * Address ranges are hard to change later, and a server with a taken port or another Kubernetes would hold up
  * all others. Anything else is only reported: a missing program may still come.
  */
-export const blocksFounding = (code: string): boolean =>
+export const blocksBootstrap = (code: string): boolean =>
   code.endsWith('.range-overlap') || code === 'datastore.port-taken' || code === 'datastore.foreign-data'
 
-export function foundingRefusal(state: NodeState, now: Millis): FoundingRefusal | null {
+export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusal | null {
   if (state.blocked !== null || state.founding.problems.length > 0) return 'blocked'
   if (state.genesisId !== null) return 'formed'
   if (state.settings.pin !== null) return 'pinned'

@@ -43,7 +43,7 @@ import {
   electionDue,
   stepDown,
 } from './roles.ts'
-import { certifiedOf, eraOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
+import { certifiedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, votersOf } from './voters.ts'
 
 // --- asking for votes ------------------------------------------------------------------------------------
 
@@ -108,7 +108,7 @@ function askForVotes(step: Step, pre: boolean): void {
   const { state } = step
   const { replication, durable } = state
   const certified = certifiedOf(state)
-  const era = eraOf(state)
+  const era = generationOf(state)
   if (certified === null || era === null) return
   const asked = term(durable.voting.term + 1)
   replication.electionAt = electionDue(step)
@@ -180,7 +180,7 @@ export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
  */
 export function refuseVote(step: Step, to: NodeId, pre = false): void {
   const { state } = step
-  const era = eraOf(state)
+  const era = generationOf(state)
   if (era === null) return
   const { term: own } = state.durable.voting
   send(step, to, { kind: 'poll.answer', pre, era, term: own, granted: false, signature: null })
@@ -209,7 +209,7 @@ export function handleVote(step: Step, from: NodeId, message: MessageOf<'poll.an
 /** Raft §3.10: tells all voters which of them should stand at once. */
 export function transferLeadership(step: Step, successor: NodeId | null): void {
   const { state } = step
-  const era = eraOf(state)
+  const era = generationOf(state)
   if (era === null) return
   const { leaderTerm } = state.replication
   sendAll(step, votersOf(state), { kind: 'resign', era, term: leaderTerm, successor })
@@ -220,7 +220,7 @@ export function handleTransfer(step: Step, from: NodeId, message: MessageOf<'res
   const { state } = step
   const { replication } = state
   const isFollowed = replication.leader === from && replication.leaderTerm === message.term
-  if (message.era !== eraOf(state) || !isFollowed) return
+  if (message.era !== generationOf(state) || !isFollowed) return
   loseLeader(step)
   replication.electionAt = message.successor === state.id ? step.now : electionDue(step)
 }

@@ -5,7 +5,7 @@
 
 import { asText, sortedBy } from '../base/codec.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
-import { eraTag, millis, term } from '../base/ids.ts'
+import { generationTag, millis, term } from '../base/ids.ts'
 import { after, type Deadline, type Step, send } from '../base/step.ts'
 import {
   FACTS_REPEAT_MS,
@@ -287,7 +287,7 @@ function sendLeaderHeartbeats(step: Step): void {
   for (const id of votersOf(state)) {
     send(step, id, {
       kind: 'lead',
-      era: eraTag(certified.plan.era),
+      era: generationTag(certified.plan.era),
       term: state.replication.leaderTerm,
       planIndex: certified.index,
       ...(indexOfAll >= 0 && { indexOfAll }),
@@ -385,7 +385,7 @@ function sendMemberHeartbeat(step: Step, to: NodeId, facts: NodeFacts): void {
   const isKnown = current === heartbeats.sentFacts && step.now < heartbeats.sentFactsAt + FACTS_REPEAT_MS
   send(step, to, {
     kind: 'beat',
-    era: eraTag(certified.plan.era),
+    era: generationTag(certified.plan.era),
     term: replication.leaderTerm,
     planIndex: certified.index,
     seen: isSameLeader ? heartbeats.view.version : 0,
@@ -398,7 +398,7 @@ function sendMemberHeartbeat(step: Step, to: NodeId, facts: NodeFacts): void {
   heartbeats.sentFactsAt = step.now
 }
 
-const isOurs = ({ root }: NodeState, tag: string): boolean => root !== null && eraTag(root.id) === tag
+const isOurs = ({ root }: NodeState, tag: string): boolean => root !== null && generationTag(root.id) === tag
 
 export function handleLeaderHeartbeat(
   step: Step,
@@ -441,7 +441,7 @@ function answerHeartbeat(step: Step, to: NodeId, seen: number): void {
   if (certified === null) return
   send(step, to, {
     kind: 'beat.answer',
-    era: eraTag(certified.plan.era),
+    era: generationTag(certified.plan.era),
     term: state.replication.leaderTerm,
     leader: state.replication.leader === state.id ? 'me' : state.replication.leader,
     planIndex: certified.index,
@@ -469,7 +469,7 @@ function askNamedLeader(step: Step, leader: NodeId): void {
   if (certified === null || !certified.plan.voters.includes(leader) || leader === step.state.id) return
   send(step, leader, {
     kind: 'beat',
-    era: eraTag(certified.plan.era),
+    era: generationTag(certified.plan.era),
     term: step.state.replication.leaderTerm,
     planIndex: certified.index,
     seen: 0,

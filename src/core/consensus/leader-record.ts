@@ -6,7 +6,7 @@ import type { Digest, NodeId } from '../base/ids.ts'
 import { digestSchema, nodeIdSchema, termSchema } from '../base/record.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
-  type EraRoot,
+  type GenerationRoot,
   planSignatureSchema,
   provenVoters,
   signersOf,
@@ -44,7 +44,7 @@ export function decodeLeaderRecord(bytes: Uint8Array): LeaderRecord | null {
   }
 }
 
-export function verifyLeaderRecord(crypto: Crypto, root: EraRoot, record: LeaderRecord): boolean {
+export function verifyLeaderRecord(crypto: Crypto, root: GenerationRoot, record: LeaderRecord): boolean {
   if (record.era !== root.id) return false
   const voters = provenVoters(crypto, root, record.chain)
   if (voters === null) return false
@@ -66,9 +66,9 @@ export function newestLeaderRecord(values: readonly Uint8Array[]): number {
 }
 
 /** What a DHT node checks before it stores a value. Null if it is valid. */
-export function leaderRecordFault(
+export function leaderRecordError(
   crypto: Crypto,
-  known: EraRoot | null,
+  known: GenerationRoot | null,
   key: string,
   value: Uint8Array,
 ): string | null {

@@ -14,11 +14,12 @@ import { memberHeartbeatMs } from './heartbeat-timing.ts'
 import { beginRecall, checkForgottenEntry, keepSignatures } from './recall.ts'
 import { blockIfRemoved } from './removed.ts'
 import { becomeIdle, enterTerm } from './roles.ts'
-import { certifiedOf, eraOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
+import { certifiedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
 
 export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'plan.pull'>): void {
   const certified = certifiedOf(step.state)
-  if (certified === null || message.era !== eraOf(step.state) || certified.index <= message.index) return
+  if (certified === null || message.era !== generationOf(step.state) || certified.index <= message.index)
+    return
   sharePlan(step, from, message.index)
 }
 
@@ -47,7 +48,7 @@ export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'pl
   const own = certifiedOf(step.state)
   const { certified, patch } = message
   const { era } = patch.rest
-  if (own === null || era !== eraOf(step.state) || certified.index <= own.index) return
+  if (own === null || era !== generationOf(step.state) || certified.index <= own.index) return
   if (patch.base === planHashOf(step.crypto, own.plan)) {
     const plan = patched(own.plan, patch)
     keepPatch(plan, patch)

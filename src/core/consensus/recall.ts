@@ -15,7 +15,7 @@ import { type CertifiedPlan, planHashOf, planStatement, votersBefore } from '../
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, Durable, NodeState } from '../state.ts'
 import { type LeaderRecord, voteStatement } from './leader-record.ts'
-import { type EntryPosition, eraOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
+import { type EntryPosition, generationOf, isAfter, isOldCopy, isVoter, lastEntry, planOf } from './voters.ts'
 
 /** A voter's signature, as other nodes keep it. */
 export type SignedEntry = NonNullable<MessageOf<'recalled'>['entry']>
@@ -100,14 +100,14 @@ export function recallFrom(step: Step, peer: NodeId): void {
 }
 
 function ask(step: Step, to: NodeId): void {
-  const era = eraOf(step.state)
+  const era = generationOf(step.state)
   if (era !== null) send(step, to, { kind: 'recall', era })
 }
 
 export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'recalled'>): void {
   const { state, crypto } = step
   const { entry, vote, era } = message
-  if (era !== eraOf(state)) return
+  if (era !== generationOf(state)) return
   if (notTold(state).includes(from)) state.recall.told.add(from)
   const { last, voting } = remembered(state)
   if (entry !== null && isAfter(entry, last)) {
@@ -135,7 +135,7 @@ const isForgotten = (
 
 export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
   const { recall } = step.state
-  const era = eraOf(step.state)
+  const era = generationOf(step.state)
   if (era === null || message.era !== era) return
   send(step, from, {
     kind: 'recalled',

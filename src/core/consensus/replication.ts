@@ -57,7 +57,15 @@ import { adoptCertified, pullNewer, sharePlan } from './plan-sync.ts'
 import { isRecalling, keepEntry, noteSigned } from './recall.ts'
 import { becomeIdle, type Leadership } from './roles.ts'
 import { catchUpTerm } from './terms.ts'
-import { certifiedOf, chainAfter, eraOf, isAfter, isChainFull, isLargeCluster, planOf } from './voters.ts'
+import {
+  certifiedOf,
+  chainAfter,
+  generationOf,
+  isAfter,
+  isChainFull,
+  isLargeCluster,
+  planOf,
+} from './voters.ts'
 
 export function tickReplication(step: Step): void {
   const { state, now } = step
@@ -276,7 +284,7 @@ export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer
 export function handleAppended(step: Step, from: NodeId, message: MessageOf<'signed'>): void {
   const { state, crypto } = step
   const pending = state.replication.leadership?.pending
-  if (pending == null || message.era !== eraOf(state)) return
+  if (pending == null || message.era !== generationOf(state)) return
   const { entry } = pending
   if (message.term !== entry.term || message.index !== entry.index) return
   const { signature } = message.signature
@@ -343,7 +351,7 @@ function certifyEntry(step: Step, entry: PlanEntry, signatures: readonly PlanSig
 export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certify'>): void {
   const { state, crypto } = step
   const certified = certifiedOf(state)
-  if (message.era !== eraOf(state) || certified === null || message.index <= certified.index) return
+  if (message.era !== generationOf(state) || certified === null || message.index <= certified.index) return
   const { accepted } = state.durable.voting
   const isHeld =
     accepted !== null &&

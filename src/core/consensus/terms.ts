@@ -7,7 +7,7 @@
  *       pre-vote request      no                     would vote or not      the same: nobody enters it yet
  *       answer                too late               count it               enter it
  */
-import { eraTag, type NodeId, type Term, term } from '../base/ids.ts'
+import { generationTag, type NodeId, type Term, term } from '../base/ids.ts'
 import { refuse, type Step } from '../base/step.ts'
 import { TERM_JUMP_MAX } from '../base/timing.ts'
 import { everyVoter } from '../plan/joint-config.ts'
@@ -40,7 +40,7 @@ const claimsTerm = (message: Message): message is OfTerm => {
 export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   if (!claimsTerm(message)) return true
   const { state } = step
-  if (!isOfEra(state, message) || !mayClaim(step, from, message)) return false
+  if (!isOfGeneration(state, message) || !mayClaim(step, from, message)) return false
   const { role, leaderTerm } = state.replication
   const isAsked = message.kind === 'poll' || message.kind === 'poll.answer'
   if (isAsked || role !== 'idle') return catchUpTerm(step, from, message)
@@ -76,8 +76,8 @@ function termOf(message: OfTerm): Term {
 const towards = (own: Term, said: Term): Term => term(Math.min(said, own + TERM_JUMP_MAX))
 
 /** Heartbeats carry only the era's tag. */
-const isOfEra = ({ root }: NodeState, { era }: OfTerm): boolean =>
-  root !== null && (era === root.id || era === eraTag(root.id))
+const isOfGeneration = ({ root }: NodeState, { era }: OfTerm): boolean =>
+  root !== null && (era === root.id || era === generationTag(root.id))
 
 function mayClaim(step: Step, from: NodeId, message: OfTerm): boolean {
   const { state } = step

@@ -18,8 +18,8 @@ import type { NodeState } from '../state.ts'
 
 export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.durable.certified
 /** Null before the genesis. */
-export const eraOf = ({ root }: NodeState): Digest | null => root?.id ?? null
-export const isOwnOrEarlierEra = ({ root, durable }: NodeState, era: Digest): boolean =>
+export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
+export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, era: Digest): boolean =>
   root?.id === era || durable.eras.some(({ start }) => start.base.plan.era === era)
 export const planOf = (state: NodeState): Plan | null => state.durable.certified?.plan ?? null
 export const isMember = (state: NodeState): boolean => {
@@ -70,7 +70,7 @@ export function lastEntry(state: NodeState): { readonly term: Term; readonly ind
 /** No server comes or goes any more until a person begins a new era (generations/recover.ts). All else works. */
 export const isChainFull = ({ chain }: CertifiedPlan): boolean => chain.length >= VOTER_CHANGES_MAX
 
-export function isEraFull(state: NodeState): boolean {
+export function isGenerationFull(state: NodeState): boolean {
   const certified = certifiedOf(state)
   return certified !== null && isChainFull(certified)
 }

@@ -9,7 +9,7 @@ import { planOf } from '../consensus/voters.ts'
 import { lacksSecret } from '../membership/secrets.ts'
 import { backupToTake } from '../plan/backup.ts'
 import type { DistributionFacts } from '../plan/orders.ts'
-import { type Act, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
+import { type DisruptionLock, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
 import { isMajorityOf, majorityOf } from '../plan/quorum.ts'
 import { asksForDowntime, revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
@@ -135,7 +135,7 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
 const isChanging = ({ act, rollout }: Plan, id: NodeId): boolean =>
   (act?.kind === 'upgrade' && act.node === id) || (rollout?.under.includes(id) ?? false)
 
-const ACT_TEXTS = {
+const LOCK_TEXTS = {
   initialise: 'initialise the datastore',
   join: 'join the datastore',
   reset: 'rebuild the datastore from its data',
@@ -144,9 +144,9 @@ const ACT_TEXTS = {
   run: 'finish its command and become healthy',
 } as const
 
-function actText(state: NodeState, plan: Plan, act: Act, now: Millis): string {
+function lockText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
   if (act.kind === 'reset' && backupToTake(plan) !== null) return 'rebuild the datastore from the backup'
-  if (act.kind !== 'remove') return ACT_TEXTS[act.kind]
+  if (act.kind !== 'remove') return LOCK_TEXTS[act.kind]
   const where = plan.datastore.members.includes(act.node) ? 'the datastore and the servers' : 'the servers'
   const rest = plan.voters.filter((id) => id !== act.node)
   const silent = rest.filter((id) => !isAlive(state, id, now))
@@ -165,7 +165,7 @@ export function waitingForDistribution(
   if (act !== null) {
     items.push({
       key: `act.${act.attempt}`,
-      text: `${nameOf(plan, act.node)} to ${actText(state, plan, act, now)}`,
+      text: `${nameOf(plan, act.node)} to ${lockText(state, plan, act, now)}`,
     })
   } else {
     const missing = servers.filter((server) => !datastore.members.includes(server.id))

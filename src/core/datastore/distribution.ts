@@ -11,7 +11,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
-import { isPermitted, ownAct } from '../locks/permits.ts'
+import { isPermitted, ownLock } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
 import { removalUnderWay } from '../membership/server-replacement.ts'
 import { fromOldKubernetes } from '../old-formats/settings.ts'
@@ -137,7 +137,7 @@ function inOrder(
 /** The newest in its own turn; until then those on its disk, whatever else the plan says. */
 function ownRevision(state: NodeState, plan: Plan): Revision | null {
   if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
-  if (ownAct(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)
+  if (ownLock(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)
   const { revision: onDisk } = state.distribution
   return revisionsInUse(plan).find(({ revision }) => revision === onDisk) ?? revisionFor(plan, state.id)
 }
@@ -151,7 +151,7 @@ function ownEntrance({ state, now }: Step, plan: Plan): JoinSettings | null {
 }
 
 function snapshotWanted(state: NodeState, plan: Plan): string | null {
-  const kind = ownAct(state)?.kind
+  const kind = ownLock(state)?.kind
   if (kind === 'reboot') return plan.os?.snapshot?.node === null ? plan.os.snapshot.name : null
   const snapshot = kind === 'upgrade' ? (plan.rollout?.snapshot ?? null) : null
   return snapshot === null || snapshot.taken ? null : snapshot.name
@@ -161,7 +161,7 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
   const { datastore } = plan
   if (isDistributionHeldBack(state, plan)) return 'stop'
   if (datastore.members.includes(state.id)) return 'run'
-  const act = ownAct(state)
+  const act = ownLock(state)
   if (act === null || !isPermitted(state)) return 'stop'
   if (act.kind === 'reboot' || act.kind === 'run') return 'stop'
   return act.kind === 'upgrade' ? 'run' : act.kind

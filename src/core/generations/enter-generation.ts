@@ -13,19 +13,19 @@ import { setBounded } from '../base/bounded-map.ts'
 import type { NodeId } from '../base/ids.ts'
 import { term } from '../base/ids.ts'
 import { after, type Deadline, log, persist, refuse, type Step, send } from '../base/step.ts'
-import { ERA_RETRY_MS, ERA_SHOWN_MS } from '../base/timing.ts'
+import { GENERATION_RETRY_MS, GENERATION_SHOWN_MS } from '../base/timing.ts'
 import { beginReplication } from '../consensus/election.ts'
 import { beginRecall } from '../consensus/recall.ts'
 import { blockIfRemoved } from '../consensus/removed.ts'
 import { becomeIdle, becomeLeaderless } from '../consensus/roles.ts'
-import { certifiedOf, eraOf, isChainFull, isMember } from '../consensus/voters.ts'
+import { certifiedOf, generationOf, isChainFull, isMember } from '../consensus/voters.ts'
 import { announce, renewRecord } from '../gossip/gossip.ts'
-import type { EraRoot } from '../plan/plan.ts'
+import type { GenerationRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Blocked, NodeState } from '../state.ts'
-import { startOfEra } from './fresh-state.ts'
-import { type Era, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
-import type { NextEra } from './generations.ts'
+import { startOfGeneration } from './fresh-state.ts'
+import { type ClusterGeneration, follows, proofOf, rootOf, withConfirmations } from './generation.ts'
+import type { NextGeneration } from './generations.ts'
 
 /** Of proposed eras. */
 const NEXT_MAX = 8
@@ -43,7 +43,7 @@ export function leavingBlock(state: NodeState): Blocked | null {
   }
 }
 
-export function handleEraShare(step: Step, from: NodeId, { era }: MessageOf<'era.share'>): void {
+export function handleGenerationShare(step: Step, from: NodeId, { era }: MessageOf<'era.share'>): void {
   const { state, crypto } = step
   const { root } = state
   if (root === null || era.start.base.plan.era !== root.id) return
@@ -58,9 +58,9 @@ export function handleEraShare(step: Step, from: NodeId, { era }: MessageOf<'era
   const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === begun.id
   const mine = isConsented ? consent : (known?.era ?? era)
   const whole = withConfirmations(crypto, begun.id, mine, era)
-  const next: NextEra = { id: begun.id, era: whole, proof: proofOf(crypto, begun.id, whole) ?? proof }
+  const next: NextGeneration = { id: begun.id, era: whole, proof: proofOf(crypto, begun.id, whole) ?? proof }
   if (next.proof !== 'proposed' && (isConsented || followsByItself(state, next))) {
-    enterEra(step, next.era, begun)
+    enterGeneration(step, next.era, begun)
     return
   }
   if (isConsented) {
@@ -74,41 +74,46 @@ export function handleEraShare(step: Step, from: NodeId, { era }: MessageOf<'era
   } else state.eras.next.set(next.id, next)
 }
 
-function followsByItself(state: NodeState, { era, proof }: NextEra): boolean {
+function followsByItself(state: NodeState, { era, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
-  if (durable.consent !== null || (blocked !== null && !ENDS_WITH_ERA.has(blocked.code))) return false
+  if (durable.consent !== null || (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))) return false
   const { base } = era.start
   const isLed = replication.leader !== null && !isChainFull(base)
   if (isLed || (certifiedOf(state)?.index ?? 0) > base.index) return false
   return proof === 'operator' || (!isMember(state) && state.eras.next.size === 0)
 }
 
-export const ENDS_WITH_ERA: ReadonlySet<string> = new Set(['state.restored', 'plan.conflict', 'era.leaving'])
+export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
+  'state.restored',
+  'plan.conflict',
+  'era.leaving',
+])
 
 // --- into the next one -----------------------------------------------------------------------------------
 
 /** On disk before any survivor hears of it. */
-export function giveConsent(step: Step, era: Era): void {
+export function giveConsent(step: Step, era: ClusterGeneration): void {
   keepConsent(step, era)
   const { state } = step
   becomeIdle(step, 'leaves the era')
   becomeLeaderless(step, state.replication.leaderTerm)
   state.eras.tellAt = step.now
-  log(step, 'warn', 'era.left', { era: eraOf(state) })
+  log(step, 'warn', 'era.left', { era: generationOf(state) })
 }
 
-function keepConsent(step: Step, era: Era): void {
+function keepConsent(step: Step, era: ClusterGeneration): void {
   persist(step, { consent: era })
   const { state } = step
   // The disk may be in another machine by now. That stays the reason until a person decides.
-  if (state.blocked === null || ENDS_WITH_ERA.has(state.blocked.code)) state.blocked = leavingBlock(state)
+  if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code))
+    state.blocked = leavingBlock(state)
 }
 
 /** Forgets the last era, except for the way from there (`durable.eras`). */
-export function enterEra(step: Step, era: Era, begun: EraRoot): void {
+export function enterGeneration(step: Step, era: ClusterGeneration, begun: GenerationRoot): void {
   const { state, now } = step
   const { durable, blocked } = state
-  const left = eraOf(state)
+  const left = generationOf(state)
   becomeIdle(step, 'a new era')
   const { voting, agentSecret } = durable
   // A rotation that this era does not know is lost, and its number will stand for another secret.
@@ -122,9 +127,9 @@ export function enterEra(step: Step, era: Era, begun: EraRoot): void {
     // Terms never go back, and votes of the last era do not count.
     voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
   })
-  Object.assign(state, startOfEra(now, begun))
+  Object.assign(state, startOfGeneration(now, begun))
   // The last era may have removed this node without the survivors knowing. A person accepted that.
-  if (blocked !== null && (ENDS_WITH_ERA.has(blocked.code) || blocked.code === 'node.removed'))
+  if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
     state.blocked = null
   blockIfRemoved(step)
   log(step, 'warn', 'era.entered', {
@@ -142,16 +147,17 @@ export function enterEra(step: Step, era: Era, begun: EraRoot): void {
   for (const peer of peers) send(step, peer, { kind: 'era.share', era })
 }
 
-export function tickEras(step: Step): void {
+export function tickGenerations(step: Step): void {
   const { state, now } = step
   const { consent } = state.durable
   const { others } = state.eras
-  for (const [id, { at }] of others) if (now - at >= ERA_SHOWN_MS && !state.links.has(id)) others.delete(id)
+  for (const [id, { at }] of others)
+    if (now - at >= GENERATION_SHOWN_MS && !state.links.has(id)) others.delete(id)
   if (consent === null || now < state.eras.tellAt) return
-  state.eras.tellAt = after(step, ERA_RETRY_MS)
+  state.eras.tellAt = after(step, GENERATION_RETRY_MS)
   for (const id of consent.start.survivors)
     if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
 }
 
-export const eraDeadlines = ({ durable, eras }: NodeState): Deadline[] =>
+export const generationDeadlines = ({ durable, eras }: NodeState): Deadline[] =>
   durable.consent === null ? [] : [{ at: eras.tellAt, why: 'waiting for other survivors' }]

@@ -2,20 +2,20 @@ import type { Millis } from '../base/ids.ts'
 import { startHeartbeats } from '../consensus/heartbeats.ts'
 import { startRecall } from '../consensus/recall.ts'
 import { startReplication } from '../consensus/roles.ts'
-import { startActs } from '../locks/permits.ts'
+import { startLocks } from '../locks/permits.ts'
 import { startAdmission } from '../membership/admission.ts'
-import type { EraRoot } from '../plan/plan.ts'
-import type { StateOfEra } from '../state.ts'
-import { startEras } from './generations.ts'
+import type { GenerationRoot } from '../plan/plan.ts'
+import type { StateOfGeneration } from '../state.ts'
+import { startGenerations } from './generations.ts'
 
-export const startOfEra = (now: Millis, root: EraRoot | null): StateOfEra => ({
+export const startOfGeneration = (now: Millis, root: GenerationRoot | null): StateOfGeneration => ({
   root,
   formerPlans: [],
   replication: startReplication(now, root?.first.term),
   heartbeats: startHeartbeats(now),
   recall: startRecall(now),
-  eras: startEras(now),
+  eras: startGenerations(now),
   admission: startAdmission(now),
-  acts: startActs(now),
+  acts: startLocks(now),
   proposals: new Map(),
 })

@@ -1,20 +1,20 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
-import { ERA_BEHIND_MS } from '../base/timing.ts'
-import { eraOf, isEraFull, isOwnOrEarlierEra, planOf } from '../consensus/voters.ts'
+import { GENERATION_BEHIND_MS } from '../base/timing.ts'
+import { generationOf, isGenerationFull, isOwnOrEarlierGeneration, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import { departedOf, memberOf, nameOf } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
-import type { NextEra } from './generations.ts'
+import type { NextGeneration } from './generations.ts'
 
-export function eraProblems(state: NodeState, now: Millis): HostProblem[] {
+export function generationProblems(state: NodeState, now: Millis): HostProblem[] {
   if (planOf(state) === null) return []
-  return [...conflict(state, now), ...proposed(state), ...(isEraFull(state) ? [ERA_FULL] : [])]
+  return [...conflict(state, now), ...proposed(state), ...(isGenerationFull(state) ? [GENERATION_FULL] : [])]
 }
 
 /** Other nodes stay in another era. */
 function conflict(state: NodeState, now: Millis): HostProblem[] {
-  const own = eraOf(state)
+  const own = generationOf(state)
   const plan = planOf(state)
   if (own === null || plan === null) return []
   const begun = [...state.eras.next.values()].find(({ proof }) => proof !== 'proposed')
@@ -22,7 +22,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
   const others = [...state.eras.others].filter(
     ([id, { era, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
-      (!isOwnOrEarlierEra(state, era) || now - since >= ERA_BEHIND_MS),
+      (!isOwnOrEarlierGeneration(state, era) || now - since >= GENERATION_BEHIND_MS),
   )
   const eras = new Set([...(begun === undefined ? [] : [begun.id]), ...others.map(([, { era }]) => era)])
   if (eras.size === 0) return []
@@ -33,7 +33,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
     .slice(0, 5)
     .join(', ')
   const list = [...eras].map(
-    (era) => `${era.slice(0, 12)}${isOwnOrEarlierEra(state, era) ? ' (the one before)' : ''}`,
+    (era) => `${era.slice(0, 12)}${isOwnOrEarlierGeneration(state, era) ? ' (the one before)' : ''}`,
   )
   return [
     {
@@ -50,7 +50,7 @@ function conflict(state: NodeState, now: Millis): HostProblem[] {
 }
 
 /** `muster recover` here would only say so. */
-const isDropped = ({ id }: NodeState, begun: NextEra | undefined): boolean => {
+const isDropped = ({ id }: NodeState, begun: NextGeneration | undefined): boolean => {
   if (begun === undefined) return false
   const { base, survivors } = begun.era.start
   return memberOf(base.plan, id)?.role === 'server' && !survivors.includes(id)
@@ -70,7 +70,7 @@ function proposed(state: NodeState): HostProblem[] {
   ]
 }
 
-export const ERA_FULL: HostProblem = {
+export const GENERATION_FULL: HostProblem = {
   code: 'era.full',
   severity: 'warning',
   message:

@@ -19,13 +19,13 @@ import { countSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import { settingsAfterGivingUp, withoutBackup } from '../plan/backup.ts'
 import { abortedWith } from '../plan/changes/datastore.ts'
 import { removeMember } from '../plan/changes/membership.ts'
-import { haltedWithoutAct } from '../plan/changes/rollout.ts'
+import { haltedWithoutLock } from '../plan/changes/rollout.ts'
 import { addressCapacity } from '../plan/mesh-addresses.ts'
 import { withoutRestore } from '../plan/os.ts'
 import {
   type CertifiedPlan,
   certifiedPlanSchema,
-  type EraRoot,
+  type GenerationRoot,
   HISTORY_MAX,
   isLeaving,
   isServer,
@@ -41,9 +41,9 @@ import {
 import { isMajority } from '../plan/quorum.ts'
 
 /** A machine that was off verifies all of them, each with a whole plan. */
-export const ERAS_MAX = 16
+export const GENERATIONS_MAX = 16
 
-export const eraStartSchema = z.strictObject({
+export const generationStartSchema = z.strictObject({
   base: certifiedPlanSchema,
   /** In order of ID. */
   survivors: z.array(nodeIdSchema).min(1).max(7),
@@ -55,16 +55,16 @@ export const eraStartSchema = z.strictObject({
   /** Milliseconds since 1970. */
   at: countSchema,
 })
-export type EraStart = z.infer<typeof eraStartSchema>
+export type GenerationStart = z.infer<typeof generationStartSchema>
 
-export const eraSchema = z.strictObject({
-  start: eraStartSchema,
+export const generationSchema = z.strictObject({
+  start: generationStartSchema,
   operator: z.strictObject({ operator: nodeIdSchema, signature: signatureSchema }).nullable(),
   confirmations: z.array(planSignatureSchema).max(7),
 })
-export type Era = z.infer<typeof eraSchema>
+export type ClusterGeneration = z.infer<typeof generationSchema>
 
-export const eraStatement = (id: Digest): Statement => statement('era', id)
+export const generationStatement = (id: Digest): Statement => statement('era', id)
 
 /** The lost servers may have admitted nodes that no survivor heard of: skip their addresses (rule 5). */
 export function addressGap({ settings }: Plan, nextAddress: number): number {
@@ -93,7 +93,7 @@ export const hasDatastore = ({ datastore }: Plan, id: NodeId): boolean =>
 export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id) && !isLeaving(plan, id)
 
 /** Null if the start contradicts its own base. */
-export function rootOf(crypto: Crypto, start: EraStart): EraRoot | null {
+export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
   const plan = firstPlanOf(start)
   if (plan === null) return null
   const { base } = start
@@ -110,7 +110,7 @@ export function rootOf(crypto: Crypto, start: EraStart): EraRoot | null {
 }
 
 /** Still with the ID of the era before. */
-function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: EraStart): Plan | null {
+function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: GenerationStart): Plan | null {
   const before = base.plan
   const isInOrder = survivors.every((id, i) => i === 0 || compareText(survivors[i - 1] ?? id, id) < 0)
   if (!isInOrder || !survivors.every((id) => maySurvive(before, id))) return null
@@ -118,7 +118,7 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: EraStart
   if (datastore === null || nextAddress < before.nextAddress) return null
   const settings = datastore.backup === undefined ? settingsAfterGivingUp(before) : before.settings
   let plan: Plan = {
-    ...withoutAct(before, survivors, datastore),
+    ...withoutLock(before, survivors, datastore),
     settings,
     voters: [...survivors],
     datastore,
@@ -146,11 +146,11 @@ function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: EraStart
 }
 
 /** The act lost its holder or its permits, and ends. Only an initialiser goes on while there is no data. */
-function withoutAct(plan: Plan, survivors: readonly NodeId[], { remains }: Plan['datastore']): Plan {
+function withoutLock(plan: Plan, survivors: readonly NodeId[], { remains }: Plan['datastore']): Plan {
   const { act } = plan
   if (act?.kind === 'initialise' && remains === null && survivors.includes(act.node)) return plan
   const why = 'a new era began meanwhile'
-  const after = { ...plan, ...haltedWithoutAct(plan, why), act: null }
+  const after = { ...plan, ...haltedWithoutLock(plan, why), act: null }
   const os = withoutRestore(after.os, why)
   return { ...after, os: os && { ...os, restore: null } }
 }
@@ -192,14 +192,14 @@ function datastoreOf(
 }
 
 /** `proposed`: some survivors wait for the others. */
-export type EraProof = 'operator' | 'confirmed' | 'proposed'
+export type GenerationProof = 'operator' | 'confirmed' | 'proposed'
 
 export function proofOf(
   crypto: Crypto,
   id: Digest,
-  { start, operator, confirmations }: Era,
-): EraProof | null {
-  const said = eraStatement(id)
+  { start, operator, confirmations }: ClusterGeneration,
+): GenerationProof | null {
+  const said = generationStatement(id)
   const { operators } = start.base.plan.settings
   if (
     operator !== null &&
@@ -215,21 +215,32 @@ export function proofOf(
 function confirmedBy(
   crypto: Crypto,
   id: Digest,
-  { survivors }: EraStart,
+  { survivors }: GenerationStart,
   confirmations: readonly PlanSignature[],
 ): Set<NodeId> {
-  return signersOf(crypto, eraStatement(id), survivors, confirmations)
+  return signersOf(crypto, generationStatement(id), survivors, confirmations)
 }
 
-export function follows(crypto: Crypto, before: EraRoot, { start }: Era): EraRoot | null {
+export function follows(
+  crypto: Crypto,
+  before: GenerationRoot,
+  { start }: ClusterGeneration,
+): GenerationRoot | null {
   return verifyCertifiedPlan(crypto, before, start.base) ? rootOf(crypto, start) : null
 }
 
-export function withConfirmations(crypto: Crypto, id: Digest, era: Era, more: Era): Era {
+export function withConfirmations(
+  crypto: Crypto,
+  id: Digest,
+  era: ClusterGeneration,
+  more: ClusterGeneration,
+): ClusterGeneration {
   const all = [...era.confirmations, ...more.confirmations]
   const confirmations: PlanSignature[] = []
   for (const node of confirmedBy(crypto, id, era.start, all)) {
-    const own = all.find((one) => one.node === node && crypto.verify(node, eraStatement(id), one.signature))
+    const own = all.find(
+      (one) => one.node === node && crypto.verify(node, generationStatement(id), one.signature),
+    )
     if (own !== undefined) confirmations.push(own)
   }
   return { ...era, operator: era.operator ?? more.operator, confirmations }

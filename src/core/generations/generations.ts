@@ -3,23 +3,23 @@
 import type { Crypto } from '../base/crypto.ts'
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
-import { ERA_RETRY_MS } from '../base/timing.ts'
-import { eraOf, isOwnOrEarlierEra } from '../consensus/voters.ts'
+import { GENERATION_RETRY_MS } from '../base/timing.ts'
+import { generationOf, isOwnOrEarlierGeneration } from '../consensus/voters.ts'
 import { genesisIdOf } from '../plan/genesis.ts'
-import { type EraRoot, genesisRoot } from '../plan/plan.ts'
+import { type GenerationRoot, genesisRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { Durable } from '../state.ts'
-import { type Era, type EraProof, rootOf } from './generation.ts'
+import { type ClusterGeneration, type GenerationProof, rootOf } from './generation.ts'
 
-export interface NextEra {
+export interface NextGeneration {
   readonly id: Digest
-  readonly era: Era
-  readonly proof: EraProof
+  readonly era: ClusterGeneration
+  readonly proof: GenerationProof
 }
 
-export interface ErasState {
+export interface GenerationsState {
   /** Those that this node does not enter by itself. */
-  readonly next: Map<Digest, NextEra>
+  readonly next: Map<Digest, NextGeneration>
   /** With first and last sight. */
   readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
   readonly talkAt: Map<NodeId, Millis>
@@ -27,39 +27,39 @@ export interface ErasState {
   tellAt: Millis
 }
 
-export const startEras = (now: Millis): ErasState => ({
+export const startGenerations = (now: Millis): GenerationsState => ({
   next: new Map(),
   others: new Map(),
   talkAt: new Map(),
   tellAt: now,
 })
 
-export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): EraRoot | null {
+export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): GenerationRoot | null {
   if (genesis === null) return null
-  let root: EraRoot = genesisRoot(crypto, genesis.genesis, genesisIdOf(crypto, genesis.genesis))
+  let root: GenerationRoot = genesisRoot(crypto, genesis.genesis, genesisIdOf(crypto, genesis.genesis))
   for (const { start } of eras) root = rootOf(crypto, start) ?? root
   return root
 }
 
 /** Sends a peer of an earlier era what came after it, and asks any other. */
-export function seeEra(step: Step, from: NodeId, shown: Digest): void {
+export function seeGeneration(step: Step, from: NodeId, shown: Digest): void {
   const { state, now } = step
-  const own = eraOf(state)
+  const own = generationOf(state)
   if (own === null) return
   const { others, talkAt } = state.eras
   if (shown === own) {
     others.delete(from)
     return
   }
-  const isBehind = isOwnOrEarlierEra(state, shown)
+  const isBehind = isOwnOrEarlierGeneration(state, shown)
   others.set(from, { era: shown, since: others.get(from)?.since ?? now, at: now })
   if (now < (talkAt.get(from) ?? now) || state.eras.next.has(shown)) return
-  talkAt.set(from, after(step, ERA_RETRY_MS))
+  talkAt.set(from, after(step, GENERATION_RETRY_MS))
   if (isBehind) shareAfter(step, from, shown)
   else send(step, from, { kind: 'era.pull', era: own })
 }
 
-export function handleEraPull(step: Step, from: NodeId, message: MessageOf<'era.pull'>): void {
+export function handleGenerationPull(step: Step, from: NodeId, message: MessageOf<'era.pull'>): void {
   shareAfter(step, from, message.era)
 }
 

@@ -9,13 +9,13 @@ import { redactedAuthor } from '../base/redact.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { SURVEY_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
-import { certifiedOf, eraOf, isAfter, isChainFull } from '../consensus/voters.ts'
+import { certifiedOf, generationOf, isAfter, isChainFull } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
   type CertifiedPlan,
-  type EraRoot,
+  type GenerationRoot,
   isDatastoreInternal,
   isThereDatastore,
   memberOf,
@@ -26,33 +26,33 @@ import { isMajority } from '../plan/quorum.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { sourcesOf } from './datastore-sources.ts'
-import { ENDS_WITH_ERA, enterEra, giveConsent } from './enter-generation.ts'
+import { ENDS_WITH_GENERATION, enterGeneration, giveConsent } from './enter-generation.ts'
 import {
-  ERAS_MAX,
-  type Era,
-  type EraStart,
-  eraStatement,
+  type ClusterGeneration,
+  GENERATIONS_MAX,
+  type GenerationStart,
+  generationStatement,
   keepsDatastore,
   maySurvive,
   proofOf,
   rootOf,
   withConfirmations,
 } from './generation.ts'
-import type { NextEra } from './generations.ts'
-import type { EraProposal, RecoverySurvey, SurveyNode } from './survey.ts'
+import type { NextGeneration } from './generations.ts'
+import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts'
 
 export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
 
 interface Asked {
   readonly request: string
   readonly from: string | null
-  readonly by: EraStart['by']
+  readonly by: GenerationStart['by']
   readonly until: Millis
 }
 
 interface Draft {
-  readonly era: Era
-  readonly root: EraRoot
+  readonly era: ClusterGeneration
+  readonly root: GenerationRoot
   /** It replaces a lost quorum of the plan, so a leader makes it void. */
   readonly isForPlan: boolean
 }
@@ -75,7 +75,7 @@ export function takeSurvey(
   { request, from, who, why }: Extract<Event, { kind: 'survey' }>,
 ): void {
   const { state } = step
-  const era = eraOf(state)
+  const era = generationOf(state)
   const { recover } = state
   if (recover.asked.length === 0) recover.words.clear()
   const said = redactedAuthor({ who, why })
@@ -178,7 +178,7 @@ const nodeOf = ({ id, name, role }: Plan['members'][number], word: SurveyAnswer 
 })
 
 /** Others' eras come before a new one, and proven ones first: they only need to be followed. */
-function waiting(state: NodeState): EraProposal | null {
+function waiting(state: NodeState): GenerationProposal | null {
   const known = certifiedOf(state)?.index ?? 0
   // No era without this node's newest plan.
   const all = [...state.eras.next.values()].filter(
@@ -199,12 +199,12 @@ function propose(
   certified: CertifiedPlan,
   words: ReadonlyMap<NodeId, SurveyAnswer>,
   from: string | null,
-  by: EraStart['by'],
-): EraProposal | Refused {
+  by: GenerationStart['by'],
+): GenerationProposal | Refused {
   const { state, crypto } = step
   const { plan } = certified
   const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, words)
-  const refused = recoverFault(state, certified, words, isForPlan)
+  const refused = recoverError(state, certified, words, isForPlan)
   if (refused !== null) return refused
   const isLeft = (id: NodeId): boolean => {
     const word = words.get(id)
@@ -241,7 +241,7 @@ function propose(
     }
   }
   const [source] = chosen === undefined ? sources : [chosen]
-  const start: EraStart = {
+  const start: GenerationStart = {
     base: certified,
     survivors,
     // If a person ends the first one's act, the next tries.
@@ -257,13 +257,13 @@ function propose(
       message: 'no new era can begin from this plan',
       hint: 'rotate the token, or start a new cluster',
     }
-  const era: Era = { start, operator: null, confirmations: [] }
+  const era: ClusterGeneration = { start, operator: null, confirmations: [] }
   setBounded(state.recover.drafts, root.id, { era, root, isForPlan }, DRAFTS_MAX)
   return proposalOf(root.id, era, 'new', unsettled(plan, certified, words))
 }
 
 /** Reasons not to vote that do not matter for a new era. */
-const CAN_GO_ON: ReadonlySet<string> = new Set([...ENDS_WITH_ERA, 'recalling'])
+const CAN_GO_ON: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
 /** The datastore's own list of voters counts, which may be longer than the plan's. */
 function isServed(
@@ -288,22 +288,22 @@ function isDatastoreLost(plan: Plan, words: ReadonlyMap<NodeId, SurveyAnswer>): 
   return !isMajority(members, new Set(left))
 }
 
-function recoverFault(
+function recoverError(
   state: NodeState,
   { plan, term, index }: CertifiedPlan,
   words: ReadonlyMap<NodeId, SurveyAnswer>,
   isForPlan: boolean,
 ): Refused | null {
   const { blocked } = state
-  if (blocked !== null && !ENDS_WITH_ERA.has(blocked.code))
+  if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))
     return { message: blocked.message, hint: blocked.hint }
   if (!maySurvive(plan, state.id)) {
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
     return { message: 'this node is not a server', hint: `run it on a server that still works, of ${names}` }
   }
-  if (state.durable.eras.length >= ERAS_MAX)
+  if (state.durable.eras.length >= GENERATIONS_MAX)
     return {
-      message: `this cluster has already had ${ERAS_MAX} new eras, which is the maximum`,
+      message: `this cluster has already had ${GENERATIONS_MAX} new eras, which is the maximum`,
       hint: 'start a new cluster: `muster reset` on all machines',
     }
   // A newer plan would have come here with its certificate. Without one only a server's claim counts: it
@@ -342,7 +342,12 @@ function unsettled(plan: Plan, certified: CertifiedPlan, words: ReadonlyMap<Node
   return [`${names} signed a change that may already have been committed: it is lost`]
 }
 
-function proposalOf(id: Digest, era: Era, kind: EraProposal['kind'], more: readonly string[]): EraProposal {
+function proposalOf(
+  id: Digest,
+  era: ClusterGeneration,
+  kind: GenerationProposal['kind'],
+  more: readonly string[],
+): GenerationProposal {
   const { base, survivors, sources } = era.start
   const { plan } = base
   const name = (node: NodeId): string => nameOf(plan, node)
@@ -396,17 +401,17 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   const next = state.eras.next.get(id)
   const isBegun = next !== undefined && next.proof !== 'proposed'
   const mayGo =
-    blocked === null || ENDS_WITH_ERA.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
+    blocked === null || ENDS_WITH_GENERATION.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
   if (!mayGo) return no(blocked.message, blocked.hint)
   const meant = draft ?? fromOthers(step, next)
-  if (meant === null || meant.era.start.base.plan.era !== eraOf(state))
+  if (meant === null || meant.era.start.base.plan.era !== generationOf(state))
     return no('there is no such proposal here', 'run `muster recover --dry-run` again')
   const known = certifiedOf(state)?.index ?? 0
   if (known > meant.era.start.base.index && !isBegun)
     return no(`this node has a newer plan now: ${known}`, 'run `muster recover --dry-run` again')
   if (meant.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
     return no('there is a leader now: there is nothing to recover', 'see `muster status`')
-  const said: Era = { ...meant.era, operator: operator ?? meant.era.operator }
+  const said: ClusterGeneration = { ...meant.era, operator: operator ?? meant.era.operator }
   const proof = proofOf(crypto, id, said)
   if (operator !== null && proof !== 'operator')
     return no(
@@ -415,7 +420,7 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
     )
   if (proof === 'operator') return begin(step, said, meant.root)
   const { survivors } = said.start
-  const own = { node: state.id, signature: crypto.sign(eraStatement(id)) }
+  const own = { node: state.id, signature: crypto.sign(generationStatement(id)) }
   const confirmed = withConfirmations(crypto, id, said, { ...said, confirmations: [own] })
   if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, meant.root)
   giveConsent(step, confirmed)
@@ -428,17 +433,17 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   )
 }
 
-function fromOthers({ crypto }: Step, next: NextEra | undefined): Draft | null {
+function fromOthers({ crypto }: Step, next: NextGeneration | undefined): Draft | null {
   const root = next === undefined ? null : rootOf(crypto, next.era.start)
   return next === undefined || root === null
     ? null
     : { era: next.era, root, isForPlan: next.proof === 'proposed' && !isChainFull(next.era.start.base) }
 }
 
-function begin(step: Step, era: Era, root: EraRoot): CommandAnswer {
+function begin(step: Step, era: ClusterGeneration, root: GenerationRoot): CommandAnswer {
   const { state } = step
   state.recover.drafts.clear()
-  enterEra(step, era, root)
+  enterGeneration(step, era, root)
   log(step, 'warn', 'era.begun', { era: root.id })
   const isIn = memberOf(root.first.plan, state.id) !== undefined
   const message = isIn

@@ -34,7 +34,7 @@ const proposalSchema = z.object({
   waitsFor: z.array(z.string()),
   consequences: z.array(z.string()),
 })
-export type EraProposal = Inferred<typeof proposalSchema>
+export type GenerationProposal = Inferred<typeof proposalSchema>
 
 export const surveySchema = z.object({
   era: digestSchema.nullable(),

@@ -7,9 +7,9 @@ import { LEVEL } from '../base/levels.ts'
 import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
 import {
+  GOSSIP_BOOTSTRAP_MS,
   GOSSIP_FANOUT,
   GOSSIP_FORMED_MS,
-  GOSSIP_FOUNDING_MS,
   GOSSIP_IDLE_MS,
   LARGE_CLUSTER_FROM,
   PUSH_MAX,
@@ -244,7 +244,7 @@ export function handleRecords(step: Step, from: NodeId, message: MessageOf<'reco
   }
   // A full message is only part of what the peer has: ask for the rest soon.
   if (message.records.length === RECORDS_PER_MESSAGE && fresh.length > 0) {
-    gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_FOUNDING_MS))
+    gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_BOOTSTRAP_MS))
   }
   return fresh
 }
@@ -352,14 +352,14 @@ export function tickGossip(step: Step): void {
   const { gossip } = state
   if (now >= gossip.renewAt) renewRecord(step)
   if (now < gossip.roundAt) return
-  const isFounding = state.genesisId === null
+  const isBootstrapping = state.genesisId === null
   const { ranAnew } = gossip
   for (const [id, at] of ranAnew) if (now - at >= RESTART_ASKED_MS) ranAnew.delete(id)
   const formed = ranAnew.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
-  const period = isFounding ? GOSSIP_FOUNDING_MS : formed
+  const period = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formed
   gossip.roundAt = millis(now + period + jitter(state, period / 4))
   const anew = [...ranAnew.keys()].filter((id) => state.links.has(id))
-  const peers = new Set([...anew, ...somePeers(state, isFounding ? GOSSIP_FANOUT : 1)])
+  const peers = new Set([...anew, ...somePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
   for (const peer of peers) sendDigest(step, peer, true)
 }
 

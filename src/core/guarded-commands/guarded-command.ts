@@ -7,35 +7,46 @@
 
 import { millis } from '../base/ids.ts'
 import { after, type Deadline, log, persist, type Step } from '../base/step.ts'
-import { DECLINE_MS, ERRAND_ABANDONED_MS, ERRAND_ASK_MS, OS_STEADY_MS } from '../base/timing.ts'
+import {
+  DECLINE_MS,
+  GUARDED_COMMAND_ABANDONED_MS,
+  GUARDED_COMMAND_ASK_MS,
+  OS_STEADY_MS,
+} from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
-import { ownAct } from '../locks/permits.ts'
+import { ownLock } from '../locks/permits.ts'
 import { isMachineHealthy } from '../os/machine-health.ts'
-import { signErrandResult } from '../plan/causes.ts'
+import { signGuardedCommandResult } from '../plan/causes.ts'
 import { isRebootTold } from '../plan/changes/guarded-command.ts'
-import { ERRAND_FAULT_MAX, type ErrandOrder } from '../plan/command-rollout.ts'
+import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandOrder } from '../plan/command-rollout.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
-import { type ErrandDecision, type ErrandState, errandDecision, errandTurn, isOver } from './phase.ts'
+import {
+  commandRolloutStep,
+  type GuardedCommandDecision,
+  type GuardedCommandState,
+  guardedCommandDecision,
+  isOver,
+} from './phase.ts'
 
 const LONG_AGO = millis(Number.MIN_SAFE_INTEGER)
 
 // --- at the socket -----------------------------------------------------------------------------------------
 
-export function beginErrand(step: Step, asked: Extract<Event, { kind: 'errand.begin' }>): void {
+export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'errand.begin' }>): void {
   const { state } = step
-  const act = ownAct(state)
+  const act = ownLock(state)
   const plan = planOf(state)
   const { errand } = state
   if (plan === null || act?.kind !== 'run' || act.attempt !== asked.attempt) {
     answer(step, asked.request, no(`this node does not hold act ${asked.attempt}`, 'ask for another one'))
     return
   }
-  const decided = errandDecision(state, plan, act.attempt)
+  const decided = guardedCommandDecision(state, plan, act.attempt)
   // The daemon died before its answer, and the process still waits (src/host/os/guarded-commands/gated-process.ts).
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`act ${act.attempt} is held: go`))
@@ -51,11 +62,14 @@ export function beginErrand(step: Step, asked: Extract<Event, { kind: 'errand.be
   }
   errand.wanted = { attempt: act.attempt, at: step.now }
   if (errand.waitsSince?.attempt !== act.attempt) errand.waitsSince = errand.wanted
-  errand.asking = { ...asked, until: after(step, ERRAND_ASK_MS) }
+  errand.asking = { ...asked, until: after(step, GUARDED_COMMAND_ASK_MS) }
 }
 
 /** The act is given back, unless the command began. */
-export function cancelErrand(step: Step, { attempt }: Extract<Event, { kind: 'errand.cancel' }>): void {
+export function cancelGuardedCommand(
+  step: Step,
+  { attempt }: Extract<Event, { kind: 'errand.cancel' }>,
+): void {
   const { errand } = step.state
   if (errand.asking?.attempt === attempt)
     dismiss(step, no('the command was cancelled', 'ask for another one'))
@@ -63,7 +77,10 @@ export function cancelErrand(step: Step, { attempt }: Extract<Event, { kind: 'er
 }
 
 /** A command that reboots the machine is over only with the next boot, unless it failed. */
-export function noteErrandExit({ state, now }: Step, ended: Extract<Event, { kind: 'errand.over' }>): void {
+export function noteGuardedCommandExit(
+  { state, now }: Step,
+  ended: Extract<Event, { kind: 'errand.over' }>,
+): void {
   const { errand } = state.durable
   if (errand === null || errand.process !== ended.process) return
   const isFailed = ended.code !== null && ended.code !== 0
@@ -78,12 +95,12 @@ function answer(step: Step, request: string, said: CommandAnswer): void {
 
 // --- as time goes by ---------------------------------------------------------------------------------------
 
-export function tickErrand(step: Step): void {
+export function tickGuardedCommand(step: Step): void {
   const { state, now } = step
   noteReboot(step)
   const { errand } = state
   const plan = planOf(state)
-  const act = ownAct(state)
+  const act = ownLock(state)
   const holds = act?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
   if (errand.asking !== null && !holds)
     dismiss(step, no('the act was taken from this node', 'see `muster history`, and ask for another one'))
@@ -96,9 +113,9 @@ export function tickErrand(step: Step): void {
   const { attempt } = act
   if (errand.wanted?.attempt !== attempt) errand.wellSince = null
   // A command from the plan is always wanted.
-  const isOrdered = errandTurn(plan) !== null
+  const isOrdered = commandRolloutStep(plan) !== null
   if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
-  const begun = errandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
+  const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
   if (begun === null) return
   if (!begun.began) signResult(step, plan, begun)
   else if (
@@ -118,12 +135,12 @@ const awaitsChecks = (state: NodeState): boolean =>
   servingFailure(state) !== null && overdueServingFailure(state) === null
 
 /** Whether the command begins or the act is given back unused: whichever is on disk first (rule 2). */
-function decide(step: Step, { era }: Plan, attempt: number): ErrandDecision | null {
+function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecision | null {
   const { state, now } = step
   const { asking, wanted, waitsSince } = state.errand
   if (asking !== null && state.acts.permitted === attempt) {
     const { process, reboots } = asking
-    const begun: ErrandDecision = { era, attempt, began: true, process, reboots, boot: state.boot }
+    const begun: GuardedCommandDecision = { era, attempt, began: true, process, reboots, boot: state.boot }
     persist(step, { errand: begun })
     log(step, 'info', 'errand.begun', { attempt })
     step.effects.push({ kind: 'errand', process })
@@ -136,10 +153,17 @@ function decide(step: Step, { era }: Plan, attempt: number): ErrandDecision | nu
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
   if (asking !== null)
     dismiss(step, no(unpermitted(state), 'wait, then try again; `muster act run` does so by itself', true))
-  const isAbandoned = asking === null && wanted !== null && now - wanted.at >= ERRAND_ABANDONED_MS
+  const isAbandoned = asking === null && wanted !== null && now - wanted.at >= GUARDED_COMMAND_ABANDONED_MS
   const isImpossible = asking === null && verdictOn(state, attempt) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
-  const unused: ErrandDecision = { era, attempt, began: false, process: '', reboots: false, boot: null }
+  const unused: GuardedCommandDecision = {
+    era,
+    attempt,
+    began: false,
+    process: '',
+    reboots: false,
+    boot: null,
+  }
   persist(step, { errand: unused })
   return unused
 }
@@ -161,22 +185,23 @@ function dismiss(step: Step, said: CommandAnswer): void {
   errand.asking = null
 }
 
-function signResult(step: Step, plan: Plan, { attempt, began }: ErrandDecision): void {
+function signResult(step: Step, plan: Plan, { attempt, began }: GuardedCommandDecision): void {
   const { state, crypto } = step
   if (state.acts.result !== null) return
-  const fault = errandTurn(plan) === null ? null : (verdictOn(state, attempt)?.fault ?? servingFailure(state))
+  const fault =
+    commandRolloutStep(plan) === null ? null : (verdictOn(state, attempt)?.fault ?? servingFailure(state))
   const ran = { node: state.id, attempt, began, ...(fault !== null && { fault }) }
-  state.acts.result = { kind: 'ran', ran: signErrandResult(crypto, plan.era, ran) }
+  state.acts.result = { kind: 'ran', ran: signGuardedCommandResult(crypto, plan.era, ran) }
   log(step, 'info', 'errand.over', { attempt, began })
 }
 
 // --- commands from the plan ------------------------------------------------------------------------------
 
-export function errandOrder(state: NodeState): ErrandOrder | null {
+export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | null {
   const plan = planOf(state)
-  const act = ownAct(state)
-  if (plan?.errand === undefined || act === null || errandTurn(plan) !== act) return null
-  const begun = errandDecision(state, plan, act.attempt)
+  const act = ownLock(state)
+  if (plan?.errand === undefined || act === null || commandRolloutStep(plan) !== act) return null
+  const begun = guardedCommandDecision(state, plan, act.attempt)
   if (begun?.began === false) return null
   const { words, reboots, drains } = plan.errand
   const hasBooted = begun !== null && begun.boot !== state.boot
@@ -184,16 +209,19 @@ export function errandOrder(state: NodeState): ErrandOrder | null {
 }
 
 /** A failed command does not reboot the machine any more. */
-export function noteErrandVerdict(
+export function noteGuardedCommandVerdict(
   { state }: Step,
   { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,
 ): void {
   const { errand } = state
-  errand.verdict = { attempt, fault: fault === null ? null : fault.slice(0, ERRAND_FAULT_MAX) || 'it failed' }
+  errand.verdict = {
+    attempt,
+    fault: fault === null ? null : fault.slice(0, GUARDED_COMMAND_ERROR_MAX) || 'it failed',
+  }
   if (fault !== null && state.durable.errand?.attempt === attempt) errand.over = attempt
 }
 
-const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): ErrandState['verdict'] =>
+const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
   verdict?.attempt === attempt ? verdict : null
 
 /** This node reports a reboot without an act until the history has it. */
@@ -221,21 +249,21 @@ export function rememberBoot(step: Step): void {
 }
 
 /** The host goes on watching the process after a restart of the daemon. */
-export function resumeErrand({ state, effects }: Step): void {
+export function resumeGuardedCommand({ state, effects }: Step): void {
   const { errand } = state.durable
   if (errand?.began === true && !isOver(state, errand))
     effects.push({ kind: 'errand', process: errand.process })
 }
 
-export function errandDeadlines(state: NodeState): Deadline[] {
+export function guardedCommandDeadlines(state: NodeState): Deadline[] {
   const { asking, wanted, wellSince } = state.errand
   const plan = planOf(state)
-  const act = ownAct(state)
+  const act = ownLock(state)
   if (act?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
   if (state.acts.result !== null) return []
   if (asking !== null) return [{ at: asking.until, why: 'permits for a command' }]
   if (awaitsChecks(state)) return []
   if (wellSince !== null) return [{ at: millis(wellSince + OS_STEADY_MS), why: 'healthy after a command' }]
-  if (wanted === null || errandDecision(state, plan, act.attempt) !== null) return []
-  return [{ at: millis(wanted.at + ERRAND_ABANDONED_MS), why: 'an act that nobody wants' }]
+  if (wanted === null || guardedCommandDecision(state, plan, act.attempt) !== null) return []
+  return [{ at: millis(wanted.at + GUARDED_COMMAND_ABANDONED_MS), why: 'an act that nobody wants' }]
 }

@@ -2,10 +2,10 @@
 
 import type { Millis } from '../base/ids.ts'
 import type { Event } from '../events.ts'
-import type { OwnAct, Plan } from '../plan/plan.ts'
+import type { OwnLock, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 
-export interface ErrandState {
+export interface GuardedCommandState {
   /** Waits for permission, its process stopped. */
   asking: (Extract<Event, { kind: 'errand.begin' }> & { readonly until: Millis }) | null
   /** When a command last asked for this node's act, or the act was first seen. */
@@ -18,7 +18,7 @@ export interface ErrandState {
   verdict: { readonly attempt: number; readonly fault: string | null } | null
 }
 
-export const startErrand = (): ErrandState => ({
+export const startGuardedCommand = (): GuardedCommandState => ({
   asking: null,
   wanted: null,
   waitsSince: null,
@@ -29,24 +29,24 @@ export const startErrand = (): ErrandState => ({
 })
 
 /** It began, or never will. */
-export type ErrandDecision = NonNullable<Durable['errand']>
+export type GuardedCommandDecision = NonNullable<Durable['errand']>
 
-export function errandDecision(
+export function guardedCommandDecision(
   { durable: { errand } }: NodeState,
   { era }: Plan,
   attempt: number,
-): ErrandDecision | null {
+): GuardedCommandDecision | null {
   return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null
 }
 
 /** An armed image from an old turn is disarmed first: the command may reboot the machine. */
-export const wantsErrandPermit = ({ errand, os }: NodeState, { attempt }: OwnAct): boolean =>
+export const wantsGuardedCommandPermit = ({ errand, os }: NodeState, { attempt }: OwnLock): boolean =>
   errand.asking?.attempt === attempt && (os.facts?.armed ?? null) === null
 
-export const errandTurn = ({ act, errand }: Plan): OwnAct | null =>
+export const commandRolloutStep = ({ act, errand }: Plan): OwnLock | null =>
   act?.kind === 'run' && errand?.attempt === act.attempt ? act : null
 
-export function isOver({ boot, errand }: NodeState, begun: ErrandDecision): boolean {
+export function isOver({ boot, errand }: NodeState, begun: GuardedCommandDecision): boolean {
   const isAnotherBoot = boot !== null && begun.boot !== null && boot !== begun.boot
   return isAnotherBoot || errand.over === begun.attempt
 }

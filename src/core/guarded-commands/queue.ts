@@ -5,39 +5,39 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
-import { ERRAND_FRESH_MS } from '../base/timing.ts'
+import { GUARDED_COMMAND_FRESH_MS } from '../base/timing.ts'
 import { transferLeadership } from '../consensus/election.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import { serversChange, successorOf } from '../membership/server-replacement.ts'
 import {
-  type ErrandFault,
-  errandFault,
+  type GuardedCommandFault,
+  guardedCommandError,
   isRebootTold,
-  leaderFault,
-  waitFault,
+  leaderError,
+  waitError,
 } from '../plan/changes/guarded-command.ts'
 import type { Command } from '../plan/commands.ts'
-import { type Act, actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { type DisruptionLock, isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 /** In the order of their first request. */
-export type ErrandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>
+export type GuardedCommandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>
 
 type Asked = Extract<Command, { verb: 'act-run' }>
 
 /** Null if the node gets the act; else it queues, where waiting helps. */
-export function errandActFault(
+export function commandLockError(
   step: Step,
   plan: Plan,
   { acceptDowntime }: Asked,
   node: NodeId,
-): ErrandFault | null {
+): GuardedCommandFault | null {
   const { state, now } = step
   forgetStale(state, now)
-  const waits = faultNow(step, plan, node, acceptDowntime) ?? behind(state, plan, node)
-  const leads = waits === null ? leaderFault(plan, node, state.id) : null
+  const waits = errorNow(step, plan, node, acceptDowntime) ?? behind(state, plan, node)
+  const leads = waits === null ? leaderError(plan, node, state.id) : null
   const fault = waits ?? leads
   if (fault === null) state.errands.delete(node)
   else if (fault.later) state.errands.set(node, { at: now, acceptDowntime })
@@ -46,48 +46,48 @@ export function errandActFault(
 }
 
 function forgetStale({ errands }: NodeState, now: Millis): void {
-  for (const [id, { at }] of errands) if (now - at >= ERRAND_FRESH_MS) errands.delete(id)
+  for (const [id, { at }] of errands) if (now - at >= GUARDED_COMMAND_FRESH_MS) errands.delete(id)
 }
 
 /** A leader hands over only once nothing else is in the way. */
-function faultNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): ErrandFault | null {
+function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandFault | null {
   const { state, now } = step
   const { act, datastore, settings } = plan
   if (act !== null)
     return {
-      ...waitFault(holderText(state, plan, act, now)),
+      ...waitError(holderText(state, plan, act, now)),
       hint: `wait until it ends; if it never will, run \`muster act break ${act.attempt}\``,
     }
-  const fault = errandFault(plan, { node, origin: node, acceptDowntime })
+  const fault = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (fault !== null) return fault
-  if (serversChange(step, plan) !== null) return waitFault('a lost server is being replaced')
+  if (serversChange(step, plan) !== null) return waitError('a lost server is being replaced')
   if (!isServer(plan, node)) return null
   if (settings.distribution !== 'none' && !datastore.members.includes(node))
-    return waitFault(`${nameOf(plan, node)} is not a member of the datastore yet`)
-  if (hasUncountedVoter(step, plan)) return waitFault('another server is joining the datastore')
+    return waitError(`${nameOf(plan, node)} is not a member of the datastore yet`)
+  if (hasUncountedVoter(step, plan)) return waitError('another server is joining the datastore')
   const lack = acceptDowntime ? null : whyNotSpared(step, plan, node)
   return lack === null
     ? null
-    : waitFault(
+    : waitError(
         `without ${nameOf(plan, node)} there is no healthy majority; silent or not healthy: ${lack.unwell.join(', ')}`,
       )
 }
 
-function holderText(state: NodeState, plan: Plan, act: Act, now: Millis): string {
+function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
   const silent = isAlive(state, act.node, now) ? '' : ', and is silent'
-  return `${nameOf(plan, act.node)} holds act ${act.attempt} (${actWord(act.kind)})${silent}`
+  return `${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})${silent}`
 }
 
-function behind({ errands }: NodeState, plan: Plan, node: NodeId): ErrandFault | null {
+function behind({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {
   const [first] = errands.keys()
-  return first === undefined || first === node ? null : waitFault(`${nameOf(plan, first)} asked first`)
+  return first === undefined || first === node ? null : waitError(`${nameOf(plan, first)} asked first`)
 }
 
 /**
  * A waiting node that could have the act once the agents of a rollout are back. No others start meanwhile:
  * one would always be away, and the command would never run.
  */
-export function errandDue(step: Step, plan: Plan): string | null {
+export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step
   if (state.errands.size === 0) return null
   forgetStale(state, now)
@@ -96,7 +96,7 @@ export function errandDue(step: Step, plan: Plan): string | null {
   const [node, { acceptDowntime }] = first
   const { os, rollout } = plan
   const without = { ...plan, os: os && { ...os, under: [] }, rollout: rollout && { ...rollout, under: [] } }
-  const isFree = faultNow(step, without, node, acceptDowntime) === null
+  const isFree = errorNow(step, without, node, acceptDowntime) === null
   return isFree ? `${nameOf(plan, node)} to run its command` : null
 }
 
@@ -108,7 +108,7 @@ export function handOver(step: Step, plan: Plan): void {
   transferLeadership(step, successor)
 }
 
-export const forgetErrands = ({ errands }: NodeState): void => errands.clear()
+export const forgetGuardedCommands = ({ errands }: NodeState): void => errands.clear()
 
 /** For the history: servers that went down without an act. */
 export function watchReboots(step: Step, plan: Plan): void {

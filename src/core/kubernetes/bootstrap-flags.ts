@@ -9,10 +9,10 @@ const STANDARD = {
   'service-cidr': SERVICE_RANGE,
   'secrets-encryption': 'false',
 } as const
-export type FoundingFlag = keyof typeof STANDARD
-export const FOUNDING_FLAGS = Object.keys(STANDARD) as readonly FoundingFlag[]
+export type BootstrapFlag = keyof typeof STANDARD
+export const BOOTSTRAP_FLAGS = Object.keys(STANDARD) as readonly BootstrapFlag[]
 
-export function foundingValue(args: readonly string[], name: FoundingFlag): string {
+export function bootstrapValue(args: readonly string[], name: BootstrapFlag): string {
   const flags = parseFlags(args, RESERVED.k3s.letters).filter((flag) => flag.name === name)
   return flags.length === 0 ? STANDARD[name] : flags.map(({ value }) => value ?? 'true').join(',')
 }

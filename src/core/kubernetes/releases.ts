@@ -75,7 +75,7 @@ function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'mended' 
  * etcd 3.6 reads its members from another place than etcd 3.5. Before 3.5.26, removed members could still be
  * there, and voters as learners: the datastore would lose its quorum.
  */
-export function etcdFault(before: string, wanted: string): string | null {
+export function etcdError(before: string, wanted: string): string | null {
   const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
   if (from === null || to === null || ownEtcd(from) !== 'old' || ownEtcd(to) !== 'newer') return null
   const { between } = OWN_ETCD[to.kind]

@@ -20,7 +20,7 @@
 
 import { type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
-import { DATASTORE_SILENT_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_TURN_MS } from '../base/timing.ts'
+import { DATASTORE_SILENT_MS, ISOLATED_GAP_MS, ISOLATED_MS, OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
@@ -35,7 +35,7 @@ export interface LastingCondition {
 export function tickIsolated({ state, now }: Step): void {
   const { os, replication } = state
   const plan = planOf(state)
-  if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_TURN_MS) os.selfRollbackAt = null
+  if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
   const isOnTrial = plan !== null && os.facts?.trial != null
   // The only voter is its own leader and quorum.
   os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null

@@ -12,13 +12,13 @@ import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
 import { factsOf } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
-import { type ActResult, isValidResult } from '../plan/causes.ts'
+import { isValidResult, type LockResult } from '../plan/causes.ts'
 import type { RebootResult } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
-export function actResultTold({ acts: { result } }: NodeState): Pick<
+export function lockResultTold({ acts: { result } }: NodeState): Pick<
   NodeFacts,
   'outcome' | 'decline' | 'ran'
 > & {
@@ -33,12 +33,12 @@ export function actResultTold({ acts: { result } }: NodeState): Pick<
 }
 
 /** @returns whether an act, or an agent's turn, is about to end */
-export function takeActResult(step: Step, plan: Plan): boolean {
+export function takeLockResult(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
   const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
   // A result that no voter would accept must not keep the act from being given up.
   const result = holders
-    .flatMap(({ node }) => actResultsOf(state, node))
+    .flatMap(({ node }) => lockResultsOf(state, node))
     .find((result) => isValidResult(crypto, plan, result))
   if (result === undefined) return false
   if (result.kind === 'landed') {
@@ -49,7 +49,7 @@ export function takeActResult(step: Step, plan: Plan): boolean {
   return true
 }
 
-function actResultsOf(state: NodeState, node: NodeId): ActResult[] {
+function lockResultsOf(state: NodeState, node: NodeId): LockResult[] {
   const { result } = state.acts
   if (node === state.id) return result === null ? [] : [result]
   const { outcome = null, decline = null, ran = null, os = null } = factsOf(state, node) ?? {}

@@ -9,19 +9,19 @@ import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import { after, log, refuse, type Step, send } from '../base/step.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
-import { eraOf, planOf } from '../consensus/voters.ts'
-import type { ActResult } from '../plan/causes.ts'
+import { generationOf, planOf } from '../consensus/voters.ts'
+import type { LockResult } from '../plan/causes.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
-import { isDatastoreInternal, isServer, nameOf, type OwnAct, type Plan } from '../plan/plan.ts'
+import { isDatastoreInternal, isServer, nameOf, type OwnLock, type Plan } from '../plan/plan.ts'
 import { quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
 /** A permit to drain is none to reboot. */
-export type ActStep = 'begin' | 'drain' | 'reboot' | 'rollback'
+export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'
 
-export interface ActState {
+export interface LockState {
   seen: { readonly attempt: number; readonly at: Millis } | null
   asking: {
     readonly attempt: number
@@ -33,18 +33,18 @@ export interface ActState {
   rounds: number
   /** By a majority, in this run. */
   permitted: number | null
-  permittedFor: ActStep
+  permittedFor: LockStep
   permittedAt: Millis
   askAt: Millis
   /** Until the plan shows it (lock-result.ts). */
-  result: ActResult | null
+  result: LockResult | null
   /** Kept from going down since then: no permits, a halted rollout, or outside its hours. */
   waitsSince: Millis | null
   /** A leader's, for an `initialise` or `join`. */
   heldSince: { readonly attempt: number; readonly at: Millis } | null
 }
 
-export const startActs = (now: Millis): ActState => ({
+export const startLocks = (now: Millis): LockState => ({
   seen: null,
   asking: null,
   rounds: 0,
@@ -58,25 +58,25 @@ export const startActs = (now: Millis): ActState => ({
 })
 
 /** A removal is done to a node, which does not hold it. */
-export function ownAct(state: NodeState): OwnAct | null {
+export function ownLock(state: NodeState): OwnLock | null {
   const act = planOf(state)?.act ?? null
   return act !== null && act.kind !== 'remove' && act.node === state.id ? act : null
 }
 
 export const isPermitted = (state: NodeState): boolean => {
-  const act = ownAct(state)
+  const act = ownLock(state)
   return act !== null && state.acts.permitted === act.attempt
 }
 
 export const hasDeclined = ({ durable: { declined } }: NodeState, { era }: Plan, attempt: number): boolean =>
   declined?.era === era && declined.attempt === attempt
 
-type Named = Pick<OwnAct, 'kind' | 'node' | 'attempt'>
+type Named = Pick<OwnLock, 'kind' | 'node' | 'attempt'>
 
 const permitStatement = (era: Digest, act: Named, nonce: string): Statement =>
   statement('permit', era, act.kind, act.node, act.attempt, nonce)
 
-export function askForPermits(step: Step, plan: Plan, act: OwnAct, wanted: ActStep | null): void {
+export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: LockStep | null): void {
   const { acts } = step.state
   const { now } = step
   // It expires: another server may be down by then.
@@ -108,7 +108,7 @@ export function askForPermits(step: Step, plan: Plan, act: OwnAct, wanted: ActSt
  * Permits must be given at about the same time. If b permitted a minute ago, and c does now, there was a
  * majority at no moment, and the act may have been taken away in between.
  */
-function askAnew(step: Step, act: OwnAct): NonNullable<ActState['asking']> {
+function askAnew(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
   const { state } = step
   state.acts.rounds += 1
   return {
@@ -164,7 +164,7 @@ export function isDowntimeAccepted({ act, os, rollout }: Plan): boolean {
 export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'permit.ask'>): void {
   const { state } = step
   const act: Named = { kind: message.act, node: from, attempt: message.attempt }
-  if (message.era !== eraOf(state) || !mayPermit(state, act)) {
+  if (message.era !== generationOf(state) || !mayPermit(state, act)) {
     log(step, 'debug', 'permit.refused', { to: from, act: act.kind, attempt: act.attempt })
     return
   }
@@ -174,10 +174,10 @@ export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'pe
 
 export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permit'>): void {
   const { state } = step
-  const act = ownAct(state)
+  const act = ownLock(state)
   const plan = planOf(state)
   const { asking } = state.acts
-  // Requests are always for the act that this node holds (tickHeldAct).
+  // Requests are always for the act that this node holds (tickHeldLock).
   if (act === null || plan === null || asking?.attempt !== message.attempt) return
   // Too late, from an earlier round: no fault.
   if (message.nonce !== asking.nonce || step.now >= asking.until) return
@@ -190,7 +190,7 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   countPermits(step, plan, act)
 }
 
-function countPermits(step: Step, plan: Plan, act: OwnAct): boolean {
+function countPermits(step: Step, plan: Plan, act: OwnLock): boolean {
   const { acts } = step.state
   if (acts.asking === null || voteOutcome(simpleConfig(plan.voters), acts.asking.signers) !== 'won')
     return false

@@ -3,7 +3,7 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import { after, type Step, send } from '../base/step.ts'
 import { DISCOVERY_MS, REMOVED_TOLD_MS } from '../base/timing.ts'
-import { certifiedOf, eraOf, planOf } from '../consensus/voters.ts'
+import { certifiedOf, generationOf, planOf } from '../consensus/voters.ts'
 import { mayComeBack } from '../plan/changes/admission.ts'
 import { departedOf, memberOf } from '../plan/plan.ts'
 import type { Message } from '../protocol.ts'
@@ -21,7 +21,7 @@ const isOut = (state: NodeState, id: NodeId): boolean => {
  */
 export function mayHear(step: Step, from: NodeId, message: Message): boolean {
   const isHarmless = message.kind === 'resign' || message.kind === 'genesis.pull'
-  if (!isOut(step.state, from) || isHarmless || asksForEra(step.state, message)) return true
+  if (!isOut(step.state, from) || isHarmless || asksForGeneration(step.state, message)) return true
   const plan = planOf(step.state)
   if (message.kind === 'join' && plan !== null && mayComeBack(plan, from)) return true
   tellRemoved(step, from)
@@ -29,9 +29,9 @@ export function mayHear(step: Step, from: NodeId, message: Message): boolean {
 }
 
 /** A node of another era may be a member there, and must hear of this era first. */
-const asksForEra = (state: NodeState, message: Message): boolean =>
+const asksForGeneration = (state: NodeState, message: Message): boolean =>
   message.kind === 'era.pull' ||
-  (message.kind === 'digest' && (message.era ?? state.genesisId) !== eraOf(state))
+  (message.kind === 'digest' && (message.era ?? state.genesisId) !== generationOf(state))
 
 export function tellRemoved(step: Step, to: NodeId): void {
   const { state, now } = step

@@ -11,20 +11,20 @@ import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 /** Members whose muster is known to be too old. */
-export function olderMembersFault(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
+export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
   const older = plan.members.filter(({ id }) => (recordOf(state, id)?.rules ?? level) < level)
   if (older.length === 0) return null
   return no(`muster on ${namesOf(older)} is too old for format level ${level}`, 'update muster there first')
 }
 
 /** A silent machine may have fallen back since its last record. */
-export function raiseFault({ state, now }: Step, plan: Plan, level: number): CommandAnswer | null {
+export function raiseError({ state, now }: Step, plan: Plan, level: number): CommandAnswer | null {
   const unknown = plan.members.filter(
     ({ id }) =>
       recordOf(state, id) === undefined ||
       (id !== state.id && (!isReporting(state, id, now) || factsOf(state, id) === undefined)),
   )
-  if (unknown.length === 0) return olderMembersFault(state, plan, level) ?? stagedFault(state, plan)
+  if (unknown.length === 0) return olderMembersError(state, plan, level) ?? stagedError(state, plan)
   return no(
     `it is not known which muster runs on ${namesOf(unknown)}`,
     'bring each machine back, or remove it with `muster node remove NAME`; see `muster status`',
@@ -33,7 +33,7 @@ export function raiseFault({ state, now }: Step, plan: Plan, level: number): Com
 }
 
 /** The muster of a staged image was checked against the present level only. */
-function stagedFault(state: NodeState, { os, members }: Plan): CommandAnswer | null {
+function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
   if (os === null || os.isBack || os.state === 'aborted') return null
   const waiting = members.filter(
     ({ id }) => !os.moved.includes(id) && factsOf(state, id)?.os?.staged === os.number,
@@ -49,7 +49,7 @@ function stagedFault(state: NodeState, { os, members }: Plan): CommandAnswer | n
 const namesOf = (members: readonly Member[]): string => joinNames(members.map(({ name }) => name).sort())
 
 /** A rollback must not take machines to a muster that cannot read their state any more. */
-export function olderSlotsFault(state: NodeState, plan: Plan): CommandAnswer | null {
+export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | null {
   const { os, raisedFrom } = plan
   if (os === null || raisedFrom === undefined) return null
   const older = plan.members.filter(({ id }) => {

@@ -1,12 +1,12 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
-import { ACT_LONG_MS, HOLDER_SILENT_MS } from '../base/timing.ts'
+import { HOLDER_SILENT_MS, LOCK_LONG_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
 import {
-  type Act,
-  actWord,
+  type DisruptionLock,
   departedOf,
+  lockWord,
   memberOf,
   nameOf,
   type Plan,
@@ -21,7 +21,7 @@ export function membershipProblems(state: NodeState, plan: Plan, now: Millis): H
     ...pendingNewcomers(state, plan, now),
     ...lostServers(state, plan, now),
     ...fewServers(state, plan, now),
-    ...longAct(state, plan, now),
+    ...longLock(state, plan, now),
     ...lostInTurn(state, plan, now),
     ...exposedSecrets(plan),
   ]
@@ -127,28 +127,28 @@ function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   ]
 }
 
-function longAct(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { act } = plan
-  const since = act === null ? null : actSince(state, plan)
+  const since = act === null ? null : lockSince(state, plan)
   if (act === null || since === null) return []
   const minutes = Math.floor((now - since) / 60_000)
   if (act.kind !== 'remove' && now - since >= HOLDER_SILENT_MS && !isAlive(state, act.node, now)) {
     return [ghost(nameOf(plan, act.node), act, minutes)]
   }
-  if (now - since < ACT_LONG_MS) return []
+  if (now - since < LOCK_LONG_MS) return []
   return [
     problem(
       'act.long',
-      `act ${act.attempt} (${actWord(act.kind)} of ${nameOf(plan, act.node)}) has taken ${minutes} minutes, and everything else waits for it`,
+      `act ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has taken ${minutes} minutes, and everything else waits for it`,
       `check ${nameOf(plan, act.node)}; if it will never finish, run \`muster act break ${act.attempt}\``,
     ),
   ]
 }
 
-/** Silent agents in their turn. They hold no act, so {@link longAct} does not see them. */
+/** Silent agents in their turn. They hold no act, so {@link longLock} does not see them. */
 function lostInTurn(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
-    const ageMs = turnAgeMs(state, plan, node, now)
+    const ageMs = rolloutStepAgeMs(state, plan, node, now)
     if (ageMs < HOLDER_SILENT_MS || isAlive(state, node, now)) return []
     const name = nameOf(plan, node)
     const message = `${name} has had its turn to reboot for ${Math.floor(ageMs / 60_000)} minutes and is silent: other upgrades and changes of Kubernetes’ settings wait for it`
@@ -157,7 +157,7 @@ function lostInTurn(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
 }
 
 /** For a turn that is older than the history, returns the age of the oldest entry. */
-export function turnAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
+export function rolloutStepAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
   const began = history.findLast((line) => line.cause === 'os-turn' && line.node === node) ?? history[0]
   return Math.max(0, Math.round(now + state.wallOffsetMs - (began?.at ?? 0)))
 }
@@ -165,12 +165,12 @@ export function turnAgeMs(state: NodeState, { history }: Plan, node: NodeId, now
 /** It may be on its way back, and only a person can tell. */
 const ghost = (
   holder: string,
-  { kind, attempt }: Pick<Act, 'kind' | 'attempt'>,
+  { kind, attempt }: Pick<DisruptionLock, 'kind' | 'attempt'>,
   minutes: number,
 ): HostProblem =>
   problem(
     'act.ghost',
-    `${holder} has held act ${attempt} (${actWord(kind)}) for ${minutes} minutes and is silent: everything else waits for it`,
+    `${holder} has held act ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is silent: everything else waits for it`,
     ghostHint(holder, attempt),
   )
 
@@ -178,16 +178,16 @@ const ghostHint = (holder: string, attempt: number): string =>
   `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster act break ${attempt}\``
 
 /** By the leader's wall clock, but at least since this node saw the act: that clock may be ahead. */
-export function actSince(state: NodeState, plan: Plan): number | null {
+export function lockSince(state: NodeState, plan: Plan): number | null {
   const { act } = plan
   if (act === null) return null
-  const at = actLine(plan)?.at
+  const at = lockLine(plan)?.at
   const { seen } = state.acts
   const seenAt = seen?.attempt === act.attempt ? seen.at : null
   return at === undefined ? seenAt : Math.min(at - state.wallOffsetMs, seenAt ?? Number.POSITIVE_INFINITY)
 }
 
-export function actLine({ act, history }: Plan): Plan['history'][number] | undefined {
+export function lockLine({ act, history }: Plan): Plan['history'][number] | undefined {
   if (act === null) return undefined
   const causes = act.kind === 'remove' ? REMOVALS : [act.kind]
   return history.findLast(({ cause, node }) => causes.includes(cause) && node === act.node)

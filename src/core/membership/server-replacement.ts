@@ -18,12 +18,12 @@ import { lackOfVoters, livingVoters, transferLeadership } from '../consensus/ele
 import { memberHeartbeatMs } from '../consensus/heartbeat-timing.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { isProposed, propose } from '../consensus/replication.ts'
-import { certifiedOf, isEraFull, isLeader, planOf } from '../consensus/voters.ts'
+import { certifiedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Cause } from '../plan/causes.ts'
 import { isCounted, SERVERS_MAX, wantsNameOf } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
-import { osTurnOf } from '../plan/os.ts'
+import { osRolloutStepOf } from '../plan/os.ts'
 import {
   isDatastoreInternal,
   isLeaving,
@@ -32,7 +32,7 @@ import {
   nameOf,
   type Plan,
   quorumMembersOf,
-  type RemoveAct,
+  type RemoveLock,
 } from '../plan/plan.ts'
 import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
 import { byFitness, serverTarget } from '../plan/server-choice.ts'
@@ -166,10 +166,10 @@ type NextChange =
   | { readonly kind: 'wait' }
 
 function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | null {
-  const isOver = isEraFull(state)
+  const isOver = isGenerationFull(state)
   const revoked = plan.departed.find(({ id, why }) => why === 'revoked' && isCounted(plan, id))
   if (!isOver && revoked !== undefined) {
-    const isSafe = removalFault(state, plan, revoked.id, now) === null
+    const isSafe = removalError(state, plan, revoked.id, now) === null
     return isSafe ? { kind: 'remove', node: revoked.id, why: 'revoked' } : null
   }
   const dropped = nextDropped(state, plan, now)
@@ -179,14 +179,14 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   if (isOver) return null
   const spares = eligibleSpares(state, plan, now)
   const spare = spares.find(({ id }) => isCaughtUp(state, id, now))
-  if (spare !== undefined && wantsAnother(plan, spares.length) && promotionFault(state, plan, now) === null)
+  if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null)
     return { kind: 'promote', spare }
   // The next spare needs a moment to catch up. Nothing else begins with an even number of servers.
   if (servers(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
   if (spares.length === 0 && !isMoreThanWanted(plan)) return null
   const dead = deadServers(state, plan, now).map(({ id }) => ({
     id,
-    fault: removalFault(state, plan, id, now),
+    fault: removalError(state, plan, id, now),
   }))
   const first = dead.find(({ fault }) => fault === null)
   if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
@@ -282,7 +282,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
       member.role === 'agent' &&
       (member.mayServe || plan.settings.promote === 'any') &&
       // An agent in its turn is about to reboot, and no voter lets it serve before it is back.
-      osTurnOf(plan, member.id) === null &&
+      osRolloutStepOf(plan, member.id) === null &&
       isReady(state, member.id, now),
   )
   return byFitness(
@@ -311,7 +311,7 @@ const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
  * The living voters must also be a majority of the larger number, or a newcomer that dies at once would take
  * the cluster down. Beside a lone voter, the second signs first instead.
  */
-export function promotionFault(state: NodeState, plan: Plan, now: Millis): string | null {
+export function promotionError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { length } = plan.voters
   if (length >= SERVERS_MAX) return `there are ${SERVERS_MAX} servers already`
   const living = livingVoters(state, plan, now).length
@@ -323,7 +323,7 @@ export function promotionFault(state: NodeState, plan: Plan, now: Millis): strin
 export const LEARNER_PENDING = 'another server is still joining the datastore'
 
 /** Null if the server can be removed (rule 6). */
-export function removalFault(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
+export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
   if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
   const few = lackOfVoters(state, plan, id, now)
   // The status shows a server as silent seconds before its answers to the leader are missed.
@@ -358,7 +358,7 @@ function isInKubernetes({ distribution }: NodeState, plan: Plan, name: string): 
 }
 
 /** The host removes the server from the datastore. Once no list there has it, it loses its vote. */
-function driveRemoval(step: Step, plan: Plan, act: RemoveAct): void {
+function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
   const { state, now } = step
   const isMember = (id: NodeId): boolean => plan.datastore.members.includes(id)
   // Only a member of the datastore can remove another one, and no server removes itself.
@@ -384,13 +384,13 @@ function driveRemoval(step: Step, plan: Plan, act: RemoveAct): void {
   if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
 }
 
-function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: RemoveAct): Removal {
+function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: RemoveLock): Removal {
   const { membership } = state
   const known = membership.removal?.attempt === attempt ? membership.removal : null
   const removal = known ?? { attempt, since: now, wasListed: false, unsafeSince: null }
   membership.removal = removal
   if (isListed(state, nameOf(plan, node))) removal.wasListed = true
-  const fault = removalFault(state, plan, node, now)
+  const fault = removalError(state, plan, node, now)
   if (fault === null || fault === LEARNER_PENDING) removal.unsafeSince = null
   else removal.unsafeSince ??= now
   return removal
@@ -400,7 +400,7 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
  * Example: *a* was to go, and then *b* died. Without *b* the cluster cannot spare *a*, and while *a*'s act is
  * held nobody can replace *b*. The act ends only if *a* is healthy in all that it still does (rule 6).
  */
-function mayStay(state: NodeState, plan: Plan, act: RemoveAct, removal: Removal, now: Millis): boolean {
+function mayStay(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
   const { unsafeSince } = removal
   if (act.why === 'revoked' || unsafeSince === null || now - unsafeSince < REMOVAL_UNSAFE_MS) return false
   if (!isAlive(state, act.node, now)) return false

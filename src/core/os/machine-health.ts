@@ -15,7 +15,7 @@ export function isMachineHealthy(state: NodeState): boolean {
   )
 }
 
-export function healthFault(state: NodeState, plan: Plan): string {
+export function healthError(state: NodeState, plan: Plan): string {
   if (!state.mesh.up || !state.meshed) return 'the mesh does not come up'
   if (state.replication.leader === null)
     return plan.members.some(({ id }) => state.links.has(id))

@@ -22,13 +22,13 @@ import type { Millis } from '../base/ids.ts'
 import { LEADER_QUORUM_MS, OS_STEADY_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import { isLeader } from '../consensus/voters.ts'
 import type { LastingCondition } from '../locks/isolated.ts'
-import { type ActStep, hasDeclined } from '../locks/permits.ts'
-import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osTurnOf } from '../plan/os.ts'
+import { hasDeclined, type LockStep } from '../locks/permits.ts'
+import { bootsWantedImage, isImageOf, type OsFacts, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
-import { healthFault } from './machine-health.ts'
+import { healthError } from './machine-health.ts'
 
 export interface OsState {
   /** Null: no A/B slots, or not known yet. */
@@ -81,7 +81,7 @@ export type OsPhase =
 export function osPhase(state: NodeState, plan: Plan, now: Millis): OsPhase {
   const { facts } = state.os
   const { os } = plan
-  const turn = osTurnOf(plan, state.id)
+  const turn = osRolloutStepOf(plan, state.id)
   if (facts === null) return 'idle'
   if (facts.trial !== null) return trialPhase(state, plan, facts, now)
   if (os === null || turn === null) return 'idle'
@@ -104,7 +104,7 @@ const BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
 
 export const isBeforeReboot = (phase: OsPhase): boolean => BEFORE_REBOOT.has(phase)
 
-export function stepToPermit(state: NodeState, plan: Plan, now: Millis): ActStep | null {
+export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
   // If the datastore rolls back too, the distribution must be off before the reboot.
   const isStopping = isDistributionHeldBack(state, plan) && state.distribution.running
   switch (osPhase(state, plan, now)) {
@@ -155,8 +155,8 @@ function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): 
   const isUnwanted = isByPowerCut(facts, plan)
   if (isSteady(state, now) && reachesMajority(state) && !facts.isLeaving && !isUnwanted)
     return isWithdrawn(state, plan, facts) ? 'trial' : 'proven'
-  if (osTurnOf(plan, state.id) === null) return isUnwanted ? 'disowned' : 'trial'
-  return trialFault(state, plan, now) === null ? 'trial' : 'failed'
+  if (osRolloutStepOf(plan, state.id) === null) return isUnwanted ? 'disowned' : 'trial'
+  return trialError(state, plan, now) === null ? 'trial' : 'failed'
 }
 
 /**
@@ -171,10 +171,10 @@ function reachesMajority(state: NodeState): boolean {
 }
 
 /** An image from a turn that a person ended goes as soon as it is unhealthy: another is to come. */
-export function trialFault(state: NodeState, plan: Plan, now: Millis): string | null {
+export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { facts, wellSince, trialSince } = state.os
   const { os } = plan
-  const turn = osTurnOf(plan, state.id)
+  const turn = osRolloutStepOf(plan, state.id)
   if (os === null || facts === null || turn === null) return null
   const isUnwanted = isByPowerCut(facts, plan)
   const isOver = facts.isLeaving || isUnwanted
@@ -185,7 +185,7 @@ export function trialFault(state: NodeState, plan: Plan, now: Millis): string | 
   if (isUnwanted) return ROLLOUT_GIVEN_UP
   if (!isOver && !isOverdue(trialSince, os, now)) return null
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)
-  return `not healthy ${minutes} minutes after its boot: ${healthFault(state, plan)}`
+  return `not healthy ${minutes} minutes after its boot: ${healthError(state, plan)}`
 }
 
 export const ROLLOUT_GIVEN_UP = 'the rollout was given up before this machine went down for it'

@@ -4,8 +4,8 @@ import { ISOLATED_MS } from '../base/timing.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isPermitted } from '../locks/permits.ts'
 import { whyNotSpared } from '../locks/reboot-preview.ts'
-import type { SteeringVerb } from '../plan/changes/steer.ts'
-import { bootsWantedImage, isOsUnderWay, type OsRollout, osBreakText, osTurnOf } from '../plan/os.ts'
+import type { SteeringCommand } from '../plan/changes/steer.ts'
+import { bootsWantedImage, isOsUnderWay, type OsRollout, osBreakText, osRolloutStepOf } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { settingsUnderWay } from '../plan/revisions.ts'
 import { isLeftBehind, snapshotToTake } from '../plan/rollback-restore.ts'
@@ -22,7 +22,7 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
 }
 
 /** During a rollout of settings, `muster rollout` without `--os` means that one. */
-export const steerText = (plan: Plan, to: SteeringVerb, flags = ''): string =>
+export const steerText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
   `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
 
 /** A lost machine's turn never ends by itself, and blocks everything else. */
@@ -115,7 +115,8 @@ function own(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
 /** An image on trial without a turn. */
 function stray(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { facts } = state.os
-  if (facts === null || facts.trial === null || osTurnOf(plan, state.id)?.attempt === facts.trial) return []
+  if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial)
+    return []
   const phase = osPhase(state, plan, now)
   const isGivenUp = plan.os?.isBack === true || facts.isLeaving || phase === 'failed' || phase === 'disowned'
   return [

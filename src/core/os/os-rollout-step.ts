@@ -5,28 +5,33 @@ import type { Deadline, Step } from '../base/step.ts'
 import { OS_STEADY_MS } from '../base/timing.ts'
 import { mayGiveHostOrders, planOf } from '../consensus/voters.ts'
 import { isIsolated, isolatedDeadlines, tickIsolated } from '../locks/isolated.ts'
-import { type ActStep, ownAct } from '../locks/permits.ts'
+import { type LockStep, ownLock } from '../locks/permits.ts'
 import { signRebootResult } from '../plan/causes.ts'
 import {
   type OsFacts,
   type OsOrder,
   type OsRollout,
   originIn,
-  osTurnOf,
+  osRolloutStepOf,
   type RebootResult,
 } from '../plan/os.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { awaitsBaseline } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { isMachineHealthy } from './machine-health.ts'
-import { osPhase, ROLLOUT_GIVEN_UP, stepToPermit, trialFault } from './os-phase.ts'
+import { osPhase, ROLLOUT_GIVEN_UP, stepToPermit, trialError } from './os-phase.ts'
 import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
   // The last run may have ordered a reboot without a permit.
-  if (os.facts === null && facts?.isLeaving === true && plan !== null && osTurnOf(plan, state.id) !== null)
+  if (
+    os.facts === null &&
+    facts?.isLeaving === true &&
+    plan !== null &&
+    osRolloutStepOf(plan, state.id) !== null
+  )
     os.selfRollbackAt = now
   os.facts = facts
   os.slotless = facts === null
@@ -34,7 +39,7 @@ export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   if (facts?.trial == null) os.selfRollbackAt = null
 }
 
-export function tickOsTurn(step: Step): void {
+export function tickOsRolloutStep(step: Step): void {
   const { state, now } = step
   const { os } = state
   if (os.facts === null) return
@@ -58,7 +63,7 @@ export function osOrder(step: Step): OsOrder | null {
 
 function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts): OsOrder['step'] {
   if (memberOf(plan, state.id) === undefined) return { kind: 'rest' }
-  const attempt = facts.trial ?? osTurnOf(plan, state.id)?.attempt
+  const attempt = facts.trial ?? osRolloutStepOf(plan, state.id)?.attempt
   if (attempt === undefined) {
     const isWanted = (os.state === 'running' || os.state === 'paused') && !os.moved.includes(state.id)
     return { kind: isWanted ? 'stage' : 'rest' }
@@ -85,7 +90,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       return { kind: 'confirm', attempt }
     case 'failed':
       return mayGiveUp(state, plan, now)
-        ? { kind: 'rollback', attempt, reason: trialFault(state, plan, now) ?? '' }
+        ? { kind: 'rollback', attempt, reason: trialError(state, plan, now) ?? '' }
         : { kind: 'wait' }
     case 'disowned':
       return { kind: 'disown', attempt, reason: ROLLOUT_GIVEN_UP }
@@ -125,9 +130,9 @@ function mayGiveUp(state: NodeState, plan: Plan, now: Millis): boolean {
 }
 
 /** An agent needs a leader, except to give up an image: that may be what isolates it. */
-function isGranted(state: NodeState, step: ActStep): boolean {
+function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
-  const act = ownAct(state)
+  const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
   // A permit for another step is void already (permits.ts).
   return state.acts.permitted === act.attempt
@@ -147,7 +152,7 @@ function signReboot({ state, now, crypto }: Step): void {
 
 function rebootResultNow(state: NodeState, plan: Plan, now: Millis): Omit<RebootResult, 'signature'> | null {
   const { facts, wellSince } = state.os
-  const act = ownAct(state)
+  const act = ownLock(state)
   if (facts === null || plan.os === null || act?.kind !== 'reboot' || wellSince === null) return null
   const { attempt } = act
   const phase = osPhase(state, plan, now)

@@ -45,7 +45,7 @@ export const changedManifests = (
 ): readonly Manifest[] | null =>
   k3s === null || manifests === undefined || isSameSet(manifests, manifestsOf(k3s)) ? null : manifests
 
-export function backupFault(plan: Plan, node: NodeId): { fault: string; hint: string } | null {
+export function backupError(plan: Plan, node: NodeId): { fault: string; hint: string } | null {
   const { settings, datastore } = plan
   if (settings.distribution === 'none')
     return { fault: 'this cluster has no datastore', hint: 'there is nothing to restore' }
@@ -72,7 +72,7 @@ const havingData = ({ datastore: { remains, members } }: Plan): readonly NodeId[
 /** A backup can rescue a datastore that waits for ever to be rebuilt, or for a joiner. */
 export const isReplaceable = ({ act }: Plan): boolean => act === null || ['reset', 'join'].includes(act.kind)
 
-/** Check {@link backupFault} first. */
+/** Check {@link backupError} first. */
 export function beginFromBackup(
   plan: Plan,
   node: NodeId,

@@ -10,15 +10,15 @@ import {
   signatureSchema,
   signedRecordSchema,
 } from '../base/record.ts'
-import { ERRAND_FAULT_MAX } from './command-rollout.ts'
+import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
 import { orderedCommandSchema } from './commands.ts'
 import { clusterSettingsSchema, sealedSecretSchema } from './genesis.ts'
 import { isImageOf, landingSchema, type RebootResult } from './os.ts'
-import { ownActKindSchema, type Plan } from './plan.ts'
+import { ownLockKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'
 
 export const outcomeSchema = z.strictObject({
-  act: ownActKindSchema.exclude(['reboot', 'run']),
+  act: ownLockKindSchema.exclude(['reboot', 'run']),
   node: nodeIdSchema,
   attempt: countSchema,
   epoch: countSchema,
@@ -26,11 +26,11 @@ export const outcomeSchema = z.strictObject({
   revision: countSchema,
   signature: signatureSchema,
 })
-export type ActOutcome = z.infer<typeof outcomeSchema>
+export type LockOutcome = z.infer<typeof outcomeSchema>
 
 /** The holder is healthy, and never goes down for this attempt. */
 export const declineSchema = z.strictObject({
-  act: ownActKindSchema.extract(['upgrade', 'reboot']),
+  act: ownLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
   attempt: countSchema,
   signature: signatureSchema,
@@ -43,9 +43,9 @@ export const ranSchema = z.strictObject({
   began: z.boolean(),
   signature: signatureSchema,
   /** Only with `--all`: halts the rollout. */
-  fault: z.string().min(1).max(ERRAND_FAULT_MAX).optional(),
+  fault: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX).optional(),
 })
-export type ErrandResult = z.infer<typeof ranSchema>
+export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
@@ -125,7 +125,7 @@ const causeKinds = [
     kind: z.literal('errand-halt'),
     node: nodeIdSchema,
     number: countSchema,
-    reason: z.string().min(1).max(ERRAND_FAULT_MAX),
+    reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX),
   }),
   z.strictObject({ kind: z.literal('errand-done'), number: countSchema }),
   /** A server went down without an act, at plan index `since`. */
@@ -143,9 +143,11 @@ export const causeSchema = z.strictObject({
 export type Cause = z.infer<typeof causeSchema>
 export type CommandCause = Extract<Cause['what'], { kind: 'command' }>
 
-export type ActResult = Extract<Cause['what'], { kind: 'outcome' | 'declined' | 'landed' | 'ran' }>
+export type LockResult = Extract<Cause['what'], { kind: 'outcome' | 'declined' | 'landed' | 'ran' }>
 
-export function signedResult(result: ActResult): ActOutcome | Decline | RebootResult | ErrandResult {
+export function signedResult(
+  result: LockResult,
+): LockOutcome | Decline | RebootResult | GuardedCommandResult {
   switch (result.kind) {
     case 'outcome':
       return result.outcome
@@ -158,20 +160,20 @@ export function signedResult(result: ActResult): ActOutcome | Decline | RebootRe
   }
 }
 
-export function isValidResult(crypto: Crypto, plan: Plan, result: ActResult): boolean {
+export function isValidResult(crypto: Crypto, plan: Plan, result: LockResult): boolean {
   switch (result.kind) {
     case 'outcome':
-      return endsAct(crypto, plan, result.outcome)
+      return endsLock(crypto, plan, result.outcome)
     case 'declined':
       return isDeclined(crypto, plan, result.decline)
     case 'landed':
       return endsReboot(crypto, plan, result.landing)
     case 'ran':
-      return endsErrand(crypto, plan, result.ran)
+      return endsGuardedCommand(crypto, plan, result.ran)
   }
 }
 
-export const outcomeStatement = (era: Digest, outcome: Omit<ActOutcome, 'signature'>): Statement =>
+export const outcomeStatement = (era: Digest, outcome: Omit<LockOutcome, 'signature'>): Statement =>
   statement(
     'outcome',
     era,
@@ -186,7 +188,7 @@ export const outcomeStatement = (era: Digest, outcome: Omit<ActOutcome, 'signatu
 export const beginsDatastore = ({ kind }: { readonly kind: string }): boolean =>
   kind === 'initialise' || kind === 'reset'
 
-function endsAct(crypto: Crypto, plan: Plan, outcome: ActOutcome): boolean {
+function endsLock(crypto: Crypto, plan: Plan, outcome: LockOutcome): boolean {
   const { era, act, datastore } = plan
   return (
     act !== null &&
@@ -244,19 +246,19 @@ function endsReboot(crypto: Crypto, { era, act, os }: Plan, landing: RebootResul
 
 const ranStatement = (
   era: Digest,
-  { node, attempt, began, fault }: Omit<ErrandResult, 'signature'>,
+  { node, attempt, began, fault }: Omit<GuardedCommandResult, 'signature'>,
 ): Statement => statement('ran', era, node, attempt, began, ...(fault === undefined ? [] : [fault]))
 
-export const signErrandResult = (
+export const signGuardedCommandResult = (
   crypto: Crypto,
   era: Digest,
-  ran: Omit<ErrandResult, 'signature'>,
-): ErrandResult => ({
+  ran: Omit<GuardedCommandResult, 'signature'>,
+): GuardedCommandResult => ({
   ...ran,
   signature: crypto.sign(ranStatement(era, ran)),
 })
 
-function endsErrand(crypto: Crypto, { era, act }: Plan, ran: ErrandResult): boolean {
+function endsGuardedCommand(crypto: Crypto, { era, act }: Plan, ran: GuardedCommandResult): boolean {
   return (
     act?.kind === 'run' &&
     act.node === ran.node &&

@@ -3,11 +3,11 @@
 import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
 import { has, levelNeeded, levelOf } from '../base/levels.ts'
-import { type ActResult, type Cause, isValidResult } from './causes.ts'
+import { type Cause, isValidResult, type LockResult } from './causes.ts'
 import { admit } from './changes/admission.ts'
-import { endErrand, turnErrand } from './changes/command-rollout.ts'
+import { commandOfRolloutStep, endGuardedCommand } from './changes/command-rollout.ts'
 import { applyCommand } from './changes/commands.ts'
-import { abortJoin, declineAct, endAct, initialise, join, rebuild, restore } from './changes/datastore.ts'
+import { abortJoin, declineLock, endLock, initialise, join, rebuild, restore } from './changes/datastore.ts'
 import { changeHeartbeat } from './changes/etcd-heartbeat.ts'
 import { noteUnguarded } from './changes/guarded-command.ts'
 import { beginAtLevel } from './changes/level.ts'
@@ -90,7 +90,7 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     case 'os-halt':
       return haltRollout(plan, 'image', what, next)
     case 'errand':
-      return turnErrand(plan, what.node, cause.by, next)
+      return commandOfRolloutStep(plan, what.node, cause.by, next)
     case 'errand-halt':
       return haltRollout(plan, 'command', what, next)
     case 'errand-done':
@@ -122,16 +122,16 @@ function newVersion(plan: Plan, { settings }: Plan): { readonly version?: string
   return isNew && has(plan, 'plan.history.version') ? { version } : {}
 }
 
-function endWith(plan: Plan, result: ActResult, next: NextPlan): Plan | null {
+function endWith(plan: Plan, result: LockResult, next: NextPlan): Plan | null {
   switch (result.kind) {
     case 'outcome':
-      return endAct(plan, result.outcome, next)
+      return endLock(plan, result.outcome, next)
     case 'declined':
-      return declineAct(plan, result.decline, next)
+      return declineLock(plan, result.decline, next)
     case 'landed':
       return endReboot(plan, result.landing, next)
     case 'ran':
-      return endErrand(plan, result.ran, next)
+      return endGuardedCommand(plan, result.ran, next)
   }
 }
 

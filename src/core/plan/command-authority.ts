@@ -4,7 +4,7 @@ import { commandStatement, isSigned, type OrderedCommand } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 
 /** The server where a command is given asks this, and so does each voter before it signs. */
-export function authorityFault(
+export function authorityError(
   crypto: Crypto,
   plan: Plan,
   { id, command, origin, index, operator }: OrderedCommand,

@@ -10,9 +10,9 @@ export const WORDS_MAX = 4_096
 export const TIMEOUT_MIN_MS = 60_000
 export const TIMEOUT_MAX_MS = 86_400_000
 /** Kept of a command's last output. */
-export const ERRAND_FAULT_MAX = 400
+export const GUARDED_COMMAND_ERROR_MAX = 400
 
-export const errandSchema = z.strictObject({
+export const guardedCommandSchema = z.strictObject({
   words: z
     .array(z.string())
     .min(1)
@@ -32,7 +32,7 @@ export const errandSchema = z.strictObject({
   acceptDowntime: z.boolean(),
 })
 
-export const errandRolloutSchema = errandSchema.extend({
+export const commandRolloutSchema = guardedCommandSchema.extend({
   /** Plan index of its beginning. */
   number: countSchema,
   state: z.enum(['running', 'paused', 'halted']),
@@ -45,10 +45,10 @@ export const errandRolloutSchema = errandSchema.extend({
   attempt: countSchema.nullable(),
   failed: nodeIdSchema.nullable(),
 })
-export type ErrandRollout = z.infer<typeof errandRolloutSchema>
+export type CommandRollout = z.infer<typeof commandRolloutSchema>
 
 /** The host asks to begin (`errand.begin`), runs the command and reports the result. */
-export interface ErrandOrder {
+export interface GuardedCommandOrder {
   readonly attempt: number
   readonly words: readonly string[]
   readonly reboots: boolean

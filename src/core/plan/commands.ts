@@ -13,7 +13,7 @@ import { COMMAND_WAIT_MS } from '../base/timing.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
-import { errandSchema } from './command-rollout.ts'
+import { guardedCommandSchema } from './command-rollout.ts'
 import { clusterSettingsSchema } from './genesis.ts'
 import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
 import { resetMarkSchema } from './plan.ts'
@@ -73,7 +73,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('act-break'), attempt: countSchema }),
   /** On the node where the guarded command will run (rule 6). */
   z.strictObject({ verb: z.literal('act-run'), node: wordSchema, acceptDowntime: z.boolean() }),
-  errandSchema.extend({ verb: z.literal('run-all') }),
+  guardedCommandSchema.extend({ verb: z.literal('run-all') }),
   z.strictObject({
     verb: z.literal('config'),
     settings: settingsChangeSchema,

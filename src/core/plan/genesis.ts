@@ -97,7 +97,7 @@ export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
 /** Any two sets of this size, out of expect + slack, share a member. */
-export const foundingQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
+export const bootstrapQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
 
 const genesisIds = new WeakMap<Genesis, Digest>()
 
@@ -177,5 +177,5 @@ export function verifyCertifiedGenesis(
   for (const { node, signature } of certificate.acceptances) {
     if (!signers.has(node) && crypto.verify(node, bytes, signature)) signers.add(node)
   }
-  return signers.size >= foundingQuorum(genesis.expect) ? digest(id) : null
+  return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null
 }

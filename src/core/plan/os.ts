@@ -156,7 +156,7 @@ export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
 
 /** A server's turn is the act, an agent's is listed. */
-export function osTurnOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {
+export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {
   if (plan.os === null) return null
   const { act } = plan
   if (act?.kind === 'reboot' && act.node === node) return { attempt: act.attempt }
@@ -170,15 +170,15 @@ export function osTurnOf(plan: Plan, node: NodeId): { readonly attempt: number }
 export const withoutRestore = (os: OsRollout | null, reason: string): OsRollout | null =>
   os?.restore?.isBegun === false ? { ...os, state: 'aborted', reason, restore: null } : os
 
-export const osTurns = ({ act, os }: Plan): OsRollout['under'] => [
+export const osRolloutSteps = ({ act, os }: Plan): OsRollout['under'] => [
   ...(act?.kind === 'reboot' ? [act] : []),
   ...(os?.under ?? []),
 ]
 
-export const isOsUnderWay = (plan: Plan): boolean => osTurns(plan).length > 0
+export const isOsUnderWay = (plan: Plan): boolean => osRolloutSteps(plan).length > 0
 
 export const osBreakText = (plan: Plan): string =>
-  osTurns(plan)
+  osRolloutSteps(plan)
     .map(({ attempt }) => `\`muster act break ${attempt}\``)
     .join(' and ')
 

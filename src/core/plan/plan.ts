@@ -18,7 +18,7 @@ import {
 import type { ClusterSettings } from '../base/settings.ts'
 import { appArchivesSchema } from '../kubernetes/app-archives.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
-import { errandRolloutSchema } from './command-rollout.ts'
+import { commandRolloutSchema } from './command-rollout.ts'
 import {
   clusterSettingsSchema,
   type Genesis,
@@ -48,14 +48,14 @@ export const stageSchema = z.enum([
 ])
 
 /** Dangerous steps, one at a time, with a majority's permit. */
-export const ownActKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
+export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
 
 /** Random. A machine erases its data only for a removal with the mark that it was given before (rule 8). */
 export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
-const actSchema = z.discriminatedUnion('kind', [
+const lockSchema = z.discriminatedUnion('kind', [
   z.strictObject({
-    kind: ownActKindSchema.exclude(['run']),
+    kind: ownLockKindSchema.exclude(['run']),
     node: nodeIdSchema,
     /** Unique in the era. */
     attempt: countSchema,
@@ -77,20 +77,20 @@ const actSchema = z.discriminatedUnion('kind', [
     reset: resetMarkSchema.optional(),
   }),
 ])
-export type Act = z.infer<typeof actSchema>
-export type RemoveAct = Extract<Act, { kind: 'remove' }>
+export type DisruptionLock = z.infer<typeof lockSchema>
+export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
 /**
  * In the plan `upgrade` means new settings and `reset` rebuilding the datastore; to people another image, and
  * a machine without data.
  */
-export const actWord = (kind: string): string =>
+export const lockWord = (kind: string): string =>
   kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
 
 /** For people. The status document and `--wait` keep the stage's own name. */
 export const stageWord = (stage: z.infer<typeof stageSchema>): string =>
   stage === 'distributing' ? 'starting' : stage
 
-export type OwnAct = Exclude<Act, RemoveAct>
+export type OwnLock = Exclude<DisruptionLock, RemoveLock>
 
 /** Revoked nodes are never dropped. */
 export const DEPARTED_MAX = 256
@@ -169,14 +169,14 @@ export const planSchema = z.strictObject({
   nextAddress: countSchema,
   secrets: z.array(sealedSecretSchema).max(16),
   acts: countSchema,
-  act: actSchema.nullable(),
+  act: lockSchema.nullable(),
   datastore: datastoreSchema,
   /** Of the agents' secret. */
   agentGeneration: countSchema,
   rollout: settingsRolloutSchema.nullable(),
   /** The last rollout of an image. */
   os: osSchema.nullable(),
-  errand: errandRolloutSchema.optional(),
+  errand: commandRolloutSchema.optional(),
   archives: appArchivesSchema.optional(),
   commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(COMMANDS_MAX),
   history: z.array(historySchema).max(HISTORY_MAX),
@@ -334,23 +334,23 @@ export function signersOf(
 }
 
 /** Proven by the genesis, or by a person (generation.ts). */
-export interface EraRoot {
+export interface GenerationRoot {
   readonly id: Digest
   readonly first: CertifiedPlan
 }
 
-export const genesisRoot = (crypto: Crypto, genesis: Genesis, id: Digest): EraRoot => ({
+export const genesisRoot = (crypto: Crypto, genesis: Genesis, id: Digest): GenerationRoot => ({
   id,
   first: firstPlan(crypto, genesis, id),
 })
 
-export function votersBefore({ first }: EraRoot, chain: readonly VoterChange[]): readonly NodeId[] {
+export function votersBefore({ first }: GenerationRoot, chain: readonly VoterChange[]): readonly NodeId[] {
   return chain.at(-1)?.voters ?? first.plan.voters
 }
 
 export function provenVoters(
   crypto: Crypto,
-  { id, first }: EraRoot,
+  { id, first }: GenerationRoot,
   chain: readonly VoterChange[],
 ): readonly NodeId[] | null {
   let voters: readonly NodeId[] = first.plan.voters
@@ -366,7 +366,10 @@ export function provenVoters(
  * Detours back to the same voters prove nothing. A change is signed only over the voters before and after it,
  * so any node verifies the shorter chain as well.
  */
-export function withoutDetours({ first }: EraRoot, chain: CertifiedPlan['chain']): CertifiedPlan['chain'] {
+export function withoutDetours(
+  { first }: GenerationRoot,
+  chain: CertifiedPlan['chain'],
+): CertifiedPlan['chain'] {
   const lastBy = new Map(chain.map(({ voters }, i) => [voters.join(), i]))
   const nextAfter = (voters: readonly NodeId[]): VoterChange | undefined =>
     chain[(lastBy.get(voters.join()) ?? -1) + 1]
@@ -377,7 +380,7 @@ export function withoutDetours({ first }: EraRoot, chain: CertifiedPlan['chain']
 }
 
 /** Proves the plan to anyone who knows the era's first one (rule 9). */
-export function verifyCertifiedPlan(crypto: Crypto, root: EraRoot, certified: CertifiedPlan): boolean {
+export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, certified: CertifiedPlan): boolean {
   const { id: era, first } = root
   if (certified.plan.era !== era || certified.index < first.index) return false
   if (certified.index === first.index) {

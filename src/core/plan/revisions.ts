@@ -67,10 +67,10 @@ export function agentsLeft(plan: Plan): NodeId[] {
 export function asksForDowntime(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || rollout.acceptDowntime || serversLeft(plan).length === 0) return null
-  return restartFault(plan)
+  return restartError(plan)
 }
 
-export function restartFault({ settings, datastore: { members } }: Plan): string | null {
+export function restartError({ settings, datastore: { members } }: Plan): string | null {
   // An external datastore keeps running, and so does the other server's API.
   const isOneLeft = settings.k3s?.external === true && members.length > 1
   const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
@@ -82,7 +82,7 @@ export interface KubernetesChange {
   readonly acceptDowntime: boolean
 }
 
-export function kubernetesChangeFault(
+export function kubernetesChangeError(
   plan: Plan,
   { settings, acceptDowntime }: KubernetesChange,
 ): string | null {
@@ -93,7 +93,7 @@ export function kubernetesChangeFault(
   if (clusterId === null) return null
   if (settings.external !== current.external)
     return 'the datastore cannot be moved to or from an external one'
-  const few = restartFault(plan)
+  const few = restartError(plan)
   if (few !== null && !acceptDowntime && !sameKubernetes(settings, current))
     return `${few}: accept the downtime with --accept-downtime, or add servers first`
   const rollout = settingsUnderWay(plan)
@@ -102,7 +102,7 @@ export function kubernetesChangeFault(
   if (rollout !== null && isNewestInUse(plan) && olderLayers(plan, rollout) >= LEFT_MAX) {
     return `${LEFT_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
   }
-  return settings.version === null ? null : versionFault(plan, settings.version)
+  return settings.version === null ? null : versionError(plan, settings.version)
 }
 
 const olderLayers = (plan: Plan, { left }: SettingsRollout): number =>
@@ -130,14 +130,14 @@ export function isNewestInUse(plan: Plan): boolean {
 /**
  * No minor version is skipped, and none goes back: the newer one may have changed the datastore's content.
  */
-function versionFault(plan: Plan, wanted: string): string | null {
+function versionError(plan: Plan, wanted: string): string | null {
   const { distribution } = plan.settings
   if (k3sVersion(wanted)?.kind !== distribution) return `${wanted} is not a version of ${distribution}`
   const target = newestSettings(plan)
   for (const { revision, settings } of revisionsInUse(plan)) {
     if (revision === target?.revision && !isNewestInUse(plan)) continue
     const fault =
-      settings.version === null ? unnamedFault(plan, revision, wanted) : stepFault(settings.version, wanted)
+      settings.version === null ? unnamedError(plan, revision, wanted) : stepError(settings.version, wanted)
     if (fault !== null) return fault
   }
   return null
@@ -147,7 +147,7 @@ function versionFault(plan: Plan, wanted: string): string | null {
  * If settings name no version, machines run the binary that they came with. If that is 1.30, and a rollout to
  * 1.31 is halfway, 1.32 must wait: some machines may still run 1.30.
  */
-function unnamedFault(plan: Plan, revision: number, wanted: string): string | null {
+function unnamedError(plan: Plan, revision: number, wanted: string): string | null {
   const next = newestSettings(plan)?.settings.version ?? null
   const [from, to] = [next === null ? null : k3sVersion(next), k3sVersion(wanted)]
   if (from === null || to === null || !isNewestInUse(plan) || minorStep(from, to) <= 0) return null
@@ -157,7 +157,7 @@ function unnamedFault(plan: Plan, revision: number, wanted: string): string | nu
     : null
 }
 
-export function stepFault(before: string, wanted: string): string | null {
+export function stepError(before: string, wanted: string): string | null {
   const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
   if (from === null || to === null) return null
   const step = minorStep(from, to)

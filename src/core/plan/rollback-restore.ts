@@ -7,7 +7,7 @@
 
 import type { NodeId } from '../base/ids.ts'
 import type { NodeState } from '../state.ts'
-import { bootsWantedImage, isImageOf, type OsRollout, osTurnOf } from './os.ts'
+import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './os.ts'
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
 /**
@@ -29,7 +29,7 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   if (os === null || os.restore === null) return false
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
-  const turn = osTurnOf(plan, id)
+  const turn = osRolloutStepOf(plan, id)
   // It had rolled back before a person repeated the command.
   if (turn === null && !os.moved.includes(id)) return facts !== null && bootsWantedImage(os, facts.booted)
   // Until the booted image is known, it may be one that cannot read the datastore.
@@ -46,7 +46,7 @@ export const snapshotToTake = ({ os, datastore }: Plan): string | null =>
   os?.restore?.isBegun === true && datastore.remains !== null ? os.restore.name : null
 
 /** Some servers would run a version that cannot read the datastore. */
-export function restoreFault(plan: Plan): string | null {
+export function restoreError(plan: Plan): string | null {
   if (snapshotToTake(plan) !== null) return 'the datastore is being restored from a snapshot'
   const left = plan.members.filter(({ id }) => isToFollow(plan, id)).map(({ id }) => nameOf(plan, id))
   if (left.length === 0) return null

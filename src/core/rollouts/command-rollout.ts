@@ -8,14 +8,14 @@ import { log, type Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { handOver } from '../guarded-commands/queue.ts'
-import { errandFault } from '../plan/changes/guarded-command.ts'
+import { guardedCommandError } from '../plan/changes/guarded-command.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type StateAt, stageText } from './node-reports.ts'
 import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
-export function nextErrand(step: Step, plan: Plan): string | null {
+export function nextGuardedCommand(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'command')
   if (rollout === null) return null
   const { number, left, state } = rollout
@@ -28,7 +28,7 @@ export function nextErrand(step: Step, plan: Plan): string | null {
   if (state !== 'running') return null
   // No agent starts while this waits (queue.ts).
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
-  const node = nextOf(step, free, errandStrategy(step, free, rollout))
+  const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null
   if (isOsUnderWay(plan)) return due
   if (node === step.state.id && plan.voters.length > 1) handOver(step, plan)
@@ -36,7 +36,7 @@ export function nextErrand(step: Step, plan: Plan): string | null {
   return due
 }
 
-export function errandStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
+export function commandRolloutStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { left, acceptDowntime } = rollout
   const servers = left.filter((id) => isServer(plan, id) && isAwaited(look, id))
   return {
@@ -49,7 +49,7 @@ export function errandStrategy(look: StateAt, plan: Plan, rollout: Rollout): Rol
     unasked: [],
     patienceMs: plan.errand?.timeoutMs ?? 0,
     // The machine itself judges the result.
-    faultOf: () => null,
+    errorOf: () => null,
     endOf: () => null,
   }
 }
@@ -59,5 +59,5 @@ function lackOf(look: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean):
   if (!isReady(look, plan, id)) return `is not ready: ${stageText(look, plan, id)}`
   // rollout-steps.ts already names the act's holder.
   const free = { ...plan, act: null }
-  return errandFault(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
+  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
 }

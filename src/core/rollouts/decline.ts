@@ -12,11 +12,11 @@ import { DECLINE_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
-import { hasDeclined, ownAct } from '../locks/permits.ts'
+import { hasDeclined, ownLock } from '../locks/permits.ts'
 import { isBeforeReboot, osPhase } from '../os/os-phase.ts'
 import { signDecline } from '../plan/causes.ts'
-import { osTurnOf } from '../plan/os.ts'
-import type { OwnAct, Plan } from '../plan/plan.ts'
+import { osRolloutStepOf } from '../plan/os.ts'
+import type { OwnLock, Plan } from '../plan/plan.ts'
 import { revisionFor } from '../plan/revisions.ts'
 import type { NodeState } from '../state.ts'
 
@@ -24,7 +24,7 @@ export function tickDecline(step: Step): void {
   const { state, now, crypto } = step
   const { acts } = state
   const plan = planOf(state)
-  const act = plan === null ? null : (ownAct(state) ?? agentTurn(state, plan))
+  const act = plan === null ? null : (ownLock(state) ?? agentTurn(state, plan))
   if (plan === null || act === null || !isUntouched(state, plan, act, now)) {
     acts.waitsSince = null
     if (acts.result?.kind === 'declined') acts.result = null
@@ -52,14 +52,14 @@ export function tickDecline(step: Step): void {
 }
 
 /** No act, but declined in the same way. */
-function agentTurn({ id }: NodeState, plan: Plan): OwnAct | null {
-  const turn = osTurnOf(plan, id)
+function agentTurn({ id }: NodeState, plan: Plan): OwnLock | null {
+  const turn = osRolloutStepOf(plan, id)
   return turn === null ? null : { kind: 'reboot', node: id, attempt: turn.attempt }
 }
 
-type TakesDown = OwnAct & { readonly kind: 'upgrade' | 'reboot' }
+type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
-function isUntouched(state: NodeState, plan: Plan, act: OwnAct, now: Millis): act is TakesDown {
+function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
   // With the new settings it must not decline: the plan would take it for unchanged.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision

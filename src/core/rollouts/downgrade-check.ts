@@ -6,7 +6,7 @@ import type { Plan } from '../plan/plan.ts'
 import { isNewestInUse, revisionOf, revisionsInUse } from '../plan/revisions.ts'
 import type { StateAt } from './node-reports.ts'
 
-export function downgradeFault(
+export function downgradeError(
   { state, now }: StateAt,
   plan: Plan,
   wanted: KubernetesSettings,

@@ -5,25 +5,25 @@ import { isKubernetes } from '../base/settings.ts'
 import { type Deadline, log, type Step } from '../base/step.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
-import { wantsErrandPermit } from '../guarded-commands/phase.ts'
-import { type ActStep, askForPermits, hasDeclined, ownAct } from '../locks/permits.ts'
+import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
+import { askForPermits, hasDeclined, type LockStep, ownLock } from '../locks/permits.ts'
 import { stepToPermit } from '../os/os-phase.ts'
-import { type ActOutcome, beginsDatastore, outcomeStatement, signedResult } from '../plan/causes.ts'
-import { osTurnOf } from '../plan/os.ts'
-import type { OwnAct, Plan } from '../plan/plan.ts'
+import { beginsDatastore, type LockOutcome, outcomeStatement, signedResult } from '../plan/causes.ts'
+import { osRolloutStepOf } from '../plan/os.ts'
+import type { OwnLock, Plan } from '../plan/plan.ts'
 import { revisionOf, runsNewest } from '../plan/revisions.ts'
 import { awaitsBaseline, servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 
-export function tickHeldAct(step: Step): void {
+export function tickHeldLock(step: Step): void {
   const { state, now } = step
-  const act = ownAct(state)
+  const act = ownLock(state)
   const plan = planOf(state)
   const { acts } = state
   const held = plan?.act?.attempt ?? null
   if (acts.seen?.attempt !== held) acts.seen = held === null ? null : { attempt: held, at: now }
   const isIdle = plan === null || state.blocked !== null || isRecalling(state)
-  const turn = isIdle ? null : (act ?? osTurnOf(plan, state.id))
+  const turn = isIdle ? null : (act ?? osRolloutStepOf(plan, state.id))
   if (acts.result !== null && signedResult(acts.result).attempt !== turn?.attempt) acts.result = null
   if (isIdle || act === null) {
     acts.asking = null
@@ -39,17 +39,17 @@ export function tickHeldAct(step: Step): void {
   askForPermits(step, plan, act, stepWanted(state, plan, act, now))
 }
 
-function stepWanted(state: NodeState, plan: Plan, act: OwnAct, now: Millis): ActStep | null {
+function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
   // A machine that is to power off must not reboot instead.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)
-  if (act.kind === 'run') return wantsErrandPermit(state, act) ? 'begin' : null
+  if (act.kind === 'run') return wantsGuardedCommandPermit(state, act) ? 'begin' : null
   return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
 }
 
 /** Before it goes down: the binary, and for a rollout's first change the datastore's snapshot. */
-function isPrepared(state: NodeState, plan: Plan, act: OwnAct): boolean {
+function isPrepared(state: NodeState, plan: Plan, act: OwnLock): boolean {
   const { prepared, snapshot } = state.distribution
   if (!isKubernetes(plan.settings.distribution)) return true
   if (prepared !== revisionOf(plan)) return false
@@ -57,7 +57,7 @@ function isPrepared(state: NodeState, plan: Plan, act: OwnAct): boolean {
   return wanted === null || wanted.taken || snapshot === wanted.name
 }
 
-function report(step: Step, plan: Plan, act: OwnAct, kind: ActOutcome['act']): void {
+function report(step: Step, plan: Plan, act: OwnLock, kind: LockOutcome['act']): void {
   const { state } = step
   const { distribution: facts, acts } = state
   const revision = revisionOf(plan)
@@ -81,8 +81,8 @@ function report(step: Step, plan: Plan, act: OwnAct, kind: ActOutcome['act']): v
   log(step, 'info', 'act.done', { act: kind, attempt: act.attempt })
 }
 
-export function heldActDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const act = ownAct(state)
+export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
+  const act = ownLock(state)
   if (act === null || state.blocked !== null || isRecalling(state)) return []
   const plan = planOf(state)
   if (state.acts.permitted === act.attempt || plan === null || stepWanted(state, plan, act, now) === null)

@@ -5,8 +5,8 @@ import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, K3S_DEADLINE_MS } from '../ba
 import { isReporting } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { joinersReady, nameInitialiser } from '../datastore/datastore.ts'
-import type { Act, Plan } from '../plan/plan.ts'
-import { forgetFault, watchJoiner } from './settings-rollout.ts'
+import type { DisruptionLock, Plan } from '../plan/plan.ts'
+import { forgetError, watchJoiner } from './settings-rollout.ts'
 
 export function watchHolder(step: Step, plan: Plan): void {
   const { state, now } = step
@@ -21,7 +21,7 @@ export function watchHolder(step: Step, plan: Plan): void {
   const { heldSince } = state.acts
   if (heldSince === null || heldSince.attempt !== act.attempt) {
     state.acts.heldSince = { attempt: act.attempt, at: now }
-    forgetFault(step, act.node)
+    forgetError(step, act.node)
     return
   }
   const fault = watchJoiner(step, plan, act)
@@ -46,7 +46,7 @@ const othersWait = (step: Step, plan: Plan, holder: NodeId): boolean =>
   joinersReady(step, plan).some(({ id }) => id !== holder)
 
 /** More time for a working holder than for one that is silent, or waits for a person. */
-function patienceWith({ state, now }: Step, plan: Plan, act: Act): number {
+function patienceWith({ state, now }: Step, plan: Plan, act: DisruptionLock): number {
   const deadline = act.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
   if (!isReporting(state, act.node, now)) return deadline
   return isKubernetes(plan.settings.distribution) ? K3S_DEADLINE_MS : 2 * deadline

@@ -2,7 +2,7 @@ import type { Millis } from '../base/ids.ts'
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isMember, planOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
-import { foundingQuorum } from '../plan/genesis.ts'
+import { bootstrapQuorum } from '../plan/genesis.ts'
 import { isLeaving } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import type { NodeStage } from '../status/status.ts'
@@ -12,7 +12,7 @@ export function stageOf(state: NodeState, now: Millis): NodeStage {
   if (state.genesisId === null) {
     if (state.founding.candidacy !== null) return 'founding'
     const here = eligibleFounders(state, now).length
-    return here >= foundingQuorum(state.settings.expect) ? 'founding' : 'discovering'
+    return here >= bootstrapQuorum(state.settings.expect) ? 'founding' : 'discovering'
   }
   if (!isMember(state)) return 'joining'
   const plan = planOf(state)

@@ -5,16 +5,22 @@
 
 import { compareText, type NodeId } from '../base/ids.ts'
 import type { Step } from '../base/step.ts'
-import { OS_TURN_MS } from '../base/timing.ts'
+import { OS_ROLLOUT_STEP_MS } from '../base/timing.ts'
 import { livingVoters, transferLeadership } from '../consensus/election.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { whyNotSpared } from '../locks/reboot-preview.ts'
 import { steerText } from '../os/os-problems.ts'
 import type { Cause } from '../plan/causes.ts'
-import { downtimeFault } from '../plan/changes/os.ts'
-import { bootsWantedImage, isToRollBack, type OsRollout, osTurnOf, type RolloutPolicy } from '../plan/os.ts'
-import { actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { downtimeError } from '../plan/changes/os.ts'
+import {
+  bootsWantedImage,
+  isToRollBack,
+  type OsRollout,
+  osRolloutStepOf,
+  type RolloutPolicy,
+} from '../plan/os.ts'
+import { isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
 import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
@@ -59,7 +65,7 @@ export function osOutlook(look: StateAt, plan: Plan, { acceptDowntime }: Rollout
   if (without > 0)
     said.push(`${without} of ${members.length} machines have no A/B slots, and stay as they are`)
   const isWell = (id: NodeId): boolean => isReady(look, plan, id)
-  if (act !== null) said.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${actWord(act.kind)})`)
+  if (act !== null) said.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
   else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(look, plan, id) === null)) {
     const unwell = voters.filter((id) => !isWell(id)).map((id) => nameOf(plan, id))
     said.push(`no server reboots as long as this is not healthy: ${unwell.join(', ') || 'the datastore'}`)
@@ -81,7 +87,7 @@ export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): Roll
   const isCanary = (id: NodeId): boolean =>
     !isServer(plan, id) && (lacks(id) === null || isCanaryToCome(look, plan, id))
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
-  const waiting = left.filter((id) => osTurnOf(plan, id) === null)
+  const waiting = left.filter((id) => osRolloutStepOf(plan, id) === null)
   return {
     rollout,
     next: areAgentsNext ? 'agents' : 'servers',
@@ -92,12 +98,12 @@ export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): Roll
     under: os.under.map(({ node }) => node),
     // Installed from the image, or upgraded by a person.
     unasked: waiting.filter((id) => plan.act?.node !== id),
-    patienceMs: os.policy.healthDeadlineMs + OS_TURN_MS,
+    patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
     // The machine may have fallen back, and be unhealthy with the old image, too.
-    faultOf: (id) => {
+    errorOf: (id) => {
       const told = systemOf(look, plan, id)
       const fallback = told?.fallback ?? null
-      const isOfTurn = fallback !== null && fallback.attempt === osTurnOf(plan, id)?.attempt
+      const isOfTurn = fallback !== null && fallback.attempt === osRolloutStepOf(plan, id)?.attempt
       return told?.problem ?? (isOfTurn ? fallback.reason : null)
     },
     endOf: (id) => endOf(look, plan, os, id),
@@ -123,7 +129,7 @@ function isCanaryToCome(look: StateAt, plan: Plan, id: NodeId): boolean {
 function lacksFor(look: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
   const { number, isBack, policy } = os
   const first = firstToRollBack(os)
-  const few = downtimeFault(plan, policy)
+  const few = downtimeError(plan, policy)
   const joiner = joinerOf(look, plan)
   const ofServer = (id: NodeId): string | null => {
     if (first !== null && first !== id) return `waits for ${nameOf(plan, first)} to roll back first`
@@ -168,7 +174,7 @@ const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
 
 function endOf(look: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
   if (isThrough(look, plan, os, node)) return { kind: 'os-moved', node, number: os.number }
-  const attempt = osTurnOf(plan, node)?.attempt
+  const attempt = osRolloutStepOf(plan, node)?.attempt
   const fallback = systemOf(look, plan, node)?.fallback
   if (attempt === undefined || fallback?.attempt !== attempt || !isReady(look, plan, node)) return null
   return { kind: 'os-failed', node, attempt, reason: fallback.reason }

@@ -10,16 +10,16 @@ import { isProposed } from '../consensus/replication.ts'
 import { isLeader, planOf } from '../consensus/voters.ts'
 import { beginDatastore, nameJoiner } from '../datastore/datastore.ts'
 import { followLatency } from '../datastore/etcd-heartbeat.ts'
-import { errandDue, forgetErrands, watchReboots } from '../guarded-commands/queue.ts'
-import { takeActResult } from '../locks/lock-result.ts'
+import { forgetGuardedCommands, guardedCommandDue, watchReboots } from '../guarded-commands/queue.ts'
+import { takeLockResult } from '../locks/lock-result.ts'
 import { serversChange } from '../membership/server-replacement.ts'
 import type { Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
-import { nextErrand } from './command-rollout.ts'
+import { nextGuardedCommand } from './command-rollout.ts'
 import { watchHolder } from './lock-deadline.ts'
 import { nextImage } from './os-rollout.ts'
-import { forgetTurns } from './rollout-steps.ts'
+import { forgetRolloutSteps } from './rollout-steps.ts'
 import { nextSettings } from './settings-rollout.ts'
 import { watchRollout } from './strategies.ts'
 
@@ -34,8 +34,8 @@ const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
   // A server that the datastore lacks comes before one that leaves it for a while.
   nameJoiner,
   // A person waits for a command; a rollout can wait.
-  errandDue,
-  nextErrand,
+  guardedCommandDue,
+  nextGuardedCommand,
   // New settings are for the running version. An image may bring another, which may need others.
   nextSettings,
   nextImage,
@@ -45,8 +45,8 @@ export function tickPriorities(step: Step): void {
   const { state } = step
   const plan = planOf(state)
   if (plan === null || !isLeader(state)) {
-    for (const kind of ROLLOUT_KINDS) forgetTurns(state.rollouts[kind])
-    forgetErrands(state)
+    for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(state.rollouts[kind])
+    forgetGuardedCommands(state)
     state.heartbeatChange = null
     return
   }
@@ -59,10 +59,10 @@ const isChanging = (state: NodeState): boolean =>
   isProposed(state, ({ kind }) => kind !== 'lead' && kind !== 'admit')
 
 function proceed(step: Step, plan: Plan): void {
-  if (takeActResult(step, plan)) return
+  if (takeLockResult(step, plan)) return
   if (step.state.shutdown !== null) {
     // No turn begins, and one that has begun gets its whole time again afterwards.
-    for (const kind of ROLLOUT_KINDS) forgetTurns(step.state.rollouts[kind])
+    for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(step.state.rollouts[kind])
     step.state.acts.heldSince = null
     return
   }

@@ -6,7 +6,7 @@ import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { savedText } from '../os/os-problems.ts'
 import { isImageOf, type OsRollout } from '../plan/os.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
-import { stepFault } from '../plan/revisions.ts'
+import { stepError } from '../plan/revisions.ts'
 import type { StateAt } from './node-reports.ts'
 
 /** Of Kubernetes, if part of the images. */
@@ -16,11 +16,11 @@ export function servingVersions({ state, now }: StateAt, { settings, datastore }
   return there.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
 }
 
-export function rollbackFault(look: StateAt, plan: Plan): { fault: string; hint: string } | null {
+export function rollbackError(look: StateAt, plan: Plan): { fault: string; hint: string } | null {
   const { os } = plan
   const former = os?.before ?? null
   if (os === null || former === null) return null
-  const faults = servingVersions(look, plan).map((version) => stepFault(version, former))
+  const faults = servingVersions(look, plan).map((version) => stepError(version, former))
   const [fault = null] = faults
   // A server that still runs the older version proves that it reads the data.
   if (fault === null || faults.includes(null)) return null
@@ -35,7 +35,7 @@ const restoreText = (plan: Plan, os: OsRollout): string =>
     ? ''
     : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${savedText(plan, os)}`
 
-export function restoreFaultNow({ state, now }: StateAt, plan: Plan): { fault: string; hint: string } | null {
+export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: string; hint: string } | null {
   const holder = plan.os?.snapshot?.node ?? null
   if (plan.settings.distribution === 'k0s')
     return {

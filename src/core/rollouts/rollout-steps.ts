@@ -6,14 +6,14 @@
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
-import { UPGRADE_FAULT_MS } from '../base/timing.ts'
+import { UPGRADE_ERROR_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { hasUncountedVoter, whyNotSpared } from '../locks/reboot-preview.ts'
 import type { Cause } from '../plan/causes.ts'
-import { ERRAND_FAULT_MAX } from '../plan/command-rollout.ts'
-import { actWord, isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { GUARDED_COMMAND_ERROR_MAX } from '../plan/command-rollout.ts'
+import { isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
 import type { Rollout } from '../plan/rollout.ts'
 import { appsAwaited } from './apps-wait.ts'
 import type { StateAt } from './node-reports.ts'
@@ -32,7 +32,7 @@ export interface RolloutStrategy {
   /** May be done without a turn. */
   readonly unasked: readonly NodeId[]
   readonly patienceMs: number
-  readonly faultOf: (id: NodeId) => string | null
+  readonly errorOf: (id: NodeId) => string | null
   /** Null while an agent's turn lasts. */
   readonly endOf: (id: NodeId) => Cause['what'] | null
 }
@@ -62,7 +62,7 @@ function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers:
   const { act } = plan
   const { under, isCanaryPassed, maxUnavailable } = rollout
   const atOnce = isCanaryPassed ? maxUnavailable : 1
-  if (act !== null) return `waits for ${nameOf(plan, act.node)} (${actWord(act.kind)})`
+  if (act !== null) return `waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`
   if (areServers !== (next === 'servers'))
     return areServers ? 'waits for an agent to go first' : 'waits for the servers'
   if (under.length < (areServers ? 1 : atOnce)) return null
@@ -72,21 +72,21 @@ function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers:
 // --- who fails ---------------------------------------------------------------------------------------------
 
 /** A leader's: when each turn, and each fault, began. */
-export interface TurnTimes {
+export interface RolloutStepTimes {
   readonly since: Map<NodeId, Millis>
   readonly faulty: Map<NodeId, Millis>
 }
 
-export const startTurnTimes = (): TurnTimes => ({ since: new Map(), faulty: new Map() })
+export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), faulty: new Map() })
 
 /** A new leader starts afresh: it does not know what its predecessor saw. */
-export function forgetTurns({ since, faulty }: TurnTimes): void {
+export function forgetRolloutSteps({ since, faulty }: RolloutStepTimes): void {
   since.clear()
   faulty.clear()
 }
 
 /** @returns whether a turn is about to end, or the rollout to halt */
-export function watchTurns(step: Step, plan: Plan, course: RolloutStrategy): boolean {
+export function watchRolloutSteps(step: Step, plan: Plan, course: RolloutStrategy): boolean {
   const { rollout, under, unasked, endOf } = course
   const { holder } = rollout
   const { since } = step.state.rollouts[rollout.kind]
@@ -137,14 +137,14 @@ export const haltForUnprepared = (step: Step, plan: Plan, course: RolloutStrateg
   course.rollout.left.some((id) => haltIfFaulty(step, plan, course, id))
 
 function haltIfFaulty(step: Step, plan: Plan, course: RolloutStrategy, id: NodeId): boolean {
-  const fault = lastingFault(step, step.state.rollouts[course.rollout.kind], id, course.faultOf(id))
+  const fault = lastingError(step, step.state.rollouts[course.rollout.kind], id, course.errorOf(id))
   return fault !== null && halt(step, plan, course, id, fault)
 }
 
 /** Many faults pass by themselves while something starts. */
-export function lastingFault(
+export function lastingError(
   { now }: Step,
-  { faulty }: TurnTimes,
+  { faulty }: RolloutStepTimes,
   id: NodeId,
   fault: string | null,
 ): string | null {
@@ -154,7 +154,7 @@ export function lastingFault(
   }
   const since = faulty.get(id) ?? now
   faulty.set(id, since)
-  return now - since < UPGRADE_FAULT_MS ? null : fault
+  return now - since < UPGRADE_ERROR_MS ? null : fault
 }
 
 export function halt(step: Step, plan: Plan, { rollout }: RolloutStrategy, node: NodeId, why: string): true {
@@ -168,8 +168,8 @@ export function halt(step: Step, plan: Plan, { rollout }: RolloutStrategy, node:
     propose(step, { kind: 'os-halt', node, number, reason: why.slice(0, 400) })
   } else {
     log(step, 'warn', 'errand.halted', { node, reason: why })
-    propose(step, { kind: 'errand-halt', node, number, reason: why.slice(0, ERRAND_FAULT_MAX) })
+    propose(step, { kind: 'errand-halt', node, number, reason: why.slice(0, GUARDED_COMMAND_ERROR_MAX) })
   }
-  forgetTurns(step.state.rollouts[kind])
+  forgetRolloutSteps(step.state.rollouts[kind])
   return true
 }

@@ -1,9 +1,9 @@
 /** Decides when the host runs the serving checks (serving/state.ts). */
 import type { Step } from '../base/step.ts'
 import { planOf } from '../consensus/voters.ts'
-import { errandDecision, errandTurn, isOver } from '../guarded-commands/phase.ts'
-import { ownAct } from '../locks/permits.ts'
-import { bootsWantedImage, osTurnOf } from '../plan/os.ts'
+import { commandRolloutStep, guardedCommandDecision, isOver } from '../guarded-commands/phase.ts'
+import { ownLock } from '../locks/permits.ts'
+import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
 import { revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
 import { isSameOrder, type ServingOrder } from '../serving/state.ts'
@@ -27,7 +27,7 @@ export function tickServingOrder({ state, effects }: Step): void {
 /** A rollback has no trial, so it is never checked. Its baseline tells the drain whether the machine is broken. */
 function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
   const { os } = plan
-  const attempt = facts?.trial ?? osTurnOf(plan, id)?.attempt
+  const attempt = facts?.trial ?? osRolloutStepOf(plan, id)?.attempt
   if (os === null || facts === null || attempt === undefined) return null
   const hasEnded = facts.fallback?.attempt === attempt || bootsWantedImage(os, facts.booted)
   if (facts.trial === null && hasEnded) return null
@@ -42,10 +42,10 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
 
 /** A resumed rollout keeps its baseline. Otherwise the damage of the first run would count as normal. */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
-  const act = ownAct(state)
+  const act = ownLock(state)
   if (act?.kind !== 'run') return null
-  const decision = errandDecision(state, plan, act.attempt)
-  const rollout = errandTurn(plan) === null ? undefined : plan.errand
+  const decision = guardedCommandDecision(state, plan, act.attempt)
+  const rollout = commandRolloutStep(plan) === null ? undefined : plan.errand
   const { verdict } = state.errand
   const hasFailed = verdict?.attempt === act.attempt && verdict.fault !== null
   if (hasFailed || (decision !== null && !(decision.began && isOver(state, decision)))) return null
@@ -58,7 +58,7 @@ function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
 }
 
 function forSettings(state: NodeState, plan: Plan): ServingOrder | null {
-  const act = ownAct(state)
+  const act = ownLock(state)
   const hasLock = act?.kind === 'upgrade'
   if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
   // Pods cannot reach other machines until all machines use the same flannel backend.

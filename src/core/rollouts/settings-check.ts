@@ -3,24 +3,24 @@
  * own rules: plan/revisions.ts.
  */
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
-import { FOUNDING_FLAGS, type FoundingFlag, foundingValue } from '../kubernetes/bootstrap-flags.ts'
-import { etcdFault } from '../kubernetes/releases.ts'
+import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapValue } from '../kubernetes/bootstrap-flags.ts'
+import { etcdError } from '../kubernetes/releases.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { Plan } from '../plan/plan.ts'
-import { isStepBack, revisionFor, revisionsInUse, stepFault } from '../plan/revisions.ts'
+import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revisions.ts'
 import type { StateAt } from './node-reports.ts'
 
-interface SettingsFault {
+interface SettingsIssue {
   readonly fault: string
   readonly hint: string
 }
 
-export function settingsFault(look: StateAt, plan: Plan, settings: KubernetesSettings): SettingsFault | null {
+export function settingsError(look: StateAt, plan: Plan, settings: KubernetesSettings): SettingsIssue | null {
   if (plan.datastore.clusterId === null) return null
   const wanted = settings.version ?? ownVersion(look, plan, settings)
-  const fault = wanted === null ? null : versionFault(look, plan, wanted)
+  const fault = wanted === null ? null : versionError(look, plan, wanted)
   if (fault !== null) return fault
-  return plan.settings.distribution === 'k3s' ? foundingFault(look, plan, settings) : null
+  return plan.settings.distribution === 'k3s' ? bootstrapError(look, plan, settings) : null
 }
 
 const BETWEEN = 'upgrade to the version in between first; `muster status` shows what each machine runs'
@@ -42,17 +42,17 @@ function ownVersion({ state }: StateAt, plan: Plan, { artefacts }: KubernetesSet
 }
 
 /** Settings may name no version, so those of the nodes count. */
-function versionFault({ state, now }: StateAt, plan: Plan, wanted: string): SettingsFault | null {
+function versionError({ state, now }: StateAt, plan: Plan, wanted: string): SettingsIssue | null {
   for (const { id, name } of plan.members) {
     const isHere = isAlive(state, id, now)
     const version = isHere ? (factsOf(state, id)?.distribution?.version ?? null) : null
-    const step = version === null ? null : stepFault(version, wanted)
+    const step = version === null ? null : stepError(version, wanted)
     if (version !== null && step !== null)
       return { fault: `${name}: ${step}`, hint: isStepBack(version, wanted) ? ONWARDS : BETWEEN }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // A server that is off will come back with its last version.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
-    const etcd = last === null ? null : etcdFault(last, wanted)
+    const etcd = last === null ? null : etcdError(last, wanted)
     if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: BETWEEN }
   }
   return null
@@ -63,17 +63,21 @@ function versionFault({ state, now }: StateAt, plan: Plan, wanted: string): Sett
  * encryption each server makes its own key, so that Secrets become unreadable. The way back stays open: to
  * settings that some node still has, and if servers are unhealthy, to those of the founding.
  */
-function foundingFault({ state }: StateAt, plan: Plan, { server }: KubernetesSettings): SettingsFault | null {
+function bootstrapError(
+  { state }: StateAt,
+  plan: Plan,
+  { server }: KubernetesSettings,
+): SettingsIssue | null {
   const isWell = plan.datastore.members.every((id) => factsOf(state, id)?.distribution?.ready === true)
   const founding = state.durable.genesis?.genesis.settings.k3s ?? null
   const known = revisionsInUse(plan).map(({ settings }) => settings)
   if (!isWell && founding !== null) known.push(founding)
-  const isKnown = (flag: FoundingFlag): boolean =>
-    known.some((one) => foundingValue(one.server.args, flag) === foundingValue(server.args, flag))
-  const flag = FOUNDING_FLAGS.find((one) => !isKnown(one))
+  const isKnown = (flag: BootstrapFlag): boolean =>
+    known.some((one) => bootstrapValue(one.server.args, flag) === bootstrapValue(server.args, flag))
+  const flag = BOOTSTRAP_FLAGS.find((one) => !isKnown(one))
   const [now] = known
   if (flag === undefined || now === undefined) return null
-  const [is, wanted] = [now.server.args, server.args].map((args) => foundingValue(args, flag))
+  const [is, wanted] = [now.server.args, server.args].map((args) => bootstrapValue(args, flag))
   return {
     fault: `k3s accepts --${flag} only when a cluster is created: here it is ${is}, and cannot become ${wanted}`,
     hint: `leave it as it is, or create a new cluster with the new value, and move to it`,

@@ -9,14 +9,14 @@ import { UPGRADE_DEADLINE_MS } from '../base/timing.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { isLeader } from '../consensus/voters.ts'
-import { isOsUnderWay, osTurnOf } from '../plan/os.ts'
-import { type Act, isServer, type Plan } from '../plan/plan.ts'
+import { isOsUnderWay, osRolloutStepOf } from '../plan/os.ts'
+import { type DisruptionLock, isServer, type Plan } from '../plan/plan.ts'
 import { newestSettings, revisionOf, serversLeft } from '../plan/revisions.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { joinSettingsOf } from '../plan/settings-to-join.ts'
 import type { StateAt } from './node-reports.ts'
-import { halt, haltForUnprepared, lastingFault, nextOf, type RolloutStrategy } from './rollout-steps.ts'
+import { halt, haltForUnprepared, lastingError, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 export function nextSettings(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'settings')
@@ -60,10 +60,10 @@ export function settingsStrategy(look: StateAt, plan: Plan, rollout: Rollout): R
         : null
     },
     // During a reboot into another image, health says nothing about these settings.
-    under: under.filter((id) => osTurnOf(plan, id) === null),
+    under: under.filter((id) => osRolloutStepOf(plan, id) === null),
     unasked: [],
     patienceMs: UPGRADE_DEADLINE_MS,
-    faultOf: (id) => (toldBy(id)?.prepared === number && !hasTurn(id) ? null : (toldBy(id)?.problem ?? null)),
+    errorOf: (id) => (toldBy(id)?.prepared === number && !hasTurn(id) ? null : (toldBy(id)?.problem ?? null)),
     endOf: (node) =>
       target !== null && isThrough(look, node, target) ? { kind: 'turned', node, number } : null,
   }
@@ -79,10 +79,10 @@ function isThrough({ state, now }: StateAt, node: NodeId, { revision, settings }
  * A joining server starts with the new settings, unless k3s would not let it in. If they do not work there,
  * no other node gets them.
  */
-export function watchJoiner(step: Step, plan: Plan, { node }: Act): string | null {
+export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
   const problem = factsOf(state, node)?.distribution?.problem ?? null
-  const fault = lastingFault(step, state.rollouts.settings, node, problem)
+  const fault = lastingError(step, state.rollouts.settings, node, problem)
   const rollout = rolloutOf(plan, 'settings')
   const entrance = joinSettingsOf(plan, (id) => isAlive(state, id, now))
   const isNewest = entrance === null || entrance.revision.revision === revisionOf(plan)
@@ -91,5 +91,5 @@ export function watchJoiner(step: Step, plan: Plan, { node }: Act): string | nul
   return fault
 }
 
-export const forgetFault = ({ state }: Step, node: NodeId): boolean =>
+export const forgetError = ({ state }: Step, node: NodeId): boolean =>
   state.rollouts.settings.faulty.delete(node)

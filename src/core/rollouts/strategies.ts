@@ -1,10 +1,10 @@
 import type { Step } from '../base/step.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
-import { errandStrategy } from './command-rollout.ts'
+import { commandRolloutStrategy } from './command-rollout.ts'
 import type { StateAt } from './node-reports.ts'
 import { imageStrategy } from './os-rollout.ts'
-import { forgetTurns, type RolloutStrategy, watchTurns } from './rollout-steps.ts'
+import { forgetRolloutSteps, type RolloutStrategy, watchRolloutSteps } from './rollout-steps.ts'
 import { settingsStrategy } from './settings-rollout.ts'
 
 const STRATEGIES: Readonly<
@@ -12,7 +12,7 @@ const STRATEGIES: Readonly<
 > = {
   settings: settingsStrategy,
   image: imageStrategy,
-  command: errandStrategy,
+  command: commandRolloutStrategy,
 }
 
 export function strategyOf(look: StateAt, plan: Plan, kind: RolloutKind): RolloutStrategy | null {
@@ -23,8 +23,8 @@ export function strategyOf(look: StateAt, plan: Plan, kind: RolloutKind): Rollou
 /** @returns whether the plan is about to change */
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const course = strategyOf(step, plan, kind)
-  if (course !== null) return watchTurns(step, plan, course)
+  if (course !== null) return watchRolloutSteps(step, plan, course)
   // A joining server's times stay until its act ends.
-  if (plan.act === null) forgetTurns(step.state.rollouts[kind])
+  if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false
 }

@@ -25,10 +25,10 @@ import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } fr
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/timing.ts'
 import { tellAddressHolder } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
-import { eraOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
+import { generationOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { isDistributed } from '../datastore/distribution.ts'
-import { errandDecision } from '../guarded-commands/phase.ts'
-import { isPermitted, ownAct } from '../locks/permits.ts'
+import { guardedCommandDecision } from '../guarded-commands/phase.ts'
+import { isPermitted, ownLock } from '../locks/permits.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { AddressFacts, AddressOrder } from '../plan/orders.ts'
 import type { MessageOf } from '../protocol.ts'
@@ -145,9 +145,9 @@ const TAKES_DOWN: ReadonlySet<string> = new Set(['upgrade', 'reboot', 'run'])
 
 /** A command's permit ends when the command begins. It may restart k3s or reboot at any time after that. */
 function isGoingDown(state: NodeState): boolean {
-  const [plan, act] = [planOf(state), ownAct(state)]
+  const [plan, act] = [planOf(state), ownLock(state)]
   if (plan === null || act === null || !TAKES_DOWN.has(act.kind)) return false
-  const command = errandDecision(state, plan, act.attempt)
+  const command = guardedCommandDecision(state, plan, act.attempt)
   return isPermitted(state) || (command?.began === true && command.boot === state.boot)
 }
 
@@ -164,7 +164,7 @@ function noteVoters({ state, now }: Step): void {
   const own = state.address
   const { outgoing, incoming } = jointConfigOf(state)
   const isChanging = !sameItems(incoming, outgoing)
-  const known = [eraOf(state) ?? '', ...outgoing, ...(isChanging ? ['next', ...incoming] : [])]
+  const known = [generationOf(state) ?? '', ...outgoing, ...(isChanging ? ['next', ...incoming] : [])]
   if (sameItems(known, own.voters)) return
   if (own.voters.length > 0) own.votersSince = now
   own.voters = known

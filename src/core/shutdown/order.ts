@@ -26,10 +26,10 @@ export type ShutdownStage = z.infer<typeof stageSchema>
 export const hasReached = (stage: ShutdownStage, wanted: ShutdownStage): boolean =>
   stageSchema.options.indexOf(stage) >= stageSchema.options.indexOf(wanted)
 
-export const REMARK_MAX = 300
-const remarkSchema = z.string().max(REMARK_MAX).nullable()
+export const WARNING_MAX = 300
+const warningSchema = z.string().max(WARNING_MAX).nullable()
 /** What came of these two stages, for people. */
-export const remarksSchema = z.object({ apps: remarkSchema, backup: remarkSchema })
+export const warningsSchema = z.object({ apps: warningSchema, backup: warningSchema })
 
 export const timeoutSchema = z.number().int().min(SHUTDOWN_MIN_MS).max(SHUTDOWN_MAX_MS)
 
@@ -41,7 +41,7 @@ export const shutdownOrderSchema = z.object({
   until: z.number(),
   timeoutMs: timeoutSchema,
   stage: stageSchema,
-  remarks: remarksSchema,
+  remarks: warningsSchema,
 })
 export type ShutdownOrder = Inferred<typeof shutdownOrderSchema>
 
@@ -113,5 +113,5 @@ export const stayingOn = (record: ShutdownRecord, failure: string, now: number):
   ...record,
   phase: 'returning',
   until: now + RETURN_MS,
-  failure: failure.slice(0, REMARK_MAX),
+  failure: failure.slice(0, WARNING_MAX),
 })

@@ -16,7 +16,7 @@ import {
 export const MESSAGE_MAX = 2_048
 const HINT_MAX = 1_024
 
-export const noticeSchema = z.object({
+export const clusterEventSchema = z.object({
   id: z.string().max(256),
   /** RFC 3339, by the sender's clock. */
   at: z.string().max(64),
@@ -40,7 +40,7 @@ export const noticeSchema = z.object({
   /** False: only this machine sees it. */
   isShared: z.boolean(),
 })
-export type Notice = z.infer<typeof noticeSchema>
+export type ClusterEvent = z.infer<typeof clusterEventSchema>
 
 const standingSchema = z.object({
   /**
@@ -66,7 +66,7 @@ export const toldSchema = z.object({
   /** Begun, not over. */
   standing: z.array(standingSchema).max(128),
 })
-export type ToldNotices = z.infer<typeof toldSchema>
+export type DeliveredEvents = z.infer<typeof toldSchema>
 type Standing = z.infer<typeof standingSchema>
 
 /** Far above an election. */
@@ -98,20 +98,20 @@ const OF_ALL =
 /** These are no errors, since the cluster works, but people must hear of them before they need the backup. */
 const DATA_AT_RISK = /^volume\.(?:late|damaged|unfit)\./
 
-export interface NoticeUpdate {
-  readonly told: ToldNotices
-  readonly notices: readonly Notice[]
+export interface ClusterEventUpdate {
+  readonly told: DeliveredEvents
+  readonly notices: readonly ClusterEvent[]
   /** IDs of false alarms: only this machine was cut off. */
   readonly mistaken: readonly string[]
 }
 
 /** @param told null: the past stays untold */
-export function noticesOf(
-  told: ToldNotices | null,
+export function clusterEventsOf(
+  told: DeliveredEvents | null,
   status: StatusDocument,
   history: readonly HistoryEntry[],
   wallMs: number,
-): NoticeUpdate {
+): ClusterEventUpdate {
   const at = new Date(wallMs).toISOString()
   const { era } = status.cluster
   // The past is not news to a new member either.
@@ -197,9 +197,9 @@ function withRoom(before: readonly Standing[], begun: readonly Lasting[]): Lasti
  * shop.
  */
 function together(
-  all: readonly { readonly key: string; readonly about: string; readonly notice: Notice }[],
+  all: readonly { readonly key: string; readonly about: string; readonly notice: ClusterEvent }[],
   what: string,
-): Notice[] {
+): ClusterEvent[] {
   const agents = all.filter(isAgent)
   const [first] = agents
   if (first === undefined || agents.length <= AGENTS_APART_MAX) return all.map(({ notice }) => notice)
@@ -208,7 +208,7 @@ function together(
   return [...all.filter((one) => !isAgent(one)).map(({ notice }) => notice), { ...first.notice, message }]
 }
 
-const fitting = (notice: Notice): Notice => ({
+const fitting = (notice: ClusterEvent): ClusterEvent => ({
   ...notice,
   message: notice.message.slice(0, MESSAGE_MAX),
   hint: notice.hint.slice(0, HINT_MAX),
@@ -270,7 +270,7 @@ interface Known {
   readonly before: readonly Standing[]
 }
 
-function ofHistory(entry: HistoryEntry, known: Known, at: string): Notice[] {
+function ofHistory(entry: HistoryEntry, known: Known, at: string): ClusterEvent[] {
   const { index, cause, text } = entry
   const { status } = known
   const common = { id: `${status.cluster.era}:plan:${index}`, at, isShared: true }
@@ -313,7 +313,7 @@ function endsBlackout({ index, term, cause, at }: HistoryEntry, { status, histor
   return inTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(servers)
 }
 
-const isThrough = ({ kind, target, command }: StatusRollout, id: string, at: string): Notice => ({
+const isThrough = ({ kind, target, command }: StatusRollout, id: string, at: string): ClusterEvent => ({
   id,
   at,
   event: 'rollout.done',
@@ -328,7 +328,7 @@ interface Lasting {
   readonly about: string
   readonly since: string
   readonly isOld: boolean
-  readonly notice: Omit<Notice, 'at'>
+  readonly notice: Omit<ClusterEvent, 'at'>
 }
 
 function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
@@ -344,7 +344,7 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
             about: 'the cluster has a leader again',
             since: quorum.since,
             isOld: isOlder(quorum.since, QUORUM_PATIENCE_MS),
-            notice: noticeOf(
+            notice: clusterEventOf(
               quorum,
               'quorum.lost',
               `${cluster.era}:quorum:${cluster.term}:${minuteOf(quorum.since)}`,
@@ -357,18 +357,18 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
   )
   return [
     ...lost,
-    ...silentMachines(status, isOlder),
+    ...unreachableMachines(status, isOlder),
     ...errors.map((problem) => {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
       // Before there is a plan, others cannot be asked what they sent.
       if (cluster.era !== null && OF_ALL.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
-        const notice = noticeOf(problem, 'problem.appeared', id, true)
+        const notice = clusterEventOf(problem, 'problem.appeared', id, true)
         return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, notice }
       }
       const said = { ...problem, message: `${self.name}: ${message}` }
-      const notice = noticeOf(said, 'problem.appeared', `${self.id}:${code}:${since}`, false)
+      const notice = clusterEventOf(said, 'problem.appeared', `${self.id}:${code}:${since}`, false)
       return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, notice }
     }),
   ]
@@ -380,7 +380,10 @@ const GOES_DOWN: ReadonlySet<string> = new Set(['reboot', 'upgrade', 'run'])
 export const machinesInTurn = ({ act, turns }: StatusDocument): string[] =>
   [act, ...turns].flatMap((turn) => (turn !== null && GOES_DOWN.has(turn.kind) ? [turn.node] : []))
 
-function silentMachines(status: StatusDocument, isOlder: (since: string, ms: number) => boolean): Lasting[] {
+function unreachableMachines(
+  status: StatusDocument,
+  isOlder: (since: string, ms: number) => boolean,
+): Lasting[] {
   const { nodes, problems, cluster } = status
   const inTurn = machinesInTurn(status)
   return nodes
@@ -389,7 +392,7 @@ function silentMachines(status: StatusDocument, isOlder: (since: string, ms: num
       // Without a quorum there is no such problem: `leader.none` names the silent servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
-      const noticeId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
+      const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
       const said = problem ?? { message: '', hint: '' }
       return {
         key: `${role} ${id}`,
@@ -399,8 +402,8 @@ function silentMachines(status: StatusDocument, isOlder: (since: string, ms: num
           since !== null && isOlder(since, inTurn.includes(name) ? TURN_PATIENCE_MS : SILENCE_PATIENCE_MS),
         notice:
           role === 'server'
-            ? noticeOf({ ...said, severity: 'error' }, 'server.lost', noticeId, true)
-            : noticeOf(asleep(said.message, cluster), 'problem.appeared', noticeId, true),
+            ? clusterEventOf({ ...said, severity: 'error' }, 'server.lost', clusterEventId, true)
+            : clusterEventOf(asleep(said.message, cluster), 'problem.appeared', clusterEventId, true),
       }
     })
 }
@@ -415,15 +418,15 @@ const asleep = (
   hint: `nothing needs to be done if somebody switched it off; otherwise check its power and network${olderMusterHint(cluster)}`,
 })
 
-const noticeOf = (
+const clusterEventOf = (
   { message, hint, severity }: Pick<StatusProblem, 'message' | 'hint' | 'severity'>,
-  event: Notice['event'],
+  event: ClusterEvent['event'],
   id: string,
   isShared: boolean,
-): Omit<Notice, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
+): Omit<ClusterEvent, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
 
 /** Ends the event of a silent machine that will not be back in its role. */
-function isGone(standing: Standing, { nodes }: StatusDocument, at: string): Notice {
+function isGone(standing: Standing, { nodes }: StatusDocument, at: string): ClusterEvent {
   const [role, id] = standing.key.split(' ')
   const what = nodes.some((node) => node.id === id)
     ? `is no longer ${role === 'server' ? 'a server' : 'an agent'}`
@@ -432,7 +435,7 @@ function isGone(standing: Standing, { nodes }: StatusDocument, at: string): Noti
   return { ...isOver(standing, at), event: 'problem.gone', message }
 }
 
-function isOver({ key, id, about }: Standing, at: string): Notice {
+function isOver({ key, id, about }: Standing, at: string): ClusterEvent {
   const event =
     key === 'quorum' ? 'quorum.regained' : key.startsWith('server ') ? 'server.back' : 'problem.gone'
   const isShared = !key.startsWith('problem ')

@@ -52,7 +52,7 @@ export type AppHealth = Inferred<typeof appSchema>
 
 const linesSchema = z.array(z.string().max(8_192)).max(16)
 
-export const appRemarksSchema = z.object({
+export const appWarningsSchema = z.object({
   /** What runs but does not answer from outside, with the cause and the cure. */
   unanswered: linesSchema,
   /** What the failure of one machine would take away. */
@@ -67,7 +67,7 @@ export const appRemarksSchema = z.object({
     })
     .optional(),
 })
-export type AppRemarks = Inferred<typeof appRemarksSchema>
+export type AppWarnings = Inferred<typeof appWarningsSchema>
 
 /** `GET /v1/health`. */
 export const healthSchema = z.object({
@@ -77,7 +77,7 @@ export const healthSchema = z.object({
   /** Null: no server answers, or no Kubernetes. */
   apps: z.array(appSchema).nullable(),
   /** Absent if no server can tell. */
-  remarks: appRemarksSchema.optional(),
+  remarks: appWarningsSchema.optional(),
   /** `at` is null before the first. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
 })
@@ -152,7 +152,7 @@ export function verdictOf(
     return { tone: isDead ? 'bad' : 'warn', text }
   }
   const isRunning = apps !== null && apps.people.length > 0
-  const fault = silence ?? faultOf(status) ?? kubernetesFault(apps?.kubernetes ?? [])
+  const fault = silence ?? errorOf(status) ?? kubernetesError(apps?.kubernetes ?? [])
   if (fault !== null) {
     // A machine's name is not capitalised.
     const alone = fault === silence ? fault : capital(fault)
@@ -161,7 +161,7 @@ export function verdictOf(
   if ((health?.remarks?.unanswered.length ?? 0) > 0)
     return { tone: 'warn', text: 'The cluster works, but apps may not answer from outside.' }
   const works = apps === null ? 'The cluster works' : 'Everything works'
-  const need = strainOf(status, health) ?? needOf(status)
+  const need = pressureOf(status, health) ?? needOf(status)
   return need === null
     ? { tone: 'good', text: `${works}.` }
     : { tone: 'warn', text: `${works}, but ${need}.` }
@@ -172,17 +172,17 @@ function silenceOf({ nodes }: StatusDocument): string | null {
   return silent.length === 0 ? null : `${joinNames(silent)} ${silent.length === 1 ? 'does' : 'do'} not answer`
 }
 
-function faultOf({ cluster, problems }: StatusDocument): string | null {
+function errorOf({ cluster, problems }: StatusDocument): string | null {
   if (cluster.state !== 'degraded' && problems.every(({ severity }) => severity !== 'error')) return null
   return cluster.leader === null ? 'too few servers are reachable to change anything' : 'something is broken'
 }
 
-function kubernetesFault(own: readonly AppHealth[]): string | null {
+function kubernetesError(own: readonly AppHealth[]): string | null {
   const dead = own.filter(isDown).map(({ name }) => name)
   return dead.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(dead)}`
 }
 
-function strainOf({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
+function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
   for (const machine of health?.machines ?? []) {
     const name = nodes.find(({ id }) => id === machine.id)?.name
     const [strain] = overloads(machine)

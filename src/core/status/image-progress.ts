@@ -2,18 +2,18 @@ import type { NodeId } from '../base/ids.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
-import { bootsWantedImage, type OsRollout, osTurnOf } from '../plan/os.ts'
+import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan, stageWord } from '../plan/plan.ts'
 import { nodeReport, type StateAt } from '../rollouts/node-reports.ts'
 
-export function imageTurn(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
+export function imageStepText(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
   const known = nodeReport(look, plan, id)
   if (!isAlive(look.state, id, look.now)) return 'is down: it is rebooting, or does not come up'
   if (known?.os == null) return 'is back, but has not reported which image it runs'
   const { stage, os: seen } = known
   if (seen.problem !== null) return seen.problem
   const deadline = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
-  if (seen.trial !== null && isLeftover(os, osTurnOf(plan, id)?.attempt ?? 0, seen))
+  if (seen.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, seen))
     return 'gives up the image that an earlier turn left on trial, then reboots'
   if (seen.trial !== null)
     return `${osTargetText(os)} is on trial, ${stageWord(stage)}: it has to stay healthy, or falls back ${deadline}`

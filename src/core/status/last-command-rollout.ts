@@ -8,7 +8,7 @@ import type { StatusRollout } from './status.ts'
 type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
 
 /** Null if another rollout came later. */
-export function lastErrand({ history, members }: Plan): StatusRollout | null {
+export function lastCommandRollout({ history, members }: Plan): StatusRollout | null {
   const begin = history.findLastIndex(({ cause }) => cause === 'run-all')
   const order = history[begin]
   if (order === undefined) return null

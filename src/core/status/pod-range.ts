@@ -2,7 +2,7 @@
 
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
-import { foundingValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
+import { bootstrapValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
 import type { Plan } from '../plan/plan.ts'
 
@@ -21,7 +21,7 @@ export function podRangeProblems({
   // `--kube-controller-manager-arg=node-cidr-mask-size=25` changes the size.
   if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
   // k0s' range is as large as k3s'.
-  const ranges = distribution === 'k3s' ? foundingValue(args, 'cluster-cidr') : POD_RANGE
+  const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((each) => !each.includes(':'))
   const room = range === undefined ? Number.POSITIVE_INFINITY : 2 ** (LENGTH_OF_MACHINE - prefixLength(range))
   if (members.length < room * NEARLY) return []

@@ -24,7 +24,7 @@ import {
   missingForQuorum,
   waitingForDistribution,
 } from '../datastore/distribution-problems.ts'
-import { eraProblems } from '../generations/generation-problems.ts'
+import { generationProblems } from '../generations/generation-problems.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { freshUnordered, recordOf } from '../gossip/gossip.ts'
 import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
@@ -32,7 +32,7 @@ import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { silentMs } from '../membership/silence.ts'
 import { osProblems } from '../os/os-problems.ts'
-import { foundingQuorum } from '../plan/genesis.ts'
+import { bootstrapQuorum } from '../plan/genesis.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import { entryPointProblems } from '../serving/problems.ts'
@@ -57,7 +57,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   own: ownProblems,
   release: releaseProblems,
   level: levelProblems,
-  founding: foundingProblems,
+  founding: bootstrapProblems,
   silence: silenceProblems,
   paths: ofMember(pathProblems),
   membership: ofMember(membershipProblems),
@@ -116,7 +116,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       hint: 'both keep running; choose one, run `muster reset` on the machines of the other, and give them the token that `muster token pin` prints here',
     })
   }
-  problems.push(...eraProblems(state, now))
+  problems.push(...generationProblems(state, now))
   if (state.distribution.dataPresent && genesisId === null) {
     problems.push({
       code: 'datastore.orphan',
@@ -158,7 +158,7 @@ function holders(state: NodeState, genesis: string): string {
   return `${names.length} node${names.length === 1 ? '' : 's'}: ${names.sort().slice(0, 5).join(', ')}`
 }
 
-function foundingProblems(state: NodeState, now: Millis): HostProblem[] {
+function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   if (state.genesisId !== null) return []
   const problems: HostProblem[] = []
   const { expect } = state.settings
@@ -388,13 +388,13 @@ function waitingToFound(state: NodeState, now: Millis): { key: string; text: str
   const here = eligible.length
   const missing = expect - here
   const held = heldFounders(state, now)
-  if (held.length > 0 && here < foundingQuorum(expect) && here + held.length >= foundingQuorum(expect)) {
+  if (held.length > 0 && here < bootstrapQuorum(expect) && here + held.length >= bootstrapQuorum(expect)) {
     return {
       key: 'held',
       text: `a person to fix what keeps ${held.join(', ')} from forming a cluster: ${here} of ${expect} machines are ready`,
     }
   }
-  if (missing > 0 && here < foundingQuorum(expect)) {
+  if (missing > 0 && here < bootstrapQuorum(expect)) {
     return {
       key: 'machines',
       text: `${missing} more machine${missing === 1 ? '' : 's'}: ${here} of ${expect} are here`,

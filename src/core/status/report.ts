@@ -6,7 +6,7 @@ import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
 import { certifiedOf, planOf } from '../consensus/voters.ts'
 import { freshRecords, presentRecords, recordOf } from '../gossip/gossip.ts'
-import { actLine, actSince, turnAgeMs } from '../membership/membership-problems.ts'
+import { lockLine, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { RENDEZVOUS } from '../plan/orders.ts'
 import { departedOf, isServer, memberOf, nameOf, type Plan } from '../plan/plan.ts'
@@ -80,7 +80,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       part('nodes', () => (plan === null ? strangers(state, now) : members(state, plan, now)), null) ??
       bareMembers(state, plan),
     distribution: part('datastore', () => datastore(state, plan, kind, problems), { kind, ...NO_DATASTORE }),
-    act: part('act', () => actOf(state, plan, now), null),
+    act: part('act', () => lockOf(state, plan, now), null),
     turns: part('turns', () => (plan === null ? [] : turnsOf(state, plan, now)), []),
     ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
     ...part('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
@@ -275,11 +275,11 @@ function datastore(
   }
 }
 
-function actOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocument['act'] {
+function lockOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocument['act'] {
   const act = plan?.act ?? null
   if (plan === null || act === null) return null
-  const ageMs = Math.max(0, Math.round(now - (actSince(state, plan) ?? now)))
-  const by = actLine(plan)?.by ?? null
+  const ageMs = Math.max(0, Math.round(now - (lockSince(state, plan) ?? now)))
+  const by = lockLine(plan)?.by ?? null
   return {
     kind: act.kind,
     node: nameOf(plan, act.node),
@@ -291,7 +291,7 @@ function actOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocument
 
 function turnsOf(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
   return (plan.os?.under ?? []).map(({ node, attempt }) => {
-    const ageMs = turnAgeMs(state, plan, node, now)
+    const ageMs = rolloutStepAgeMs(state, plan, node, now)
     return { kind: 'reboot', node: nameOf(plan, node), attempt, ageMs, by: null }
   })
 }

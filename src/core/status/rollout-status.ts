@@ -12,8 +12,8 @@ import { isReady, type StateAt, stageText } from '../rollouts/node-reports.ts'
 import { nextOf, type RolloutStrategy, waitsFor } from '../rollouts/rollout-steps.ts'
 import { strategyOf } from '../rollouts/strategies.ts'
 import { servingReportOf } from '../serving/state.ts'
-import { imagePreparation, imageTurn } from './image-progress.ts'
-import { lastErrand } from './last-command-rollout.ts'
+import { imagePreparation, imageStepText } from './image-progress.ts'
+import { lastCommandRollout } from './last-command-rollout.ts'
 import type { StatusDocument, StatusRollout } from './status.ts'
 
 type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
@@ -25,7 +25,7 @@ export function rolloutsOf(look: StateAt, plan: Plan): Pick<StatusDocument, 'rol
   const image = rolloutStatus(look, plan, 'image')
   const other = rolloutStatus(look, plan, 'command') ?? rolloutStatus(look, plan, 'settings')
   if (other !== null) return { rollout: other, beside: image }
-  const last = image === null || ['done', 'aborted'].includes(image.state) ? lastErrand(plan) : null
+  const last = image === null || ['done', 'aborted'].includes(image.state) ? lastCommandRollout(plan) : null
   return last === null
     ? { rollout: image ?? lastSettings(plan), beside: null }
     : { rollout: last, beside: image }
@@ -59,7 +59,7 @@ function contentOf(
 function machineIn(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId): Machine {
   const { kind, left, holder, under, failed } = course.rollout
   if (holder === id || under.some(({ node }) => node === id))
-    return { state: 'changing', detail: turnText(look, plan, kind, id) }
+    return { state: 'changing', detail: rolloutStepText(look, plan, kind, id) }
   // The status line begins with the machine's name.
   const failure = failed.findLast(({ node }) => node === id)?.reason.replace(`${nameOf(plan, id)}: `, '')
   if (failure !== undefined) return { state: 'failed', detail: failure }
@@ -69,10 +69,10 @@ function machineIn(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeI
   return { state: 'waiting', detail: waitText(look, plan, course, id) }
 }
 
-function turnText(look: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {
+function rolloutStepText(look: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {
   const waiting = servingReportOf(look.state, id)?.waiting
   if (waiting !== undefined && isReady(look, plan, id)) return waiting
-  if (kind === 'image' && plan.os !== null) return imageTurn(look, plan, plan.os, id)
+  if (kind === 'image' && plan.os !== null) return imageStepText(look, plan, plan.os, id)
   if (!isAlive(look.state, id, look.now))
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is silent'
   if (kind === 'command' && awaitsReboot(look.state, plan, id, look.now))

@@ -99,7 +99,7 @@ export function countDone({ nodes }: StatusRollout): { readonly done: number; re
   return { done: count('done'), all: nodes.length - count('skipped') }
 }
 
-const actSchema = z.object({
+const lockSchema = z.object({
   kind: z.string(),
   node: z.string(),
   attempt: z.number(),
@@ -107,7 +107,7 @@ const actSchema = z.object({
   /** Null if no person asked for it. */
   by: z.object({ who: z.string(), why: z.string().nullable() }).nullable(),
 })
-export type StatusAct = Inferred<typeof actSchema>
+export type StatusLock = Inferred<typeof lockSchema>
 
 export const statusSchema = z.object({
   apiVersion: z.literal('muster/v1'),
@@ -143,9 +143,9 @@ export const statusSchema = z.object({
     /** The datastore was formed, but does not answer now. */
     silent: z.boolean().optional(),
   }),
-  act: actSchema.nullable(),
+  act: lockSchema.nullable(),
   /** Agents changing to another image. People end these turns like acts. */
-  turns: z.array(actSchema),
+  turns: z.array(lockSchema),
   /** Current or last; null before the first. */
   rollout: rolloutSchema.nullable(),
   /** An image's, while `rollout` shows settings or a command. */

@@ -7,13 +7,13 @@
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
-import { newNoticesOf, type Outage } from '../../core/status/apps/outages.ts'
-import { endOf, idsOfSame, type Notice, noticesOf } from '../../core/status/cluster-events.ts'
+import { newClusterEventsOf, type Outage } from '../../core/status/apps/outages.ts'
+import { type ClusterEvent, clusterEventsOf, endOf, idsOfSame } from '../../core/status/cluster-events.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { coalescedSleep } from '../../host/base/shared-timer.ts'
-import { type OutboxEntry, openNoticeOutbox } from './outbox.ts'
+import { type OutboxEntry, openClusterEventOutbox } from './outbox.ts'
 import { postEvent, receiverHost, refusalOfWebhook, type Webhook } from './webhook.ts'
 import type { EventDocument } from './webhook-payload.ts'
 
@@ -46,7 +46,7 @@ const SHORT = { message: 'the receiver refused this event’s text', hint: '`mus
 
 const REFUSED = 'check the address in `muster.events`, and whether `format` is what the receiver expects'
 
-export interface NoticesOptions {
+export interface EventDeliveryOptions {
   readonly directory: string
   readonly status: () => StatusDocument
   readonly history: () => readonly HistoryEntry[]
@@ -60,22 +60,22 @@ export interface NoticesOptions {
   readonly patience?: Partial<DeliveryTimings>
 }
 
-export interface Notices {
+export interface EventDelivery {
   /** As they were on the disk at the start. */
   readonly storedOutages: readonly Outage[]
-  recent(): readonly Notice[]
-  follow(listener: (notice: Notice) => void): () => void
+  recent(): readonly ClusterEvent[]
+  follow(listener: (notice: ClusterEvent) => void): () => void
   delivered(ids: readonly string[]): string[]
   test(): Promise<CommandAnswer>
   problems(): HostProblem[]
   stop(): Promise<void>
 }
 
-export function startNotices(options: NoticesOptions): Notices {
+export function startEventDelivery(options: EventDeliveryOptions): EventDelivery {
   const { directory, status, history, webhook, deliveredByOthers, log, onBug = rethrow } = options
   const patience = { ...PATIENCE, ...options.patience }
-  const book = openNoticeOutbox(directory)
-  const listeners = new Set<(notice: Notice) => void>()
+  const book = openClusterEventOutbox(directory)
+  const listeners = new Set<(notice: ClusterEvent) => void>()
   const ending = new AbortController()
   /** When this daemon first saw the next event, and when to ask others whether they sent it. */
   let waiting = { id: '', since: 0, askAt: 0 }
@@ -87,10 +87,10 @@ export function startNotices(options: NoticesOptions): Notices {
 
   const checkStatus = async (): Promise<void> => {
     if (options.isQuiet?.() === true) return
-    const news = noticesOf(book.told, status(), history(), Date.now())
+    const news = clusterEventsOf(book.told, status(), history(), Date.now())
     const outages = options.outages()
     const recorded = new Set(book.entries.map(({ notice }) => notice.id))
-    const ofApps = newNoticesOf(book.outages, outages).filter(({ id }) => !recorded.has(id))
+    const ofApps = newClusterEventsOf(book.outages, outages).filter(({ id }) => !recorded.has(id))
     const notices = [...news.notices, ...ofApps]
     await book.add({ ...news, notices }, outages, webhook !== null)
     for (const notice of notices) {
@@ -106,7 +106,9 @@ export function startNotices(options: NoticesOptions): Notices {
     return now - waiting.since >= patienceMs
   }
 
-  const documentOf = (event: Pick<EventDocument, keyof Notice & keyof EventDocument>): EventDocument => {
+  const documentOf = (
+    event: Pick<EventDocument, keyof ClusterEvent & keyof EventDocument>,
+  ): EventDocument => {
     const { self, cluster } = status()
     return {
       apiVersion: 'muster/v1',
@@ -139,7 +141,7 @@ export function startNotices(options: NoticesOptions): Notices {
     return true
   }
 
-  const isToldByOthers = async ({ id }: Notice, isTurn: boolean, now: number): Promise<boolean> => {
+  const isToldByOthers = async ({ id }: ClusterEvent, isTurn: boolean, now: number): Promise<boolean> => {
     if (!isTurn && now < waiting.askAt) return false
     waiting.askAt = now + patience.othersMs
     const ids = idsOfSame(id)
@@ -148,7 +150,7 @@ export function startNotices(options: NoticesOptions): Notices {
   }
 
   /** Over, or the end of what the receiver never heard of. */
-  const isOver = ({ id }: Notice): boolean =>
+  const isOver = ({ id }: ClusterEvent): boolean =>
     book.entries.some(
       ({ notice, sentBy }) => notice.id === endOf(id) || (endOf(notice.id) === id && sentBy === 'nobody'),
     )

@@ -9,7 +9,7 @@ import {
   outageStateOf,
   watchApps,
 } from '../../core/status/apps/outages.ts'
-import { isSilentMember } from '../../core/status/apps/workloads.ts'
+import { isUnreachableMember } from '../../core/status/apps/workloads.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import { hasKubernetes } from '../../core/status/status.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
@@ -113,7 +113,7 @@ export function startOutageWatch(options: OutageWatchOptions): OutageWatch {
       if (self.role !== 'server') state = outageStateOf([])
       if (self.role !== 'server' || cluster.leader === null || !hasKubernetes(seen)) return lookMs
       await (cluster.leader === self.id ? lead(ending) : follow(cluster.leader, ending))
-      const isUrgent = state.suspects.size > 0 || seen.nodes.some(isSilentMember)
+      const isUrgent = state.suspects.size > 0 || seen.nodes.some(isUnreachableMember)
       return Math.max(
         lookMs,
         Math.min(REST_MAX_MS, (isUrgent ? URGENT_TIMES : REST_TIMES) * Math.min(...tookMs)),

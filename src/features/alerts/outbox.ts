@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import { type Outage, outageSchema } from '../../core/status/apps/outages.ts'
 import {
+  type ClusterEventUpdate,
+  clusterEventSchema,
+  type DeliveredEvents,
   endOf,
-  type NoticeUpdate,
-  noticeSchema,
-  type ToldNotices,
   toldSchema,
 } from '../../core/status/cluster-events.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
@@ -18,7 +18,7 @@ const ENTRIES_MAX = 256
 
 const entrySchema = z.object({
   number: z.number().int().min(1),
-  notice: noticeSchema,
+  notice: clusterEventSchema,
   /** `nobody`: no receiver, or over by then. Null: still to be sent. */
   sentBy: z.enum(['here', 'another', 'nobody']).nullable(),
 })
@@ -34,17 +34,17 @@ const bookSchema = z.object({
 })
 type Content = z.infer<typeof bookSchema>
 
-export interface NoticeOutbox {
-  readonly told: ToldNotices | null
+export interface ClusterEventOutbox {
+  readonly told: DeliveredEvents | null
   readonly outages: readonly Outage[]
   readonly entries: readonly OutboxEntry[]
   readonly lost: number
   /** Removes a mistaken event with its end, unless the receiver knows of it. */
-  add(news: NoticeUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
+  add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
 
-export function openNoticeOutbox(directory: string): NoticeOutbox {
+export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
   let content = readBook(path)
   /** A refusing disk is reported elsewhere. */

@@ -1,5 +1,5 @@
 /** Formats an event for each kind of receiver. Text cannot inject headers, links or mentions. */
-import type { Notice } from '../../core/status/cluster-events.ts'
+import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 
 export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 export type EventFormat = (typeof EVENT_FORMATS)[number]
@@ -9,8 +9,8 @@ export interface EventDocument {
   readonly apiVersion: 'muster/v1'
   readonly id: string
   readonly at: string
-  readonly event: Notice['event'] | 'test'
-  readonly severity: Notice['severity']
+  readonly event: ClusterEvent['event'] | 'test'
+  readonly severity: ClusterEvent['severity']
   readonly message: string
   readonly hint: string
   readonly cluster: { readonly id: string | null; readonly network: string }

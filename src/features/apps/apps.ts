@@ -18,7 +18,7 @@ import {
 } from '../../host/distribution/control-plane.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import type { InquiryRouter } from '../../host/net/rpc/peers.ts'
-import { InquiryError } from '../../host/net/rpc/protocol.ts'
+import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import {
   ALL_APPS,
   type AppObject,
@@ -45,7 +45,7 @@ export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'n
 export interface Apps {
   /** @param checked the app whose objects are looked up in Kubernetes, or ALL_APPS */
   list(withObjects: boolean, checked?: string): Promise<AppReport[]>
-  /** This server's answer to another member. @throws InquiryError if it cannot know */
+  /** This server's answer to another member. @throws PeerCallError if it cannot know */
   answer(withObjects: boolean, checked?: string): AsyncIterable<AppsItem>
   /** Has Kubernetes apply a text that it has already. Returns false unless this is a server. */
   applyAgain(app: PlannedManifest): Promise<boolean>
@@ -56,7 +56,7 @@ export interface Apps {
    * manifests. A new manifest of that name deletes those that it lacks. False if no server can tell.
    */
   hasLeftovers(name: string): Promise<boolean>
-  /** The same for another member. @throws InquiryError if this server cannot know */
+  /** The same for another member. @throws PeerCallError if this server cannot know */
   answerLeftovers(name: string): Promise<boolean>
   problems(): HostProblem[]
   stop(): void
@@ -81,8 +81,8 @@ const ITEMS_MAX = 50_000
 
 const HAS_OBJECTS = { k3s: addonHasObjects, k0s: stackHasObjects } as const
 
-const noApiHere = (): InquiryError =>
-  new InquiryError(
+const noApiHere = (): PeerCallError =>
+  new PeerCallError(
     'MUSTER_E_NO_KUBERNETES',
     'it does not run the Kubernetes API',
     'ask a server that is ready',

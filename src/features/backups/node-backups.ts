@@ -6,7 +6,7 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../core/plan/backup.ts'
 import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
-import type { EraRoot } from '../../core/plan/plan.ts'
+import type { GenerationRoot } from '../../core/plan/plan.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import {
   type BackupCluster,
@@ -30,7 +30,7 @@ interface Node
   extends Pick<BackupOptions, 'log' | 'count' | 'distribution' | 'content' | 'tokens' | 'isNew'> {
   status(): StatusDocument
   settings(): { readonly settings: ClusterSettings } | null
-  era(): EraRoot | null
+  era(): GenerationRoot | null
 }
 
 export function startNodeBackups(config: Configured, { status, settings, era, ...node }: Node): Backups {

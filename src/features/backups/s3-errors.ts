@@ -29,7 +29,7 @@ interface Asked {
 }
 
 /** See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
-function cureOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked): string | null {
+function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked): string | null {
   switch (name) {
     case 'InvalidAccessKeyId':
       return `correct aws_access_key_id in ${keysFile}; temporary keys need their aws_session_token, too`
@@ -74,7 +74,7 @@ export function toBackupError(error: unknown, asked: Asked): BackupError {
   const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
     `${asked.host} answers with HTTP status ${status}, ${[...new Set(texts)].join(': ')}`,
-    cureOf(refusal, asked) ?? 'look up this error in the provider’s documentation',
+    hintOf(refusal, asked) ?? 'look up this error in the provider’s documentation',
     { cause: error },
   )
 }

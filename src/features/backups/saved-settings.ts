@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import * as z from 'zod'
-import { FOUNDING_FLAGS, foundingValue } from '../../core/kubernetes/bootstrap-flags.ts'
+import { BOOTSTRAP_FLAGS, bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
 import { type KubernetesSettings, MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
 
 export const savedSettingsSchema = z.object({
@@ -24,7 +24,7 @@ export const savedSettingsSchema = z.object({
 export type SavedSettings = z.infer<typeof savedSettingsSchema>
 
 export const fixedFlagsOf = (args: readonly string[]): SavedSettings['fixed'] =>
-  Object.fromEntries(FOUNDING_FLAGS.map((flag) => [flag, foundingValue(args, flag)]))
+  Object.fromEntries(BOOTSTRAP_FLAGS.map((flag) => [flag, bootstrapValue(args, flag)]))
 
 /** @param find gives the path of a file by its checksum */
 export async function settingsToSave(

@@ -9,7 +9,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
-import { FOUNDING_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
+import { BOOTSTRAP_FLAGS } from '../../core/kubernetes/bootstrap-flags.ts'
 import { parseFlags, RESERVED } from '../../core/kubernetes/reserved-flags.ts'
 import {
   type KubernetesSettings,
@@ -63,7 +63,7 @@ export function takeoverOf(saved: SavedSettings | null, cluster: RestoringCluste
         : [
             `the backup does not tell how its cluster was founded. Its data works only if that had these flags, too: ${unknown.join(' ')}`,
           ]),
-      ...(saved?.args == null ? [] : argumentRemarks(saved.args, cluster)),
+      ...(saved?.args == null ? [] : argumentWarnings(saved.args, cluster)),
     ],
   }
 }
@@ -77,8 +77,8 @@ function checkFixedFlags(
   const here = fixedFlagsOf(server.args)
   const written = (flags: readonly string[], values: SavedSettings['fixed']): string[] =>
     flags.map((flag) => `--${flag}=${values[flag]}`)
-  const unknown = FOUNDING_FLAGS.filter((flag) => fixed[flag] === undefined)
-  const differing = FOUNDING_FLAGS.filter((flag) => !unknown.includes(flag) && fixed[flag] !== here[flag])
+  const unknown = BOOTSTRAP_FLAGS.filter((flag) => fixed[flag] === undefined)
+  const differing = BOOTSTRAP_FLAGS.filter((flag) => !unknown.includes(flag) && fixed[flag] !== here[flag])
   if (differing.length === 0) return written(unknown, here)
   const [needed, found] = [fixed, here].map((values) => written(differing, values).join(' '))
   throw new BackupError(
@@ -88,10 +88,10 @@ function checkFixedFlags(
 }
 
 /** A restore leaves them as they are: they may name this site's addresses and files. */
-function argumentRemarks(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
+function argumentWarnings(saved: readonly string[], { kind, settings }: RestoringCluster): string[] {
   const [then = [], now = []] = [saved, settings.server.args].map((args) =>
     parseFlags(args, RESERVED[kind].letters)
-      .filter(({ name }) => !FOUNDING_FLAGS.some((flag) => flag === name))
+      .filter(({ name }) => !BOOTSTRAP_FLAGS.some((flag) => flag === name))
       .map(({ name, value }) => (value === null ? `--${name}` : `--${name}=${value}`)),
   )
   const lacking = then.filter((flag) => !now.includes(flag))

@@ -2,11 +2,11 @@
 import { html } from 'hono/html'
 import { compareText } from '../../core/base/ids.ts'
 import { mapTexts, plainText } from '../../core/base/redact.ts'
-import { actWord, stageWord } from '../../core/plan/plan.ts'
+import { lockWord, stageWord } from '../../core/plan/plan.ts'
 import { guarded, type OnBug, rethrow } from '../../core/status/guard.ts'
 import {
   type AppHealth,
-  type AppRemarks,
+  type AppWarnings,
   appsBy,
   type ClusterHealth,
   isBusy,
@@ -22,8 +22,8 @@ import {
   countDone,
   type HistoryEntry,
   rolloutKind,
-  type StatusAct,
   type StatusDocument,
+  type StatusLock,
   type StatusNode,
   type StatusProblem,
   type StatusRollout,
@@ -45,16 +45,16 @@ const HISTORY_SHOWN = 8
 const HISTORY_MAX = 200
 
 /** For a page that belongs to one person (`muster page`). */
-export interface PageActions {
+export interface DashboardActions {
   ofCluster(status: StatusDocument): Html
   ofMachine(node: StatusNode, status: StatusDocument): Html
   ofRollout(rollout: StatusRollout): Html
-  ofAct(act: StatusAct): Html
+  ofAct(act: StatusLock): Html
   ofHint(hint: string): Html
 }
 
 const nothing = (): Html => html``
-const NO_ACTIONS: PageActions = {
+const NO_ACTIONS: DashboardActions = {
   ofCluster: nothing,
   ofMachine: nothing,
   ofRollout: nothing,
@@ -62,7 +62,7 @@ const NO_ACTIONS: PageActions = {
   ofHint: nothing,
 }
 
-export interface PageContent {
+export interface DashboardContent {
   readonly status: StatusDocument
   readonly health: ClusterHealth | null
   readonly history: readonly HistoryEntry[]
@@ -70,10 +70,10 @@ export interface PageContent {
 }
 
 /** @param own null on the public page, which names no apps */
-export function renderPage(
-  { onBug = rethrow, ...shown }: PageContent,
+export function renderDashboard(
+  { onBug = rethrow, ...shown }: DashboardContent,
   now: Date,
-  own: PageActions | null = null,
+  own: DashboardActions | null = null,
 ): Html {
   const { status, health, history } = mapTexts(shown, plainText)
   const { cluster, self } = status
@@ -113,7 +113,7 @@ function headOf(
   status: StatusDocument,
   health: ClusterHealth | null,
   now: Date,
-  actions: PageActions,
+  actions: DashboardActions,
   mayName: boolean,
 ): Html {
   const { cluster, self, nodes } = status
@@ -139,7 +139,7 @@ const TONES: Readonly<Record<StatusDocument['cluster']['state'], string>> = {
   conflict: 'bad',
 }
 
-function problemsOf({ problems }: StatusDocument, now: Date, actions: PageActions): Html {
+function problemsOf({ problems }: StatusDocument, now: Date, actions: DashboardActions): Html {
   const isInfo = ({ severity }: StatusProblem): boolean => severity === 'info'
   const shown = problems
     .filter((problem) => !isInfo(problem))
@@ -154,7 +154,7 @@ function problemsOf({ problems }: StatusDocument, now: Date, actions: PageAction
 const problemOf = (
   { severity, message, hint, since, code }: StatusProblem,
   now: Date,
-  actions: PageActions,
+  actions: DashboardActions,
 ): Html => html`<li class="${PROBLEM_TONES[severity]}">
 <p><strong>${severity}</strong> ${withCode(message)} <small>for ${ageText(since, now)}, <code>${code}</code></small></p>
 ${hint === '' ? '' : html`<p>${withCode(hint)}</p>${actions.ofHint(hint)}`}</li>`
@@ -174,17 +174,21 @@ const PROBLEM_TONES: Readonly<Record<StatusProblem['severity'], string>> = {
   info: 'plain',
 }
 
-function workOf({ act, rollout, beside, waitingFor }: StatusDocument, now: Date, actions: PageActions): Html {
+function workOf(
+  { act, rollout, beside, waitingFor }: StatusDocument,
+  now: Date,
+  actions: DashboardActions,
+): Html {
   const rollouts = [rollout, beside].filter((shown) => shown !== null)
   const isQuiet = act === null && waitingFor.length === 0 && rollouts.every(({ state }) => state === 'done')
   return html`<section id="work" aria-labelledby="work-title"${isQuiet ? html` hidden` : ''}>
 <h2 id="work-title">Under way</h2>
-${act === null ? '' : html`<p>${act.node}: ${actWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofAct(act)}`}
+${act === null ? '' : html`<p>${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofAct(act)}`}
 ${rollouts.map((shown) => rolloutOf(shown, actions))}
 <ul>${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
 }
 
-function rolloutOf(rollout: StatusRollout, actions: PageActions): Html {
+function rolloutOf(rollout: StatusRollout, actions: DashboardActions): Html {
   const { done, all } = countDone(rollout)
   const { target, command, state, reason, nodes } = rollout
   const kind = rolloutKind(rollout)
@@ -208,10 +212,10 @@ function appsOf(health: ClusterHealth | null, mayName: boolean): Html {
   return html`<section id="apps" aria-labelledby="apps-title"${isShown ? '' : html` hidden`}>
 <h2 id="apps-title">Apps</h2>
 ${apps === null ? '' : mayName ? named(apps) : counted(apps)}
-${health?.remarks === undefined ? '' : remarksOf(health.remarks, mayName)}</section>`
+${health?.remarks === undefined ? '' : warningsOf(health.remarks, mayName)}</section>`
 }
 
-function remarksOf({ unanswered, risks }: AppRemarks, mayName: boolean): Html {
+function warningsOf({ unanswered, risks }: AppWarnings, mayName: boolean): Html {
   if (!mayName)
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
   const card = (tone: string, label: string) => (text: string) =>
@@ -257,7 +261,7 @@ ${well.length > APPS_SHOWN ? html`<p><small>and ${well.length - APPS_SHOWN} more
 
 const countText = ({ ready, wanted }: AppHealth): string => (wanted === 0 ? 'off' : `${ready} of ${wanted}`)
 
-function machinesOf(status: StatusDocument, health: ClusterHealth | null, actions: PageActions): Html {
+function machinesOf(status: StatusDocument, health: ClusterHealth | null, actions: DashboardActions): Html {
   const hasVersions = status.nodes.some(({ os }) => os.version !== null)
   const rows = status.nodes.map((node) => {
     const own = (node.alive && health?.machines.find(({ id }) => id === node.id)) || null

@@ -17,26 +17,26 @@ import type { WriteLog } from '../../host/base/log/log.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import { SCRIPT, STYLE } from './assets.ts'
 import { contentSecurityPolicy } from './content-security-policy.ts'
-import { renderPage } from './render.ts'
+import { renderDashboard } from './render.ts'
 
-export interface PageSettings {
+export interface DashboardSettings {
   /** 0 disables the page. */
   readonly port: number
   readonly listen: readonly string[]
 }
 
-export interface PageOptions extends RouteOptions, PageSettings {
+export interface DashboardOptions extends RouteOptions, DashboardSettings {
   readonly log: WriteLog
   readonly onBug?: OnBug
 }
 
-export interface PageServer {
+export interface DashboardServer {
   follow(address: string | null): void
   problems(): readonly HostProblem[]
   close(): Promise<void>
 }
 
-type PageView = OpenView & Pick<RouteOptions['view'], 'health'>
+type DashboardView = OpenView & Pick<RouteOptions['view'], 'health'>
 
 const RETRY_MS = 2_000
 /** Per client address. A browser sends at most two a second, after three at once. */
@@ -45,16 +45,16 @@ const REQUESTS_BURST = 30
 const IDLE_MS = 30_000
 const WILDCARDS = ['0.0.0.0', '::']
 
-export function startPageServer(options: PageOptions): PageServer {
+export function startDashboardServer(options: DashboardOptions): DashboardServer {
   const { port, listen } = options
-  const view: PageView = {
+  const view: DashboardView = {
     status: () => publicStatus(options.view.status()),
     history: () => publicHistory(options.view.history()),
     metrics: () => options.view.metrics(),
     health: () => options.view.health(),
   }
   const routes = openRoutes({ ...options, view }, byAddress, atMost(REQUESTS_PER_SECOND, REQUESTS_BURST))
-  addPage(routes, view, options.onBug)
+  addDashboard(routes, view, options.onBug)
   const servers = new Map<string, Server>()
   const faults = new Map<string, string>()
   let meshAddress: string | null = null
@@ -119,7 +119,7 @@ export function startPageServer(options: PageOptions): PageServer {
   }
 }
 
-function addPage(routes: Routes, view: PageView, onBug = rethrow): void {
+function addDashboard(routes: Routes, view: DashboardView, onBug = rethrow): void {
   for (const { name, type, text } of [STYLE, SCRIPT]) {
     routes.get(`/${name}`, (asked) => asked.body(text, 200, { 'content-type': type }))
   }
@@ -129,7 +129,7 @@ function addPage(routes: Routes, view: PageView, onBug = rethrow): void {
       return null
     })
     return asked.html(
-      renderPage({ status: view.status(), health, history: view.history(), onBug }, new Date()),
+      renderDashboard({ status: view.status(), health, history: view.history(), onBug }, new Date()),
       200,
       {
         'cache-control': 'no-store',

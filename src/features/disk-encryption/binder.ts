@@ -5,7 +5,13 @@ import type { WriteLog } from '../../host/base/log/log.ts'
 import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Clevis, type Offer } from './clevis.ts'
 import type { DiskReport } from './core/lock-out.ts'
-import { isTang, type Keeper, type Surroundings, settle, wantedKeepers } from './core/unlock-servers.ts'
+import {
+  type BackupServer,
+  isTang,
+  type Surroundings,
+  settle,
+  wantedUnlockServers,
+} from './core/unlock-servers.ts'
 import { Luks, newPassphrase, RECOVERY_SLOT, type StoredBinding } from './luks.ts'
 
 /** In between it is enough that the keeper is found, with that key. */
@@ -15,7 +21,7 @@ export interface BinderOptions {
   readonly places: DiskPlaces
   surroundings(): Omit<Surroundings, 'tang'>
   /** Null if the machine's file does not say: a slip there must not change who opens the disk. */
-  tang(): readonly Keeper[] | null
+  tang(): readonly BackupServer[] | null
   askOffer(id: string): Promise<Offer>
   readonly signal: AbortSignal
   readonly log: WriteLog
@@ -47,7 +53,7 @@ export class Binder {
     await Promise.all(bindings.map((binding) => this.#try(binding)))
     const best: StoredBinding[] = []
     let fault: string | null = null
-    for (const keeper of wantedKeepers({ ...surroundings(), tang }, bindings)) {
+    for (const keeper of wantedUnlockServers({ ...surroundings(), tang }, bindings)) {
       try {
         const binding = await this.#bindingTo(keeper, bindings)
         if (!bindings.includes(binding)) bindings.push(binding)
@@ -107,7 +113,7 @@ export class Binder {
   }
 
   /** One of these that holds with the keeper's present key, or else a new one. */
-  async #bindingTo(keeper: Keeper, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
+  async #bindingTo(keeper: BackupServer, bindings: readonly StoredBinding[]): Promise<StoredBinding> {
     const { surroundings, askOffer, places, log } = this.#options
     const { self } = surroundings()
     const { id, name, thumbprint } = keeper

@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { EncryptionError } from '../../host/os/encrypted-layout/errors.ts'
-import { KEEPER_PORT } from '../../host/os/encrypted-layout/paths.ts'
-import { isTang, type Keeper } from './core/unlock-servers.ts'
-import { findKeeper } from './find-unlock-server.ts'
+import { UNLOCK_SERVER_PORT } from '../../host/os/encrypted-layout/paths.ts'
+import { type BackupServer, isTang } from './core/unlock-servers.ts'
+import { findUnlockServer } from './find-unlock-server.ts'
 import type { StoredBinding } from './luks.ts'
 import { inFolder, runTool } from './tools.ts'
 
@@ -19,7 +19,7 @@ export const offerSchema = z.object({
 export type Offer = z.infer<typeof offerSchema>
 
 /** clevis seals the URL in, and DHCP changes addresses. So curl is told each time where this one leads. */
-const ANY_MACHINE = `http://keeper.invalid:${KEEPER_PORT}`
+const ANY_MACHINE = `http://keeper.invalid:${UNLOCK_SERVER_PORT}`
 /** By itself clevis waits for a silent server without end. */
 const CURL = 'connect-timeout = 5\nmax-time = 30\nmax-filesize = 65536\n'
 
@@ -32,14 +32,14 @@ export class Clevis {
     this.#signal = signal
   }
 
-  async offerOf({ id: url }: Keeper): Promise<Offer> {
+  async offerOf({ id: url }: BackupServer): Promise<Offer> {
     const text = await this.#run('curl', ['--silent', '--show-error', '--fail', '--globoff', `${url}/adv`])
     const { data: advertisement } = offerSchema.shape.advertisement.safeParse(jsonOrNull(text))
     if (advertisement === undefined) throw new EncryptionError('it is no tang server')
     return { key: hash('sha256', advertisement.payload), advertisement }
   }
 
-  encrypt(passphrase: string, keeper: Keeper, { advertisement: adv }: Offer): Promise<string> {
+  encrypt(passphrase: string, keeper: BackupServer, { advertisement: adv }: Offer): Promise<string> {
     const { id, thumbprint: thp } = keeper
     const pin = { url: isTang(keeper) ? id : ANY_MACHINE, adv, thp }
     return this.#run('clevis', ['encrypt', 'tang', JSON.stringify(pin)], passphrase)
@@ -60,7 +60,7 @@ export class Clevis {
 
   /** @throws unless a machine says that it has this key */
   async find(key: string): Promise<string[]> {
-    const hosts = await findKeeper(key, this.#signal)
+    const hosts = await findUnlockServer(key, this.#signal)
     if (hosts.length === 0) throw new EncryptionError('it does not answer on this LAN')
     return hosts
   }

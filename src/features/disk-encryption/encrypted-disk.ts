@@ -22,7 +22,7 @@ import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Binder, type BinderOptions } from './binder.ts'
 import {
   type AskedMachine,
-  CHECK_KEEPERS,
+  CHECK_UNLOCK_SERVERS,
   type DiskReport,
   diskProblems,
   lockOutRefusal,
@@ -30,7 +30,7 @@ import {
 import { forgetsKey, isTang, type Surroundings } from './core/unlock-servers.ts'
 import { OFFER, RATE, STATE } from './disk-requests.ts'
 import { KeptKeys } from './tang-keys.ts'
-import { openByKeepers } from './unlock.ts'
+import { unlockWithServers } from './unlock.ts'
 
 /** A revocation takes effect within this time. */
 const WATCH_MS = 2_000
@@ -218,9 +218,9 @@ export class EncryptedDisk {
 }
 
 /** @throws DrainError, so that the machine stays up */
-export async function refuseRebootIfShut(places: DiskPlaces, signal: AbortSignal): Promise<void> {
+export async function refuseRebootIfLocked(places: DiskPlaces, signal: AbortSignal): Promise<void> {
   const timeout = AbortSignal.timeout(BEFORE_REBOOT_MS)
-  if (await openByKeepers(places, null, AbortSignal.any([signal, timeout]))) return
+  if (await unlockWithServers(places, null, AbortSignal.any([signal, timeout]))) return
   if (!timeout.aborted) signal.throwIfAborted()
-  throw new DrainError('no keeper would open its disk after a reboot', CHECK_KEEPERS)
+  throw new DrainError('no keeper would open its disk after a reboot', CHECK_UNLOCK_SERVERS)
 }

@@ -1,5 +1,5 @@
 /** Connects an encrypted disk to the daemon's other parts. An unencrypted machine only checks departures. */
-import { EXPOSURE_CURE, encryptionOf, exposureIn, keepClearCopy } from '../../config.ts'
+import { EXPOSURE_HINT, encryptionOf, exposureIn, keepClearCopy } from '../../config.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
@@ -10,7 +10,7 @@ import { SlotError } from '../../host/os/slot-engine.ts'
 import type { CoreDriver } from '../../host/state/core-driver.ts'
 import type { DiskState } from './core/lock-out.ts'
 import { checkDeparture } from './departure-check.ts'
-import { EncryptedDisk, refuseRebootIfShut } from './encrypted-disk.ts'
+import { EncryptedDisk, refuseRebootIfLocked } from './encrypted-disk.ts'
 
 const COPY_MS = 60_000
 
@@ -80,11 +80,11 @@ export function startDiskPart(base: DaemonContext, driver: CoreDriver): DiskGuar
 
 /** @throws DrainError */
 export async function beforeReboot(signal: AbortSignal): Promise<void> {
-  if (isEncrypted('/')) await refuseRebootIfShut(diskPlaces('/'), signal)
+  if (isEncrypted('/')) await refuseRebootIfLocked(diskPlaces('/'), signal)
 }
 
 /** @throws SlotError */
 export function beforeStaging(system: string): void {
   const exposure = isEncrypted('/') ? exposureIn(system) : null
-  if (exposure !== null) throw new SlotError('MUSTER_E_SLOT_IMAGE', exposure, EXPOSURE_CURE)
+  if (exposure !== null) throw new SlotError('MUSTER_E_SLOT_IMAGE', exposure, EXPOSURE_HINT)
 }

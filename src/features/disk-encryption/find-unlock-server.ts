@@ -7,29 +7,30 @@ import { existsSync, readdirSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import ipaddr from 'ipaddr.js'
-import { KEEPER_PORT } from '../../host/os/encrypted-layout/paths.ts'
+import { UNLOCK_SERVER_PORT } from '../../host/os/encrypted-layout/paths.ts'
 
 const CALLS = 20
 const PAUSE_MS = 250
 const ANSWERS_MAX = 8
 
 /** Not the mesh, nor what Kubernetes makes: those are not there while the disk is shut. */
-function isOnCard(name: string): boolean {
+function isOnInterface(name: string): boolean {
   if (/^(en|eth)/.test(name)) return true
   const folder = `/sys/class/net/${name}`
   const entries = existsSync(folder) ? readdirSync(folder) : []
   return entries.some(
-    (entry) => entry === 'device' || (entry.startsWith('lower_') && isOnCard(entry.slice('lower_'.length))),
+    (entry) =>
+      entry === 'device' || (entry.startsWith('lower_') && isOnInterface(entry.slice('lower_'.length))),
   )
 }
 
 export const lanAddresses = () =>
   Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
-    isOnCard(name.replace(/:.*/, '')) ? addresses.map((address) => ({ ...address, name })) : [],
+    isOnInterface(name.replace(/:.*/, '')) ? addresses.map((address) => ({ ...address, name })) : [],
   )
 
 /** IPv6 needs no DHCP, whose router may take minutes longer than the machines. @returns hosts, as in URLs */
-export async function findKeeper(key: string, signal: AbortSignal): Promise<string[]> {
+export async function findUnlockServer(key: string, signal: AbortSignal): Promise<string[]> {
   const found = new Set<string>()
   await using four = createSocket('udp4')
   await using six = createSocket('udp6')
@@ -45,8 +46,8 @@ export async function findKeeper(key: string, signal: AbortSignal): Promise<stri
   for (let call = 0; call < CALLS && found.size === 0; call++) {
     for (const { family, name, address, cidr } of lanAddresses()) {
       if (family === 'IPv4' && cidr !== null)
-        four.send(key, KEEPER_PORT, ipaddr.IPv4.broadcastAddressFromCIDR(cidr).toString())
-      else if (address.startsWith('fe80:')) six.send(key, KEEPER_PORT, `ff02::1%${name}`)
+        four.send(key, UNLOCK_SERVER_PORT, ipaddr.IPv4.broadcastAddressFromCIDR(cidr).toString())
+      else if (address.startsWith('fe80:')) six.send(key, UNLOCK_SERVER_PORT, `ff02::1%${name}`)
     }
     await sleep(PAUSE_MS, undefined, { signal })
   }

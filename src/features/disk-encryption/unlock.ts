@@ -21,7 +21,7 @@ export const formatDisk = async ({ device, recovery, run }: DiskPlaces): Promise
  * Asks all keepers at once, again and again, so that a dead one holds up no other.
  * @param name in /dev/mapper; null only tries @returns false if the signal came first
  */
-export async function openByKeepers(
+export async function unlockWithServers(
   { device, run }: DiskPlaces,
   name: string | null,
   signal: AbortSignal,

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Member } from '../../core/plan/genesis.ts'
-import { REMARK_MAX, type ShutdownRecord, stayingOn } from '../../core/shutdown/order.ts'
+import { type ShutdownRecord, stayingOn, WARNING_MAX } from '../../core/shutdown/order.ts'
 import { hasKubernetes, type StatusDocument } from '../../core/status/status.ts'
 import { stopApps } from './apps.ts'
 import { mayOrder } from './core/calls.ts'
@@ -120,7 +120,7 @@ export class GoingDown {
   #remark(about: 'apps' | 'backup', text: string): void {
     const record = this.#record.current()
     if (this.#ending.signal.aborted || record.remarks[about] !== null) return
-    this.#record.change({ ...record, remarks: { ...record.remarks, [about]: text.slice(0, REMARK_MAX) } })
+    this.#record.change({ ...record, remarks: { ...record.remarks, [about]: text.slice(0, WARNING_MAX) } })
   }
 
   async #stopApps(): Promise<void> {

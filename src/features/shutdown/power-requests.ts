@@ -17,7 +17,7 @@ import {
 } from '../../host/net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import { askMember, type NamedMember } from '../../host/net/rpc/client.ts'
-import { InquiryError, type PowerQuestion } from '../../host/net/rpc/protocol.ts'
+import { PeerCallError, type PowerQuestion } from '../../host/net/rpc/protocol.ts'
 import { NoResetError } from '../factory-reset/errors.ts'
 import type { FactoryReset } from '../factory-reset/factory-reset.ts'
 import { CALL_ANSWER_MS, mayOrder } from './core/calls.ts'
@@ -110,7 +110,7 @@ export class PowerRequests {
         way: await this.#inquire(member, { about: 'factory-reset', mark }, signal),
       })
     } catch (error) {
-      if (error instanceof InquiryError) return { ok: false, message: error.message, hint: error.hint }
+      if (error instanceof PeerCallError) return { ok: false, message: error.message, hint: error.hint }
       const hint = 'bring it back; or run `muster node remove NAME`, and choose the reset in its boot menu'
       return { ok: false, message: `${name} does not answer`, hint }
     }
@@ -121,7 +121,7 @@ export class PowerRequests {
     if (question.about === 'shutdown') return this.#options.answerShutdown(question.order, from)
     const answer = await this.#answerReset(question.mark, from)
     if (answer.ok) return answer.way
-    throw new InquiryError('MUSTER_E_NO_RESET', answer.message, answer.hint)
+    throw new PeerCallError('MUSTER_E_NO_RESET', answer.message, answer.hint)
   }
 
   /** Release 15 takes both requests only as inquiries. @until 15 */

@@ -9,9 +9,9 @@ import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { closedByPeer, jsonCodec, TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
 import { backupsSchema } from './core/listing.ts'
 import { methodSchema } from './core/policy.ts'
-import { claimSchema, faultSchema, type Machine, savedSchema } from './core/record.ts'
+import { claimSchema, type Machine, reasonSchema, savedSchema } from './core/record.ts'
 import { snapshotIdSchema, snapshotSchema } from './core/snapshots.ts'
-import { faultOf, VolumeError } from './errors.ts'
+import { errorOf, VolumeError } from './errors.ts'
 
 const PROTOCOL = '/muster/volumes/1'
 const STREAMS_MAX = 64
@@ -71,7 +71,7 @@ const questionSchema = z.object({ name: z.enum(Object.keys(CALLS) as Name[]), as
 const replySchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('working') }),
   z.object({ kind: z.literal('done'), given: z.unknown() }),
-  faultSchema.extend({ kind: z.literal('failed') }),
+  reasonSchema.extend({ kind: z.literal('failed') }),
 ])
 type Question = z.infer<typeof questionSchema>
 type Reply = Exclude<z.infer<typeof replySchema>, { kind: 'working' }>
@@ -121,7 +121,7 @@ export class Calls {
         given: await this.#handlers[name](CALLS[name].asks.parse(asked) as never, signal),
       }
     } catch (error) {
-      return { kind: 'failed', ...faultOf(error) }
+      return { kind: 'failed', ...errorOf(error) }
     }
   }
 

@@ -15,7 +15,7 @@ export class Misfit extends Error {
   override readonly name = 'Misfit'
 }
 
-export const faultOf = (error: unknown): Fault => ({
+export const errorOf = (error: unknown): Fault => ({
   message: errorText(error).slice(0, 1_000),
   hint: error instanceof HintedError ? error.hint : 'see `muster status` and `muster logs`, and try again',
 })

@@ -23,7 +23,7 @@ import {
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import type { BackupSettings, Backups } from '../backups/backups.ts'
-import type { Keeper } from './backup-server/backup-server.ts'
+import type { BackupServer } from './backup-server/backup-server.ts'
 import { backupsHere, findBackups, placeOrder } from './backup-server/place-order.ts'
 import { runJob } from './backup-server/run-job.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
@@ -32,7 +32,7 @@ import { type Job, nextJob } from './core/jobs.ts'
 import { type FoundBackups, type Listing, listed, type Planned, type VolumeRequest } from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
 import { awaitsRecovery, type LocalVolume, type Site } from './core/record.ts'
-import { faultOf, VolumeError } from './errors.ts'
+import { errorOf, VolumeError } from './errors.ts'
 import { execInContainer } from './kubernetes/exec.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
@@ -65,7 +65,7 @@ export class Volumes {
   readonly #options: VolumesOptions
   readonly #calls: Calls
   readonly #loops: readonly [looks: ControllerLoop, sweeps: ControllerLoop]
-  readonly #stores: Pick<Keeper, 'own' | 'external'>
+  readonly #stores: Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
   /** By claim. A repository has one job at a time. */
   readonly #running = new Map<string, { readonly job: Job; readonly ending: AbortController }>()
@@ -84,7 +84,7 @@ export class Volumes {
     } = options
     const holder = new Holder(join(stateDirectory, 'volumes'), freezerRoot())
     const onError = (error: unknown, failures: number): number => {
-      log('debug', 'volume.not-looked', { message: faultOf(error).message })
+      log('debug', 'volume.not-looked', { message: errorOf(error).message })
       return backOffMs(failures, SOON_MS, LOOK_MS)
     }
     const looks = new ControllerLoop({ reconcile: (woken) => this.#look(woken), onError, isCoalesced: true })
@@ -214,7 +214,7 @@ export class Volumes {
       () => end(true),
       (error: unknown) => {
         if (!ending.signal.aborted)
-          this.#options.log('warn', 'volume.failed', { claim, job, message: faultOf(error).message })
+          this.#options.log('warn', 'volume.failed', { claim, job, message: errorOf(error).message })
         end(ending.signal.aborted)
       },
     )
@@ -230,7 +230,7 @@ export class Volumes {
     this.#datastoreSavedAt = performance.now()
     datastore
       .afterNewVolume()
-      .catch((error: unknown) => log('warn', 'backup.failed', { message: faultOf(error).message }))
+      .catch((error: unknown) => log('warn', 'backup.failed', { message: errorOf(error).message }))
   }
 
   #site(): Site {
@@ -261,7 +261,7 @@ export class Volumes {
     return isKubernetes(kind) && this.#options.status().self.role === 'server'
   }
 
-  async #asKeeper<T>(use: (keeper: Keeper) => Promise<T>): Promise<T> {
+  async #asKeeper<T>(use: (keeper: BackupServer) => Promise<T>): Promise<T> {
     const { stateDirectory, status, kubeconfig, log } = this.#options
     const { address } = status().self
     if (address === null || !this.#isKeeper())

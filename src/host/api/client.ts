@@ -6,7 +6,7 @@ import { request as httpRequest, type IncomingMessage } from 'node:http'
 import type * as z from 'zod'
 import type { Digest } from '../../core/base/ids.ts'
 import { LEVEL } from '../../core/base/levels.ts'
-import type { Era } from '../../core/generations/generation.ts'
+import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { textLines } from '../base/files/text-lines.ts'
@@ -79,7 +79,8 @@ export function clientOver(way: DaemonTransport) {
       // A daemon of 0.2.0 answers in its own form. @until 15
       return { ...rest, settings: fromOldSettings(settings), before: before && fromOldKubernetes(before) }
     },
-    recover: (era: Digest, operator: Era['operator']) => methods.recover({ era, operator: inJson(operator) }),
+    recover: (era: Digest, operator: ClusterGeneration['operator']) =>
+      methods.recover({ era, operator: inJson(operator) }),
     order({ verb, ...rest }: Command, { who, why, operator, once }: CommandIssuer) {
       const route = orderRoute(verb)
       const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }

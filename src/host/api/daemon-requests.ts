@@ -3,7 +3,7 @@
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { faultOf } from '../../features/volumes/errors.ts'
+import { errorOf } from '../../features/volumes/errors.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { ContentError } from '../downloads/errors.ts'
@@ -81,7 +81,7 @@ export async function withRefusal<Fields extends object>(
 export const volumeAnswer = <Fields extends object>(work: Promise<Fields>) =>
   work.then(
     (fields) => ({ ok: true as const, ...fields }),
-    (error: unknown) => ({ ok: false as const, ...faultOf(error) }),
+    (error: unknown) => ({ ok: false as const, ...errorOf(error) }),
   )
 
 /** Not for signed commands: the signature covers only what the operator said. */

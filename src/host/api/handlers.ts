@@ -13,13 +13,13 @@ import { fileNameSchema } from '../../core/kubernetes/settings.ts'
 import { settingsAt } from '../../core/old-formats/settings.ts'
 import { yes } from '../../core/plan/commands.ts'
 import { backupAnswer, backupDocumentOf } from '../../features/backups/backup-answers.ts'
-import { meantBy } from '../net/rpc/peers.ts'
-import { InquiryError, type InquiryQuestion } from '../net/rpc/protocol.ts'
+import { nodeNamed } from '../net/rpc/peers.ts'
+import { type InquiryQuestion, PeerCallError } from '../net/rpc/protocol.ts'
 import { askVolumes } from '../observe/health/ask-servers.ts'
 import { METRICS_CONTENT_TYPE } from '../observe/metrics/metrics.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { logStream } from './log-stream.ts'
-import { FILES_OF_MACHINE, type KeyHolder, whyRemoteDenied } from './remote-access.ts'
+import { FILES_OF_MACHINE, type RemoteCaller, whyRemoteDenied } from './remote-access.ts'
 import { type AnswerOf, ORDER_ROUTES, type RequestOf, ROUTES, type RouteName } from './routes.ts'
 import {
   errorResponse,
@@ -53,7 +53,7 @@ export function openRoutes(
 }
 
 /** @param holder null on the local socket */
-export function allRoutes({ view, onFailure }: RouteOptions, holder: KeyHolder | null = null): Routes {
+export function allRoutes({ view, onFailure }: RouteOptions, holder: RemoteCaller | null = null): Routes {
   const routes = newRoutes(onFailure, async ({ req: { method, path } }, next) => {
     const fault = holder && whyRemoteDenied(holder, method, path)
     return fault ? errorResponse(403, fault) : await next()
@@ -89,7 +89,7 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
     notices: ({ node, follow, apps }, signal) =>
       inquire(view, node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal),
     support: ({ node }, signal) => inquire(view, node, { about: 'support' }, signal),
-    errandOutput: ({ node }, signal) => inquire(view, node, { about: 'errand-output' }, signal),
+    guardedCommandOutput: ({ node }, signal) => inquire(view, node, { about: 'errand-output' }, signal),
     machineFile: ({ node }, signal) => inquire(view, node, { about: 'machine-file' }, signal),
     prepareReset: (wanted, signal) => preparedReset(view, wanted, signal),
     events: () => logStream(view),
@@ -137,12 +137,12 @@ const handlersOver = (view: DaemonParts, isHere: boolean) =>
         ? errorResponse(409, { code: 'MUSTER_E_REFUSED', message: begun.message, hint: begun.hint ?? '' })
         : pipe(begun, lineByLine, Readable.from)
     },
-    cancelErrand({ attempt }) {
-      view.cancelErrand(attempt)
+    cancelGuardedCommand({ attempt }) {
+      view.cancelGuardedCommand(attempt)
       return yes('heard')
     },
-    endErrand({ process, code }) {
-      view.endErrand(process, code)
+    endGuardedCommand({ process, code }) {
+      view.endGuardedCommand(process, code)
       return yes('heard')
     },
   }) satisfies Partial<Handlers>
@@ -156,7 +156,7 @@ async function inquire(
   try {
     return pipe(await view.inquire(node, question, signal), lineByLine, Readable.from)
   } catch (error) {
-    if (error instanceof InquiryError) return errorResponse(409, error)
+    if (error instanceof PeerCallError) return errorResponse(409, error)
     throw error
   }
 }
@@ -167,10 +167,10 @@ async function preparedReset(
   signal: AbortSignal,
 ): Promise<AnswerOf<'prepareReset'>> {
   try {
-    const { id, name } = meantBy(node, view.status().nodes)
+    const { id, name } = nodeNamed(node, view.status().nodes)
     return await view.prepareResetOf({ id: id as NodeId, name }, mark, signal)
   } catch (error) {
-    if (!(error instanceof InquiryError)) throw error
+    if (!(error instanceof PeerCallError)) throw error
     return { ok: false, message: error.message, hint: error.hint }
   }
 }
@@ -179,7 +179,7 @@ async function* lineByLine(items: AsyncIterable<unknown>): AsyncGenerator<Buffer
   try {
     for await (const item of items) yield Buffer.from(`${JSON.stringify(item)}\n`)
   } catch (error) {
-    if (!(error instanceof InquiryError)) throw error
+    if (!(error instanceof PeerCallError)) throw error
     const { code, message, hint } = error
     yield Buffer.from(`${JSON.stringify({ error: { code, message, hint } } satisfies ErrorDocument)}\n`)
   }

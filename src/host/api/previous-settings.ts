@@ -31,7 +31,7 @@ interface SettingsBefore {
 export function trackPreviousSettings(
   stateDirectory: string,
   planned: () => PlanSettings | null,
-  onFault: (error: unknown) => void,
+  onError: (error: unknown) => void,
 ): SettingsBefore {
   const file = join(stateDirectory, 'settings-before.json')
   let remembered = read(file)
@@ -48,9 +48,9 @@ export function trackPreviousSettings(
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
     const text = `${JSON.stringify(remembered)}\n`
-    writes.run(() => writeDurably(file, text, 0o600)).catch(onFault)
+    writes.run(() => writeDurably(file, text, 0o600)).catch(onError)
   }
-  const end = pollEvery(LOOK_MS, () => guarded((_part, error) => onFault(error), 'settings', look, undefined))
+  const end = pollEvery(LOOK_MS, () => guarded((_part, error) => onError(error), 'settings', look, undefined))
   return {
     known: () => {
       look()

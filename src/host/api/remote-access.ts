@@ -20,7 +20,7 @@ interface Permission {
   readonly token: Right
 }
 
-export type KeyHolder = 'operator' | 'reader'
+export type RemoteCaller = 'operator' | 'reader'
 
 const may = (
   what: string,
@@ -102,7 +102,7 @@ export interface AccessDenied {
 }
 
 /** Returns null if the key permits the request. What is no route is denied. */
-export function whyRemoteDenied(holder: KeyHolder, method: string, path: string): AccessDenied | null {
+export function whyRemoteDenied(holder: RemoteCaller, method: string, path: string): AccessDenied | null {
   const route = ALL_ROUTES.find((each) => each.method === method && each.path === path)
   const line = route && PERMISSIONS[route.may]
   if (line !== undefined && line[holder] !== 'no') return null
@@ -119,7 +119,7 @@ export function whyRemoteDenied(holder: KeyHolder, method: string, path: string)
 }
 
 /** Tells whether a request lacks the signature that its route needs. The core checks the signature itself. */
-export const isUnsigned = (holder: KeyHolder, route: Route, request: unknown): boolean =>
+export const isUnsigned = (holder: RemoteCaller, route: Route, request: unknown): boolean =>
   PERMISSIONS[route.may][holder] === 'signed' &&
   !(request instanceof Object && 'operator' in request && request.operator)
 

@@ -26,7 +26,7 @@ const signedSchema = z.strictObject({
     .max(128)
     .transform((text): Uint8Array => new Uint8Array(Buffer.from(text, 'base64'))),
 })
-export const eraSignatureSchema = signedSchema.omit({ index: true })
+export const generationSignatureSchema = signedSchema.omit({ index: true })
 
 const orderSchema = z.looseObject({
   ...issuerSchema.shape,
@@ -52,7 +52,7 @@ const YEAR_MS = 366 * 24 * 3_600_000
 
 export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nullable().default(null) })
 const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
-export const noticesQuerySchema = followQuerySchema.extend({
+export const clusterEventsQuerySchema = followQuerySchema.extend({
   /**
    * Without it, 0.2.0 gives `app.down` and `app.up` the names of problems.
    * @until 15

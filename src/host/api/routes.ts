@@ -16,7 +16,7 @@ import { osReleaseSchema } from '../../core/plan/os.ts'
 import { resetMarkSchema } from '../../core/plan/plan.ts'
 import { timeoutSchema } from '../../core/shutdown/order.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
-import { noticeSchema } from '../../core/status/cluster-events.ts'
+import { clusterEventSchema } from '../../core/status/cluster-events.ts'
 import { healthSchema } from '../../core/status/health.ts'
 import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
 import { appsSchema, leftoversSchema } from '../../features/apps/app-report.ts'
@@ -39,7 +39,7 @@ import { outcomeOf } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
 import { logLineSchema } from '../observe/journal/log-line.ts'
 import { pieceSchema } from '../observe/support/support-files.ts'
-import { errandOutputSchema } from '../os/guarded-commands/output.ts'
+import { guardedCommandOutputSchema } from '../os/guarded-commands/output.ts'
 import {
   comparedSchema,
   UPLOAD_PIECE_BYTES,
@@ -50,11 +50,11 @@ import {
 import { backupAnswerSchema, backupListSchema, documentOf, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
-  eraSignatureSchema,
+  clusterEventsQuerySchema,
+  generationSignatureSchema,
   issuerSchema,
   logsQuerySchema,
   nodeQuerySchema,
-  noticesQuerySchema,
   orderSchemaOf,
   pathSchema,
   processSchema,
@@ -134,12 +134,12 @@ export const ROUTES = {
 
   /** These three ask the machine `node`, by default this one. A silent machine gives a 409. */
   logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
-  notices: get('/v1/notices', 'read', { request: noticesQuerySchema, lines: noticeSchema }),
+  notices: get('/v1/notices', 'read', { request: clusterEventsQuerySchema, lines: clusterEventSchema }),
   support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
 
-  errandOutput: get('/v1/errand/output', 'others', {
+  guardedCommandOutput: get('/v1/errand/output', 'others', {
     request: nodeQuerySchema,
-    lines: errandOutputSchema,
+    lines: guardedCommandOutputSchema,
     needsServer: true,
   }),
   /** Names and checksums of what a machine's cloud-config has. */
@@ -244,7 +244,10 @@ export const ROUTES = {
   }),
   /** A person agrees to that era. */
   recover: post('/v1/recover', 'command', {
-    request: z.strictObject({ era: digestSchema, operator: eraSignatureSchema.nullable().default(null) }),
+    request: z.strictObject({
+      era: digestSchema,
+      operator: generationSignatureSchema.nullable().default(null),
+    }),
     answer: commandAnswerSchema,
     needsServer: true,
   }),
@@ -309,20 +312,20 @@ export const ROUTES = {
   }),
 
   /** A command here waits to begin under an act. */
-  beginErrand: post('/v1/errand/begin', 'act', {
+  beginGuardedCommand: post('/v1/errand/begin', 'act', {
     request: z.strictObject({ attempt: countSchema, process: processSchema, reboots: z.boolean() }),
     answer: commandAnswerSchema,
   }),
   /** Drains this machine for the command that will begin under an act. Says `later` until that is done. */
-  drainForErrand: post('/v1/errand/drain', 'act', {
+  drainForGuardedCommand: post('/v1/errand/drain', 'act', {
     request: z.strictObject({ attempt: countSchema }),
     answer: commandAnswerSchema,
   }),
-  cancelErrand: post('/v1/errand/cancel', 'act', {
+  cancelGuardedCommand: post('/v1/errand/cancel', 'act', {
     request: z.strictObject({ attempt: countSchema }),
     answer: commandAnswerSchema,
   }),
-  endErrand: post('/v1/errand/over', 'act', {
+  endGuardedCommand: post('/v1/errand/over', 'act', {
     request: z.strictObject({ process: processSchema, code: z.number().int().min(0).max(255) }),
     answer: commandAnswerSchema,
   }),
@@ -352,7 +355,7 @@ export const ROUTES = {
 } satisfies Record<string, Route>
 
 /** Each verb of the cluster's commands has a route of its own. */
-const VERB_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
+const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   approve: 'command',
   revoke: 'command',
   remove: 'command',
@@ -373,12 +376,12 @@ const VERB_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
 }
 
 export const orderRoute = (verb: Command['verb']) =>
-  post(`/v1/commands/${verb}`, VERB_PERMISSIONS[verb], {
+  post(`/v1/commands/${verb}`, COMMAND_PERMISSIONS[verb], {
     request: orderSchemaOf(verb),
     answer: commandAnswerSchema,
   })
 
-export const ORDER_ROUTES = (Object.keys(VERB_PERMISSIONS) as Command['verb'][]).map(orderRoute)
+export const ORDER_ROUTES = (Object.keys(COMMAND_PERMISSIONS) as Command['verb'][]).map(orderRoute)
 
 export const ALL_ROUTES: readonly Route[] = [...Object.values(ROUTES), ...ORDER_ROUTES]
 

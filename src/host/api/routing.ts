@@ -5,7 +5,7 @@ import { type Context, Hono, type MiddlewareHandler } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import * as z from 'zod'
 import type { ErrorDocument } from './answer-schemas.ts'
-import { isUnsigned, type KeyHolder, UNSIGNED_COMMAND } from './remote-access.ts'
+import { isUnsigned, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
 import type { PartOf, RequestOf, Route, RouteName } from './routes.ts'
 
 interface Env {
@@ -52,7 +52,7 @@ export function serve<Request>(
   routes: Routes,
   route: Route & { readonly request?: z.ZodType<Request> },
   handler: (request: Request, signal: AbortSignal) => object | Promise<object>,
-  holder: KeyHolder | null = null,
+  holder: RemoteCaller | null = null,
 ): void {
   const { method, path, bytesMax = BODY_MAX } = route
   const isPost = method === 'POST'

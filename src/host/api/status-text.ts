@@ -2,7 +2,7 @@
 
 import { compareText } from '../../core/base/ids.ts'
 import { stageWord } from '../../core/plan/plan.ts'
-import { type AppRemarks, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
+import { type AppWarnings, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
 
 /** Rounded down: `0.4 s`, `42 s`, `7 min`, `3 h 12 min`, `5 days`. */
@@ -51,7 +51,7 @@ export function factsOf(
 }
 
 function savedFact(
-  { count, oldest }: NonNullable<AppRemarks['saved']>,
+  { count, oldest }: NonNullable<AppWarnings['saved']>,
   now: Date,
   mayName: boolean,
 ): readonly [string, string] {

@@ -1,7 +1,7 @@
 /** What the daemon gives the API. */
 import type { Digest } from '../../core/base/ids.ts'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
-import type { Era } from '../../core/generations/generation.ts'
+import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
@@ -41,8 +41,8 @@ export interface DaemonParts {
   /** An answer is a refusal. */
   beginShutdown(request: RequestOf<'shutdown'>): CommandAnswer | AsyncIterable<ShutdownProgress>
   readonly prepareResetOf: PowerRequests['prepareReset']
-  cancelErrand(attempt: number): void
-  endErrand(process: string, code: number): void
+  cancelGuardedCommand(attempt: number): void
+  endGuardedCommand(process: string, code: number): void
   readonly inquire: InquiryRouter['ask']
-  recover(era: Digest, operator: Era['operator']): Promise<CommandAnswer>
+  recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
 }

@@ -2,7 +2,7 @@
 
 import { imageReports } from '../../features/apps/image-reports.ts'
 import type { Backups } from '../../features/backups/backups.ts'
-import { startPageServer } from '../../features/dashboard/server.ts'
+import { startDashboardServer } from '../../features/dashboard/server.ts'
 import {
   adoptDisk,
   isOnAnotherMember,
@@ -42,7 +42,7 @@ export async function openApi(base: DaemonContext, parts: ApiParts): Promise<Loc
     onFailure: (error: unknown) => log.write('error', 'api.failed', { message: stackOf(error) }),
   }
   const api = await startLocalApi({ ...answering, socketPath: config.socketPath })
-  const page = startPageServer({ ...answering, ...config.page, log: log.write, onBug: base.bugs.note })
+  const page = startDashboardServer({ ...answering, ...config.page, log: log.write, onBug: base.bugs.note })
   opened.defer(page.close)
   base.problems.push(page.problems)
   parts.mesh.watchAddress(page.follow)
@@ -111,13 +111,13 @@ function viewOf(base: DaemonContext, parts: ApiParts): DaemonView {
     orderVolume: (request, signal) => volumeAnswer(parts.volumes.order(request, signal)),
     testEvent: inquiry.testEvent,
     inquire: inquiry.ask,
-    beginErrand: driver.beginErrand,
-    async drainForErrand({ attempt }) {
+    beginGuardedCommand: driver.beginGuardedCommand,
+    async drainForGuardedCommand({ attempt }) {
       driver.handle({ kind: 'errand.wanted', attempt })
-      return parts.errandDrain.ask(attempt)
+      return parts.guardedCommandDrain.ask(attempt)
     },
-    cancelErrand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
-    endErrand: errands.ended,
+    cancelGuardedCommand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
+    endGuardedCommand: errands.ended,
     survey: ({ from, ...by }) => driver.survey(from, by),
     recover: driver.recover,
     beginShutdown: (request) => parts.shutdown.begin(request),

@@ -1,5 +1,5 @@
 /** What every part of the daemon is built with. */
-import { asFounded, ConfigError, type NodeConfig } from '../../config.ts'
+import { asBootstrapped, ConfigError, type NodeConfig } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -88,10 +88,10 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
     })
     const config =
       rejoin === null
-        ? asFounded(given.config, durable?.genesis?.genesis.networkId ?? null)
+        ? asBootstrapped(given.config, durable?.genesis?.genesis.networkId ?? null)
         : withToken(given.config, rejoin)
     const isNew = (durable?.genesis ?? null) === null
-    if (isNew && config.newcomerFaults.length > 0) throw new ConfigError(config.newcomerFaults)
+    if (isNew && config.newcomerErrors.length > 0) throw new ConfigError(config.newcomerErrors)
     const identity = await loadOrCreateIdentity(store)
     const cluster = durable?.certified?.plan.settings ?? config.settings.cluster
     const core = new CoreHandle(cluster)

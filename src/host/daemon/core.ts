@@ -90,7 +90,7 @@ export async function startCore(base: DaemonContext, parts: OrderedParts): Promi
 function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
   const { bugs, config, identity, log, network, report, redactor, token } = base
   const { stateDirectory } = config
-  const { mesh, names, sharedAddress, distribution, slots, errands, errandOrders } = parts
+  const { mesh, names, sharedAddress, distribution, slots, errands, guardedCommandOrders } = parts
   const { send, dial, publish, lookup, shun } = network
   const problemsOfPart = (problems: CoreHost['problems']) =>
     guarded(bugs.note, 'status.problems.machine', problems, [])
@@ -115,8 +115,8 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     shortApps: () => shortApps(controlPlaneOf(base, distribution)),
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderServing: parts.serving.apply,
-    orderErrand: errandOrders.apply,
-    watchErrand: errands.watch,
+    orderGuardedCommand: guardedCommandOrders.apply,
+    watchGuardedCommand: errands.watch,
     renewNetwork: (rotation) => {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))

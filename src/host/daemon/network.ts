@@ -1,5 +1,5 @@
 /** Connects network and core. Parts that registered join now; the rendezvous comes last. */
-import { leaderRecordFault, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
+import { leaderRecordError, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
 import { removeNftablesRules } from '../net/mesh/nat-traversal/nftables-leftovers.ts'
 import { keepPeersFile, readRememberedPeers } from '../net/p2p/discovery/remembered-peers.ts'
 import { startNetwork } from '../net/p2p/network.ts'
@@ -27,7 +27,7 @@ export async function openNetwork(
     remembered: await readRememberedPeers(config.stateDirectory),
     isInside,
     rules: {
-      fault: (key, value) => leaderRecordFault(crypto, driver.era(), key, value),
+      fault: (key, value) => leaderRecordError(crypto, driver.era(), key, value),
       newest: newestLeaderRecord,
     },
     isMember: driver.isMember,

@@ -1,7 +1,7 @@
 /** The parts that take the core's orders. */
 
 import { join } from 'node:path'
-import { carriedFault, keepCarried, keepClearCopy, undoCarried } from '../../config.ts'
+import { carriedError, keepCarried, keepClearCopy, undoCarried } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
 import { type Bundles, startBundles } from '../../features/bundles/loaded-bundles.ts'
 import { beforeReboot, beforeStaging } from '../../features/disk-encryption/feature.ts'
@@ -13,7 +13,7 @@ import { type Distribution, startDistribution } from '../distribution/distributi
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { holdingsAsker } from '../distribution/kubernetes/program/holdings.ts'
-import { ManifestKeeper } from '../distribution/manifests/manifest-reconciler.ts'
+import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content } from '../downloads/content.ts'
@@ -26,10 +26,10 @@ import {
 import { ServersElsewhere } from '../net/p2p/addresses/other-sites.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
 import { distributionPaths } from '../observe/left-running.ts'
-import { type ErrandDrain, startErrandDrain } from '../os/guarded-commands/drain.ts'
-import { errandDirectory } from '../os/guarded-commands/output.ts'
-import { type ErrandRunner, startErrandRunner } from '../os/guarded-commands/runner.ts'
-import { type ErrandWatch, startErrandWatch } from '../os/guarded-commands/watch.ts'
+import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarded-commands/drain.ts'
+import { guardedCommandDirectory } from '../os/guarded-commands/output.ts'
+import { type GuardedCommandRunner, startGuardedCommandRunner } from '../os/guarded-commands/runner.ts'
+import { type GuardedCommandWatch, startGuardedCommandWatch } from '../os/guarded-commands/watch.ts'
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
 import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts'
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
@@ -89,7 +89,7 @@ export function startMeshParts({
 export interface FileParts {
   readonly content: Content
   readonly bundles: Bundles
-  readonly manifests: ManifestKeeper
+  readonly manifests: ManifestReconciler
 }
 
 export async function startFileParts(base: DaemonContext): Promise<FileParts> {
@@ -105,7 +105,7 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     const { members, isMember, mayHaveManifests } = core.driver
     return content.join({ ...joined, members, isMember, mayHaveManifests })
   })
-  const manifests = new ManifestKeeper({
+  const manifests = new ManifestReconciler({
     content,
     log: report.log,
     expected: base.cluster.distribution,
@@ -231,9 +231,9 @@ export interface SystemParts {
   /** Not awaited: detection runs one program after another. */
   readonly slots: Promise<OsUpdater>
   readonly rebooters: RebooterWatch
-  readonly errands: ErrandWatch
-  readonly errandDrain: ErrandDrain
-  readonly errandOrders: ErrandRunner
+  readonly errands: GuardedCommandWatch
+  readonly guardedCommandDrain: GuardedCommandDrain
+  readonly guardedCommandOrders: GuardedCommandRunner
 }
 
 export function startSystemParts(
@@ -257,7 +257,7 @@ export function startSystemParts(
     carried: {
       admit: beforeStaging,
       fault: () =>
-        carriedFault(
+        carriedError(
           '/',
           core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),
         ),
@@ -288,30 +288,30 @@ export function startSystemParts(
   })
   opened.defer(() => rebooters.stop())
   problems.push(rebooters.problems)
-  const errands = startErrandWatch({
+  const errands = startGuardedCommandWatch({
     onOver: (process, code) => core.report({ kind: 'errand.over', process, code }),
   })
   opened.defer(() => errands.stop())
-  const errandDrain = startErrandDrain({
+  const guardedCommandDrain = startGuardedCommandDrain({
     mark: join(config.stateDirectory, 'errand.emptied'),
     drainer,
-    heldAct: () => {
+    heldLock: () => {
       const { act, self } = core.driver.status()
       return act?.kind === 'run' && act.node === self.name ? act.attempt : null
     },
   })
-  opened.defer(errandDrain.stop)
-  const errandOrders = startErrandRunner({
-    directory: errandDirectory(config.stateDirectory),
+  opened.defer(guardedCommandDrain.stop)
+  const guardedCommandOrders = startGuardedCommandRunner({
+    directory: guardedCommandDirectory(config.stateDirectory),
     env: { ...env, PATH: process.env.PATH },
     takesSignedOnly: config.os.keys.length > 0,
-    begin: (errand) => core.driver.beginErrand(errand),
+    begin: (errand) => core.driver.beginGuardedCommand(errand),
     onVerdict: (attempt, fault) => core.report({ kind: 'errand.verdict', attempt, fault }),
     withoutSecrets: (text) => redactor.text(text),
-    drain: errandDrain.drain,
+    drain: guardedCommandDrain.drain,
     beforeReboot,
     watchHealth: () => startHealthChecks({ ...config.os.health, env }),
   })
-  opened.defer(() => errandOrders.stop())
-  return { serving, slots, rebooters, errands, errandDrain, errandOrders }
+  opened.defer(() => guardedCommandOrders.stop())
+  return { serving, slots, rebooters, errands, guardedCommandDrain, guardedCommandOrders }
 }

@@ -7,10 +7,10 @@ import type { Token } from '../../core/base/token.ts'
 import type { CommandAnswer } from '../../core/plan/commands.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import type { Outage } from '../../core/status/apps/outages.ts'
-import type { Notice } from '../../core/status/cluster-events.ts'
+import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import type { OnBug } from '../../core/status/guard.ts'
 import { deliveredByOthers } from '../../features/alerts/delivered-events.ts'
-import { startNotices } from '../../features/alerts/delivery.ts'
+import { startEventDelivery } from '../../features/alerts/delivery.ts'
 import { startOutageWatch } from '../../features/alerts/outage-watch.ts'
 import type { Webhook } from '../../features/alerts/webhook.ts'
 import type { ImageReport } from '../../features/apps/images/app-images.ts'
@@ -21,7 +21,7 @@ import type { Content } from '../downloads/content.ts'
 import { type InquiryRouter, startInquiryRouter } from '../net/rpc/peers.ts'
 import {
   type AnswerInquiry,
-  InquiryError,
+  PeerCallError,
   type PowerQuestion,
   type ServingQuestion,
 } from '../net/rpc/protocol.ts'
@@ -36,7 +36,7 @@ import type { DaemonPaths } from '../observe/left-running.ts'
 import { CHECKS_BESIDE_MESH, type PreflightConfig, runCheck } from '../observe/preflight/checks.ts'
 import { type CheckResult, checkEnvironment } from '../observe/preflight/environment.ts'
 import { supportFiles } from '../observe/support/support-files.ts'
-import { errandDirectory, readErrandOutput } from '../os/guarded-commands/output.ts'
+import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded-commands/output.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { Identity } from '../state/identity/identity.ts'
 
@@ -97,7 +97,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
     },
     secrets,
   })
-  const notices = startNotices({
+  const notices = startEventDelivery({
     directory: config.stateDirectory,
     status,
     history,
@@ -128,7 +128,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
   /** For what only root may do here: the token is enough to become an agent. */
   const requireServer = (from: NodeId | undefined): void => {
     if (from === undefined || isFromServer(from)) return
-    throw new InquiryError(
+    throw new PeerCallError(
       'MUSTER_E_NOT_SERVER',
       'only a server may ask for this',
       'run the command on a server',
@@ -182,7 +182,7 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
       case 'errand-output': {
         requireServer(from)
         const censor = new Redactor(await secrets())
-        return yield* await readErrandOutput(errandDirectory(config.stateDirectory), (line) =>
+        return yield* await readGuardedCommandOutput(guardedCommandDirectory(config.stateDirectory), (line) =>
           censor.redactLine('output', line),
         )
       }
@@ -233,11 +233,11 @@ export function startInquiry(parts: InquiryOptions): Inquiry {
 }
 
 async function* eventsOf(
-  notices: Pick<ReturnType<typeof startNotices>, 'recent' | 'follow'>,
+  notices: Pick<ReturnType<typeof startEventDelivery>, 'recent' | 'follow'>,
   follow: boolean,
   signal: AbortSignal,
-): AsyncGenerator<Notice> {
-  const waiting: Notice[] = [...notices.recent()]
+): AsyncGenerator<ClusterEvent> {
+  const waiting: ClusterEvent[] = [...notices.recent()]
   let wake = (): void => undefined
   const end = follow
     ? notices.follow((notice) => {

@@ -18,7 +18,7 @@ import { noteStarted } from './rollout-step/failed-start.ts'
 import { startHealthChecks } from './rollout-step/health-checks.ts'
 import { isWindowOpen } from './rollout-step/maintenance-window.ts'
 import { rebootMachine } from './rollout-step/reboot.ts'
-import { stagedImageFault } from './rollout-step/staged-image-check.ts'
+import { stagedImageError } from './rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from './shell.ts'
 import { SlotController } from './slot-controller.ts'
 import type { SlotError } from './slot-engine.ts'
@@ -117,7 +117,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     const found = await searchEngine({ shell, stateDirectory: directory, root: options.root }, os, {
       signal: stopping.signal,
       ...(options.againMs === undefined ? {} : { againMs: options.againMs }),
-      onFault: (error) => {
+      onError: (error) => {
         fault = error
         log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
         options.onFacts(unreadable(os.slots, error))
@@ -212,8 +212,8 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
       return await (kind === 'kairos' ? fetchImage(target, fetching) : fetchForSystem(target, kind, fetching))
     },
     reboot: () => rebootMachine(engine, shell, root),
-    stagedImageFault: () =>
-      stagedImageFault(engine, {
+    stagedImageError: () =>
+      stagedImageError(engine, {
         shell,
         point: join(options.notes, 'new-root'),
         level: options.level?.(),

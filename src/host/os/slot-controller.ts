@@ -5,12 +5,12 @@ import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../core/base/error-text.ts'
 import { isImageOf, type OsFacts, type OsOrder, type OsRelease, type SlotLevels } from '../../core/plan/os.ts'
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
-import { faultIn, unreadable } from './engines/find-engine.ts'
-import { TurnSteps, type TurnStepsOptions } from './rollout-step/actions.ts'
+import { errorIn, unreadable } from './engines/find-engine.ts'
+import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-step/actions.ts'
 import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
 import { armedIn, armedVersionIn, drainedFor, stagedIn } from './rollout-step/facts.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
-import { TurnRecord } from './rollout-step/rollout-step.ts'
+import { RolloutStepRecord } from './rollout-step/rollout-step.ts'
 import type { SlotStatus, StageTarget } from './slot-engine.ts'
 
 export interface FetchProgress {
@@ -20,7 +20,7 @@ export interface FetchProgress {
   readonly problem: string | null
 }
 
-export interface SlotControllerOptions extends TurnStepsOptions {
+export interface SlotControllerOptions extends RolloutStepActionsOptions {
   readonly name: string
   /** On a disk that every slot sees. */
   readonly directory: string
@@ -72,8 +72,8 @@ export class SlotController {
 
   async #open(): Promise<Controller> {
     const { directory, log, pollMs = POLL_MS } = this.#options
-    const record = await TurnRecord.open(directory, log)
-    const steps = new TurnSteps(this.#options, record)
+    const record = await RolloutStepRecord.open(directory, log)
+    const steps = new RolloutStepActions(this.#options, record)
     return {
       reconcile: async (signal) => {
         const order = this.#order
@@ -93,13 +93,13 @@ export class SlotController {
     }
   }
 
-  async #report(record: TurnRecord, order: OsOrder | null): Promise<void> {
+  async #report(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
     try {
       await this.#tell(record, order)
     } catch (error) {
       this.#options.log('warn', 'slots.status-failed', { message: String(error) })
       // Without the last facts, others would wait without a reason.
-      const unknown = unreadable(this.#options.name, faultIn(error))
+      const unknown = unreadable(this.#options.name, errorIn(error))
       this.#say({ ...(this.#told ?? unknown), problem: unknown.problem })
     }
   }
@@ -125,7 +125,7 @@ export class SlotController {
     })
   }
 
-  async #tell(record: TurnRecord, order: OsOrder | null): Promise<void> {
+  async #tell(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
     const { engine, health, isOpen, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
     const status = await engine.status()

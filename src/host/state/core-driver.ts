@@ -19,7 +19,7 @@ import {
 import type { FounderLevels } from '../../core/consensus/level.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
-import type { Era } from '../../core/generations/generation.ts'
+import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { RecoverySurvey } from '../../core/generations/survey.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
@@ -30,7 +30,7 @@ import type { KeptSilence } from '../../core/membership/silence.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
-import type { ErrandOrder } from '../../core/plan/command-rollout.ts'
+import type { GuardedCommandOrder } from '../../core/plan/command-rollout.ts'
 import {
   type Command,
   type CommandAnswer,
@@ -46,7 +46,7 @@ import type {
   MeshOrder,
 } from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
-import { type EraRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
+import { type GenerationRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
 import { settingsUnderWay } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Lacking } from '../../core/rollouts/apps-wait.ts'
@@ -82,9 +82,9 @@ export interface CoreHost {
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
   /** This machine's turn in `muster act run --all`; null when over. */
-  orderErrand(order: ErrandOrder | null): void
+  orderGuardedCommand(order: GuardedCommandOrder | null): void
   /** Reports when this process is gone. */
-  watchErrand(process: string): void
+  watchGuardedCommand(process: string): void
   /** To notice at the next start that the disk was moved. */
   keepSigns(signs: HardwareIds): void
   keepSilence(silence: KeptSilence): void
@@ -124,16 +124,16 @@ export interface CoreDriver {
   targetsOf(command: Command): readonly NodeId[]
   /** In bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
-  beginErrand(errand: ErrandBegin): Promise<CommandAnswer>
+  beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer>
   /** Who survives, and which era could begin? */
   survey(from: string | null, by: Pick<CommandIssuer, 'who' | 'why'>): Promise<RecoverySurvey>
   /** Agrees to a survey's era. */
-  recover(era: Digest, operator: Era['operator']): Promise<CommandAnswer>
+  recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer>
   /** Resolves once out of the plan, or after a timeout. */
   leaveCluster(): Promise<void>
   /** Null unless a person has removed this node for a factory reset. */
   resetMark(): string | null
-  era(): EraRoot | null
+  era(): GenerationRoot | null
   stop(): Promise<void>
 }
 
@@ -146,7 +146,7 @@ export interface CommandIssuer {
 }
 
 /** A command waits to start under an act. */
-export interface ErrandBegin {
+export interface GuardedCommandBegin {
   readonly attempt: number
   /** PID and start time (guarded-commands/process-identity.ts). */
   readonly process: string
@@ -368,10 +368,10 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         machine.keepSilence(effect.silence)
         return
       case 'errand':
-        machine.watchErrand(effect.process)
+        machine.watchGuardedCommand(effect.process)
         return
       case 'errand-order':
-        machine.orderErrand(effect.order)
+        machine.orderGuardedCommand(effect.order)
         return
       case 'surveyed':
         surveys.get(effect.request)?.(effect.survey)
@@ -462,7 +462,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       return plan !== null && isServer(plan, id)
     },
     command: (command, by) => ask((request) => ({ kind: 'command', request, command, ...by })),
-    beginErrand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
+    beginGuardedCommand: (errand) => ask((request) => ({ kind: 'errand.begin', request, ...errand })),
     recover: (era, operator) => ask((request) => ({ kind: 'recover', request, era, operator })),
     survey: (from, { who, why }) =>
       new Promise((resolve) => {
@@ -514,7 +514,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     isMember: () => false,
     targetsOf: () => [],
     mayHaveManifests: () => false,
-    beginErrand: async () => STOPPED,
+    beginGuardedCommand: async () => STOPPED,
     command: async () => answer,
     survey: async () => ({ ...UNSURVEYED, refused }),
     recover: async () => answer,

@@ -15,14 +15,14 @@ const SAVE_RETRY_MS = 1_000
 export async function saveUntilDone(
   save: () => Promise<void>,
   isRunning: () => boolean,
-  onFault: (problem: HostProblem) => void,
+  onError: (problem: HostProblem) => void,
 ): Promise<void> {
   while (isRunning()) {
     try {
       return await save()
     } catch (error) {
       const hint = error instanceof HintedError ? error.hint : 'look at `dmesg` for errors of the disk'
-      onFault({ code: 'store.failed', severity: 'error', message: errorText(error), hint })
+      onError({ code: 'store.failed', severity: 'error', message: errorText(error), hint })
       await sleep(SAVE_RETRY_MS)
     }
   }

@@ -55,7 +55,7 @@ export interface MakeDiskOptions {
   readonly env: Readonly<Record<string, string | undefined>>
   readonly signal: AbortSignal
   onStep(text: string): void
-  onRemark(text: string): void
+  onWarning(text: string): void
 }
 
 export interface MadeDisk {
@@ -78,12 +78,12 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
   try {
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
     const image = await prepared(source, join(work, 'system'), { ...options, arch })
-    for (const remark of await refuseUnfitSystem(image.path, options.wanted, arch)) options.onRemark(remark)
+    for (const remark of await refuseUnfitSystem(image.path, options.wanted, arch)) options.onWarning(remark)
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
     const programs = await bootProgramsOf(image.path, work)
-    if (programs.signed === null) options.onRemark(NEEDS_SECURE_BOOT_OFF)
+    if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
     const sizes = sizesFor(image.size, options)
     // For the recovery copy and the disk with both; and for a copy of somebody else's image.
     const isOurs = !source.startsWith('file:')

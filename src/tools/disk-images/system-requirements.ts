@@ -17,7 +17,7 @@ export interface SystemRequirements {
   /** Blocks for other programs, such as `users`. */
   readonly others: readonly string[]
   /** What muster's own Debian would leave out of these blocks, and why. */
-  readonly machineFaults: readonly string[]
+  readonly machineErrors: readonly string[]
   readonly files: readonly string[]
 }
 
@@ -36,7 +36,7 @@ const OWN = {
 /** @param arch the machines', in Node's names @returns remarks */
 export async function refuseUnfitSystem(
   image: string,
-  { program, blocks, others, machineFaults, files }: SystemRequirements,
+  { program, blocks, others, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
@@ -89,7 +89,7 @@ export async function refuseUnfitSystem(
     const unread = others.filter((key) => key === 'packages' || key === 'image')
     return [
       ...remarks,
-      ...machineFaults,
+      ...machineErrors,
       ...unread.map((key) => `only \`muster image build\` reads \`${key}:\``),
     ]
   }

@@ -12,7 +12,7 @@ import { makeGrub } from '../disk-images/grub.ts'
 import type { DiskImage } from './disk-image.ts'
 import type { BootFiles } from './dnsmasq.ts'
 import { type Installer, installerModules } from './installer.ts'
-import type { Card } from './network-interface.ts'
+import type { BootInterface } from './network-interface.ts'
 import { INSTALLER_GRUB } from './texts.ts'
 
 /** People write the first two into their DHCP servers. `uefi` is shim, or the same as `unsigned` if the system has none. */
@@ -28,7 +28,7 @@ export interface Offer {
 }
 
 interface Network {
-  readonly card: Card
+  readonly card: BootInterface
   readonly isDhcp: boolean
   /** A person asked for the GRUB that is not signed. */
   readonly isUnsigned: boolean
@@ -79,7 +79,7 @@ function whyUnsigned(signed: SignedPrograms | null, { card, isDhcp, isUnsigned }
 
 interface BootPlace {
   readonly image: DiskImage
-  readonly card: Card
+  readonly card: BootInterface
   readonly url: string
   readonly wipe: readonly string[]
   readonly mark: string

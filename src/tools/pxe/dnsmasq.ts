@@ -9,7 +9,7 @@ import { execa } from 'execa'
 import { ipv4FromNumber, ipv4ToNumber } from '../../core/base/ipv4.ts'
 import { explainDenial } from '../../host/base/security-policy.ts'
 import { ServeError } from './errors.ts'
-import type { Card } from './network-interface.ts'
+import type { BootInterface } from './network-interface.ts'
 
 /** RFC 4578, 2.1, and its errata: 7 is x86-64. */
 export type BootFiles = ReadonlyMap<number, string>
@@ -30,7 +30,7 @@ export interface Dnsmasq {
 }
 
 interface Options {
-  readonly card: Card
+  readonly card: BootInterface
   readonly isDhcp: boolean
   readonly files: BootFiles
   /** An address that no machine is to get. */

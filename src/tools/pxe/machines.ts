@@ -101,7 +101,7 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
   ],
 ])
 /** Asked for by x86 processors other than x86-64 (config/installer/grub.cfg). */
-const OTHER_PROCESSOR = 'processor.cfg'
+const OTHER_CPU = 'processor.cfg'
 const UNFIT = 'is not the kind of machine that the system is for'
 const KINDS: Readonly<Record<string, string>> = { 0: 'BIOS', 7: 'UEFI', 9: 'UEFI', 11: 'UEFI, arm64' }
 
@@ -118,7 +118,7 @@ export class Machines {
 
   seen({ kind, card, address, what }: Seen, now: number): void {
     const known = card ?? [...this.all.values()].find((one) => one.address === address)?.card
-    const whose = known ?? cardOf(address)
+    const whose = known ?? interfaceOf(address)
     // Other computers ask for addresses, too.
     if (whose === null || (what === null && !this.all.has(whose))) return
     const machine = this.#get(whose, now)
@@ -131,7 +131,7 @@ export class Machines {
       }
       const text = STEPS[what ?? '']
       if (text !== undefined) this.#change(machine, 'loading', text, now)
-      if (what === OTHER_PROCESSOR) this.#change(machine, 'unfit', UNFIT, now)
+      if (what === OTHER_CPU) this.#change(machine, 'unfit', UNFIT, now)
       return
     }
     if (kind !== 'asked') return
@@ -162,7 +162,7 @@ export class Machines {
    * @param place in the cluster; null: it has none yet @returns null if it did not boot from here
    */
   runsMuster(address: string, place: ClusterPlace | null, now: number): Machine | null {
-    const machine = this.all.get(cardOf(address) ?? '')
+    const machine = this.all.get(interfaceOf(address) ?? '')
     if (machine === undefined) return null
     machine.address = address
     if (place === null) this.#change(machine, 'runs', 'runs muster, and is looking for the others', now)
@@ -202,7 +202,7 @@ export class Machines {
 }
 
 /** The card behind an address of the LAN, which this computer has just talked to. */
-function cardOf(address: string | null): string | null {
+function interfaceOf(address: string | null): string | null {
   const rows = readFileSync('/proc/net/arp', 'utf8')
     .split('\n')
     .map((line) => line.split(/\s+/))

@@ -6,21 +6,22 @@ import ipaddr from 'ipaddr.js'
 import { runProgram } from '../../host/base/run-program.ts'
 import { ServeError } from './errors.ts'
 
-export interface Card {
+export interface BootInterface {
   readonly name: string
   readonly address: string
   readonly netmask: string
 }
 
 /** @param name null: the only one with a cable @throws ServeError */
-export function chooseCard(name: string | null): Card {
+export function chooseInterface(name: string | null): BootInterface {
   const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     addresses
       .filter(({ family, internal }) => family === 'IPv4' && !internal)
       .slice(0, 1)
       .map(({ address, netmask }) => ({ name, address, netmask })),
   )
-  const has = (card: Card, what: string): boolean => existsSync(`/sys/class/net/${card.name}/${what}`)
+  const has = (card: BootInterface, what: string): boolean =>
+    existsSync(`/sys/class/net/${card.name}/${what}`)
   // Virtual ones, such as containers' bridges, have no device. A laptop's Wi-Fi is usually on beside its cable.
   const real = all.filter((card) => has(card, 'device'))
   const wired = real.filter((card) => !has(card, 'wireless'))
@@ -49,7 +50,10 @@ export function chooseCard(name: string | null): Card {
 }
 
 /** No reason to refuse: machines may be installed on a bench, and shipped. @returns null if all is well */
-export function sharedAddressRemark(shared: string, { name, address, netmask }: Card): string | null {
+export function sharedAddressWarning(
+  shared: string,
+  { name, address, netmask }: BootInterface,
+): string | null {
   if (shared === address)
     return `the shared address ${shared} is this computer’s own (${name}): no server takes it until this computer has another one`
   const wanted = ipaddr.parse(shared)
@@ -60,7 +64,7 @@ export function sharedAddressRemark(shared: string, { name, address, netmask }: 
 
 /** Asks for an address as any machine does, and does not use it. @returns who offers one; null: nobody */
 export async function findDhcpServer(
-  { name }: Card,
+  { name }: BootInterface,
   work: string,
   signal: AbortSignal,
 ): Promise<string | null> {

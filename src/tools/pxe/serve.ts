@@ -14,7 +14,12 @@ import { startImageServer } from './image-server.ts'
 import { makeInstaller } from './installer.ts'
 import { LEAVING_FILE, type Machine, Machines } from './machines.ts'
 import type { ClusterPlace } from './members.ts'
-import { type Card, chooseCard, findDhcpServer, sharedAddressRemark } from './network-interface.ts'
+import {
+  type BootInterface,
+  chooseInterface,
+  findDhcpServer,
+  sharedAddressWarning,
+} from './network-interface.ts'
 import { piecesOf } from './pieces.ts'
 import { type AskPerson, Questions } from './questions.ts'
 
@@ -46,7 +51,7 @@ export interface ServeOptions {
   readCluster(cloudConfig: string): ClusterOnDisk | null
   onStep(text: string): void
   /** Machines can be switched on. */
-  onReady(card: Card): void
+  onReady(card: BootInterface): void
   onMachine(machine: Machine): void
   /** Null: there is nobody to ask. */
   readonly ask: AskPerson | null
@@ -68,7 +73,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     setpriv: 'util-linux',
     busybox: 'busybox-static',
   })
-  const card = chooseCard(options.card)
+  const card = chooseInterface(options.card)
   const image = await readDiskImage(path)
   // dnsmasq's user must read it; other places may be private.
   const directory = await mkdtemp('/tmp/muster-serve-')
@@ -80,7 +85,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   options.onStep('reading the disk')
   const { offer, cluster, mark } = await prepare(image, directory, card, options)
   const { token = null, address = null } = cluster ?? {}
-  const remark = address === null ? null : sharedAddressRemark(address, card)
+  const remark = address === null ? null : sharedAddressWarning(address, card)
   if (remark !== null) options.onStep(remark)
   if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
   const tftp = join(directory, 'tftp')
@@ -164,7 +169,11 @@ function refuseWithoutRoot(): void {
 }
 
 /** Two DHCP servers on one network give the same address to two machines. */
-async function checkDhcp(card: Card, work: string, { isDhcp, signal, onStep }: ServeOptions): Promise<void> {
+async function checkDhcp(
+  card: BootInterface,
+  work: string,
+  { isDhcp, signal, onStep }: ServeOptions,
+): Promise<void> {
   const server = await findDhcpServer(card, work, signal)
   if (isDhcp && server !== null)
     throw new ServeError(
@@ -182,7 +191,7 @@ async function checkDhcp(card: Card, work: string, { isDhcp, signal, onStep }: S
 async function prepare(
   image: DiskImage,
   directory: string,
-  card: Card,
+  card: BootInterface,
   { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
 ): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly mark: string }> {
   const work = await workBeside(image.path)

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
 import {
-  carriedFault,
+  carriedError,
   exposureIn,
   keepCarried,
   trailerOf,
@@ -323,7 +323,7 @@ describe('the keys that an upgrade carries', () => {
 
   it('fail the trial if they change the network, and no other member is heard', () => {
     const fault = (...heard: boolean[]) =>
-      carriedFault(
+      carriedError(
         files.directory,
         heard.map((alive) => ({ alive })),
       )

@@ -10,7 +10,7 @@ afterAll(() => files.remove())
 const read = (text: string | Uint8Array, isAlone = false) =>
   readDiskConfig(files.write('shop.yaml', text), isAlone, {})
 const faults = (text: string): string[] =>
-  read(text).machineFaults.map(({ line, key, message, hint }) => `${line}: ${key}: ${message}; ${hint}`)
+  read(text).machineErrors.map(({ line, key, message, hint }) => `${line}: ${key}: ${message}; ${hint}`)
 const card = (more: string): string =>
   `network: {ethernets: {a: {match: {macaddress: 52:54:00:00:00:01}, ${more}}}}`
 
@@ -19,7 +19,7 @@ describe('the machine’s part of a cloud-config', () => {
     expect(faults(THREE_MACHINES)).toEqual([])
     expect(faults(BOND_AND_WIFI)).toEqual([])
     const saved = Buffer.from(`\ufeff${THREE_MACHINES.replaceAll('\n', '\r\n')}`, 'utf16le')
-    expect(read(saved)).toMatchObject({ machineFaults: [], hasLogin: true })
+    expect(read(saved)).toMatchObject({ machineErrors: [], hasLogin: true })
   })
 
   it.each([
@@ -95,7 +95,7 @@ describe('the machine’s part of a cloud-config', () => {
     ['users:\n- name: anna\n  ssh_authorized_keys:', []],
   ])('takes %j, with remarks on %j', (text, keys) => {
     expect(read(`${HEAD}${text}`)).toMatchObject({
-      machineFaults: [],
+      machineErrors: [],
       review: { remarks: keys.map((key) => ({ key })) },
     })
   })
@@ -113,7 +113,7 @@ describe('the machine’s part of a cloud-config', () => {
 
   it('needs no card’s address for the only machine', () => {
     const text = `${HEAD}network: {ethernets: {eth0: {addresses: [192.0.2.11/24]}}}`
-    expect(read(text, true).machineFaults).toEqual([])
+    expect(read(text, true).machineErrors).toEqual([])
   })
 
   it.each([
@@ -123,6 +123,6 @@ describe('the machine’s part of a cloud-config', () => {
     ['users: [{name: anna, passwd: "*"}]', false],
     [`ssh_authorized_keys: [${SSH_KEY}]`, true],
   ])('knows whether %j lets somebody in', (text, hasLogin) => {
-    expect(read(`${HEAD}${text}`)).toMatchObject({ machineFaults: [], hasLogin })
+    expect(read(`${HEAD}${text}`)).toMatchObject({ machineErrors: [], hasLogin })
   })
 })

@@ -14,7 +14,7 @@ import {
   rendezvousKey,
   rotatedToken,
   TokenError,
-  type TokenFault,
+  type TokenIssue,
 } from '../../../src/core/base/token.ts'
 
 const SECRET = Uint8Array.from({ length: 32 }, (_, i) => i)
@@ -33,7 +33,7 @@ const bodyOf = (version: number, expected: number, name: string, rest: Uint8Arra
     rest,
   )
 
-function faultOf(run: () => unknown): TokenFault {
+function errorOf(run: () => unknown): TokenIssue {
   try {
     run()
   } catch (error) {
@@ -87,9 +87,9 @@ describe('a token', () => {
         const place = 7 + (at % (text.length - 7))
         const old = alphabet.indexOf(text[place] ?? '')
         const other = alphabet[(old + 1 + (by % 57)) % 58] ?? ''
-        const faults: TokenFault[] = ['checksum']
+        const faults: TokenIssue[] = ['checksum']
         expect(faults).toContain(
-          faultOf(() => parseToken(text.slice(0, place) + other + text.slice(place + 1))),
+          errorOf(() => parseToken(text.slice(0, place) + other + text.slice(place + 1))),
         )
       }),
     )
@@ -133,7 +133,7 @@ describe('a token', () => {
 })
 
 describe('the fault of a text', () => {
-  test.each<[string, string, TokenFault]>([
+  test.each<[string, string, TokenIssue]>([
     ['that is empty', '', 'not-a-token'],
     ['of another program', 'b3RwOgogIGRodDo=', 'not-a-token'],
     ['that is the placeholder of an example', 'muster1', 'truncated'],
@@ -147,16 +147,16 @@ describe('the fault of a text', () => {
     ['that ends before its name', textOf(bodyOf(1, 3, '').slice(0, -1)), 'truncated'],
     ['with half a pin', textOf(bodyOf(1, 3, 'shop', new Uint8Array(16))), 'truncated'],
   ])('%s is named', (_what, text, fault) => {
-    expect(faultOf(() => parseToken(text))).toBe(fault)
+    expect(errorOf(() => parseToken(text))).toBe(fault)
   })
 
   test('in making one is named too', () => {
-    expect(faultOf(() => makeToken(new Uint8Array(31), 3, 'shop', null))).toBe('truncated')
-    expect(faultOf(() => makeToken(SECRET, 0, 'shop', null))).toBe('expect')
-    expect(faultOf(() => makeToken(SECRET, 1.5, 'shop', null))).toBe('expect')
-    expect(faultOf(() => makeToken(SECRET, 3, '-shop', null))).toBe('network')
-    expect(faultOf(() => pinToken(token(), PIN.slice(1)))).toBe('pin')
-    expect(faultOf(() => pinToken(token(), PIN.toUpperCase()))).toBe('pin')
+    expect(errorOf(() => makeToken(new Uint8Array(31), 3, 'shop', null))).toBe('truncated')
+    expect(errorOf(() => makeToken(SECRET, 0, 'shop', null))).toBe('expect')
+    expect(errorOf(() => makeToken(SECRET, 1.5, 'shop', null))).toBe('expect')
+    expect(errorOf(() => makeToken(SECRET, 3, '-shop', null))).toBe('network')
+    expect(errorOf(() => pinToken(token(), PIN.slice(1)))).toBe('pin')
+    expect(errorOf(() => pinToken(token(), PIN.toUpperCase()))).toBe('pin')
   })
 })
 

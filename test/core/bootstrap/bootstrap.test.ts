@@ -3,8 +3,8 @@ import { NO_DATASTORE } from '../../../sim/ordinary.ts'
 import { term } from '../../../src/core/base/ids.ts'
 import { TERM_JUMP_MAX } from '../../../src/core/base/timing.ts'
 import { highestAccepted } from '../../../src/core/bootstrap/proposal.ts'
-import { foundingRefusal } from '../../../src/core/bootstrap/refusal.ts'
-import { foundingQuorum } from '../../../src/core/plan/genesis.ts'
+import { bootstrapRefusal } from '../../../src/core/bootstrap/refusal.ts'
+import { bootstrapQuorum } from '../../../src/core/plan/genesis.ts'
 import type { Message, MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, cast, genesisIn, logged, sent, statusIn } from '../cast.ts'
 
@@ -32,18 +32,18 @@ describe('the quorum of a founding', () => {
     [7, 5],
     [10, 6],
   ])('of %i machines is %i', (expected, quorum) => {
-    expect(foundingQuorum(expected)).toBe(quorum)
+    expect(bootstrapQuorum(expected)).toBe(quorum)
   })
 
   test('any two quorums out of the expected machines and one more share a machine', () => {
     for (let machines = 2; machines <= 512; machines++) {
-      expect(2 * foundingQuorum(machines)).toBeGreaterThan(machines + 1)
-      expect(foundingQuorum(machines)).toBeLessThanOrEqual(machines)
+      expect(2 * bootstrapQuorum(machines)).toBeGreaterThan(machines + 1)
+      expect(bootstrapQuorum(machines)).toBeLessThanOrEqual(machines)
     }
   })
 
   test('one expected machine founds alone and two cannot both found', () => {
-    expect(2 * foundingQuorum(1)).toBeGreaterThan(1)
+    expect(2 * bootstrapQuorum(1)).toBeGreaterThan(1)
   })
 })
 
@@ -163,7 +163,7 @@ describe('a founding', () => {
     const stage = await cast({ count: 3, settings: (i) => (i === 2 ? { pin } : {}) })
     stage.pass(60_000)
     expect(geneses(stage).size).toBe(0)
-    expect(foundingRefusal(stage.actor(2).state, stage.now)).toBe('pinned')
+    expect(bootstrapRefusal(stage.actor(2).state, stage.now)).toBe('pinned')
   })
 
   test('nobody founds beside the data of a datastore', async () => {
@@ -175,7 +175,7 @@ describe('a founding', () => {
     })
     stage.pass(120_000)
     expect(geneses(stage).size).toBe(0)
-    expect(foundingRefusal(stage.actor(0).state, stage.now)).toBe('datastore')
+    expect(bootstrapRefusal(stage.actor(0).state, stage.now)).toBe('datastore')
   })
 })
 

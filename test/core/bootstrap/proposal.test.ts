@@ -4,12 +4,12 @@ import { digest, term } from '../../../src/core/base/ids.ts'
 import type { Step } from '../../../src/core/base/step.ts'
 import {
   promiseStatement,
-  proposalFault,
+  proposalError,
   proposalStatement,
   provesAccepted,
 } from '../../../src/core/bootstrap/proposal.ts'
 import { type Genesis, genesisIdOf } from '../../../src/core/plan/genesis.ts'
-import type { FoundingPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
+import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, cast, logged, sent } from '../cast.ts'
 
 const ELSEWHERE = digest('e'.repeat(64))
@@ -45,9 +45,9 @@ function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
   const { networkId, expect: expected } = candidate.settings
   const keysOf = (id: Actor['id']) => (stage.actors.find((actor) => actor.id === id) ?? candidate).keys
   const promise = (
-    { signature: _, ...said }: FoundingPromise,
-    changes: Partial<FoundingPromise>,
-  ): FoundingPromise => {
+    { signature: _, ...said }: BootstrapPromise,
+    changes: Partial<BootstrapPromise>,
+  ): BootstrapPromise => {
     const content = { ...said, ...changes }
     return { ...content, signature: keysOf(content.node).crypto.sign(promiseStatement(networkId, content)) }
   }
@@ -55,7 +55,7 @@ function signedAnew({ stage, candidate }: { stage: Cast; candidate: Actor }) {
     genesis: Genesis,
     { promises }: ProposalLayer,
     inTerm: number,
-    changes: Partial<FoundingPromise>,
+    changes: Partial<BootstrapPromise>,
   ): ProposalLayer => {
     const id = genesisIdOf(candidate.keys.crypto, genesis)
     const at = { term: term(inTerm), candidate: candidate.id }
@@ -179,8 +179,8 @@ describe('a proposal', () => {
     if (first === undefined) throw new Error('no layer')
     const { layer } = signedAnew({ stage, candidate })
     const turn = turnOf(stage, acceptor)
-    const fault = (changes: Partial<FoundingPromise>): string | null =>
-      proposalFault(turn, { genesis, layers: [layer(genesis, first, first.term, changes)] })
+    const fault = (changes: Partial<BootstrapPromise>): string | null =>
+      proposalError(turn, { genesis, layers: [layer(genesis, first, first.term, changes)] })
     expect(fault({})).toBeNull()
     for (const changes of [
       { term: term(first.term + 1) },
@@ -191,7 +191,7 @@ describe('a proposal', () => {
       expect(fault(changes)).toBe('a promise in it is not valid')
     const { state } = acceptor
     const settings = { ...state.settings, founders: [acceptor.id] }
-    expect(proposalFault({ ...turn, state: { ...state, settings } }, message.proposal)).toBe(
+    expect(proposalError({ ...turn, state: { ...state, settings } }, message.proposal)).toBe(
       'a promise in it is not valid',
     )
   })
@@ -203,9 +203,9 @@ describe('a proposal', () => {
     if (first === undefined) throw new Error('no layer')
     const { layer } = signedAnew({ stage, candidate })
     const id = genesisIdOf(candidate.keys.crypto, genesis)
-    const again = (accepted: FoundingPromise['accepted']): string | null => {
+    const again = (accepted: BootstrapPromise['accepted']): string | null => {
       const next = layer(genesis, first, 9, { accepted })
-      return proposalFault(turnOf(stage, acceptor), { genesis, layers: [first, next] })
+      return proposalError(turnOf(stage, acceptor), { genesis, layers: [first, next] })
     }
     expect(again({ term: first.term, genesis: id })).toBeNull()
     for (const accepted of [
@@ -215,7 +215,7 @@ describe('a proposal', () => {
     ])
       expect(again(accepted)).toMatch(/highest accepted/)
     const alone = layer(genesis, first, 9, { accepted: { term: first.term, genesis: ELSEWHERE } })
-    expect(proposalFault(turnOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
+    expect(proposalError(turnOf(stage, acceptor), { genesis, layers: [alone] })).toContain('proposes another')
   })
 
   test('holds what its promises make, with its secrets for its servers alone', async () => {
@@ -225,7 +225,7 @@ describe('a proposal', () => {
     const { layer } = signedAnew({ stage, candidate })
     const fault = (changes: Partial<Genesis>): string | null => {
       const genesis = { ...message.proposal.genesis, ...changes }
-      return proposalFault(turnOf(stage, acceptor), {
+      return proposalError(turnOf(stage, acceptor), {
         genesis,
         layers: [layer(genesis, first, first.term, {})],
       })

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { eraTag, nodeId, term } from '../../../src/core/base/ids.ts'
+import { generationTag, nodeId, term } from '../../../src/core/base/ids.ts'
 import { CONNECTED_SILENT_MS } from '../../../src/core/base/timing.ts'
 import { factsOf } from '../../../src/core/consensus/heartbeats.ts'
 import { step } from '../../../src/core/node.ts'
@@ -19,7 +19,7 @@ async function beside() {
   const { leaderTerm } = leader.state.replication
   const answer = (changes: Partial<MessageOf<'beat.answer'>>): MessageOf<'beat.answer'> => ({
     kind: 'beat.answer',
-    era: eraTag(plan.era),
+    era: generationTag(plan.era),
     term: leaderTerm,
     leader: 'me',
     planIndex: index,
@@ -102,7 +102,7 @@ test('a leader hears no beat of a stranger', async () => {
   const { stage, leader, agent, leaderTerm } = await beside()
   const isAnswered = (from: Actor['id']): boolean => {
     const before = leader.said.length
-    const era = eraTag(planIn(leader).plan.era)
+    const era = generationTag(planIn(leader).plan.era)
     stage.hear(leader, from, { kind: 'beat', era, term: leaderTerm, planIndex: 0, seen: 0, facts: null })
     return leader.said.length > before
   }

@@ -4,7 +4,7 @@ import {
   decodeLeaderRecord,
   encodeLeaderRecord,
   type LeaderRecord,
-  leaderRecordFault,
+  leaderRecordError,
   leaderRecordKey,
   newestLeaderRecord,
   verifyLeaderRecord,
@@ -114,7 +114,7 @@ describe('a leader record', () => {
     const { record, leader, genesis, id } = await published()
     const { crypto } = leader.keys
     const fault = (known: boolean, key: string, value: Uint8Array) =>
-      leaderRecordFault(crypto, known ? genesisRoot(crypto, genesis, id) : null, key, value)
+      leaderRecordError(crypto, known ? genesisRoot(crypto, genesis, id) : null, key, value)
     const value = encodeLeaderRecord(record)
     const forged = encodeLeaderRecord({ ...record, term: term(99) })
     expect(fault(true, leaderRecordKey(id), value)).toBeNull()
@@ -122,7 +122,7 @@ describe('a leader record', () => {
     expect(fault(false, leaderRecordKey(id), forged)).toBeNull()
     // A node of another era cannot verify it, but keeps it for others.
     const elsewhere = { ...genesisRoot(crypto, genesis, id), id: genesis.networkId }
-    expect(leaderRecordFault(crypto, elsewhere, leaderRecordKey(id), forged)).toBeNull()
+    expect(leaderRecordError(crypto, elsewhere, leaderRecordKey(id), forged)).toBeNull()
     expect(fault(true, leaderRecordKey(genesis.networkId), value)).toBe(
       'key and record name different clusters',
     )

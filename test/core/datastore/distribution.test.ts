@@ -4,7 +4,7 @@ import { millis, type NodeId } from '../../../src/core/base/ids.ts'
 import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, RECALL_MS } from '../../../src/core/base/timing.ts'
 import { distributionOrder } from '../../../src/core/datastore/distribution.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
-import type { Act, Plan } from '../../../src/core/plan/plan.ts'
+import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
 import { type Actor, amend, type Cast, formed, leaderOf, logged, planIn } from '../cast.ts'
 
 const holderOf = ({ actors }: Cast): Actor | undefined => {
@@ -172,7 +172,7 @@ describe('what a server is told', () => {
     completeAll(stage)
     const [server, other, third] = stage.actors
     if (server === undefined || other === undefined || third === undefined) throw new Error('too few')
-    const told = (act: Act | null, isMember = true) => {
+    const told = (act: DisruptionLock | null, isMember = true) => {
       const { datastore } = planIn(server).plan
       const members = [other.id, third.id, ...(isMember ? [server.id] : [])]
       amend(server, { act, datastore: { ...datastore, members } })
@@ -333,7 +333,7 @@ describe('a joiner', () => {
     const { stage, first, joiner } = await joining()
     stage.until(() => planIn(first).plan.datastore.aborted.includes(joiner.id))
     const { plan } = planIn(first)
-    const turnOf = (node: NodeId): Act => ({ kind: 'join', node, attempt: plan.acts + 1 })
+    const turnOf = (node: NodeId): DisruptionLock => ({ kind: 'join', node, attempt: plan.acts + 1 })
     const name = plan.members.find(({ id }) => id === joiner.id)?.name
     const other = plan.members.find(({ id }) => id !== joiner.id && id !== first.id)
     expect(evictedBy(stage, first, { act: turnOf(other?.id ?? first.id) })).toEqual([name])

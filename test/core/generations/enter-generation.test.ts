@@ -1,13 +1,17 @@
 import { describe, expect, test } from 'vitest'
 import { type Digest, digest, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
-import { ERA_BEHIND_MS, ERA_RETRY_MS, ERA_SHOWN_MS } from '../../../src/core/base/timing.ts'
-import { eraStatement } from '../../../src/core/generations/generation.ts'
+import {
+  GENERATION_BEHIND_MS,
+  GENERATION_RETRY_MS,
+  GENERATION_SHOWN_MS,
+} from '../../../src/core/base/timing.ts'
+import { generationStatement } from '../../../src/core/generations/generation.ts'
 import { type Actor, type Cast, cast, logged, planIn, sent, statusIn } from '../cast.ts'
 import {
   answerTo,
   begun,
   confirmedBy,
-  eraIn,
+  generationIn,
   problemsIn,
   proposed,
   recover,
@@ -34,14 +38,14 @@ describe('another era that a member shows', () => {
     stage.tell(left, { kind: 'connected', peer: other.id })
     show(stage, left, other.id, ELSEWHERE)
     expect(isTold()).toBe(true)
-    wait(stage, ERA_SHOWN_MS)
+    wait(stage, GENERATION_SHOWN_MS)
     expect(isTold()).toBe(true)
     show(stage, left, other.id, planIn(left).plan.era)
     expect(isTold()).toBe(false)
     show(stage, left, other.id, ELSEWHERE)
     stage.tell(left, { kind: 'disconnected', peer: other.id })
     expect(isTold()).toBe(true)
-    wait(stage, ERA_SHOWN_MS)
+    wait(stage, GENERATION_SHOWN_MS)
     expect(isTold()).toBe(false)
   })
 
@@ -55,7 +59,7 @@ describe('another era that a member shows', () => {
       show(stage, left, other.id, id)
       show(stage, left, other.id, id)
       expect(asked()).toBe(times)
-      wait(stage, ERA_RETRY_MS)
+      wait(stage, GENERATION_RETRY_MS)
     }
     stage.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
     show(stage, left, other.id, id)
@@ -69,7 +73,7 @@ describe('another era that a member shows', () => {
     stage.tell(left, { kind: 'connected', peer: other.id })
     show(stage, left, other.id, null)
     expect(problemsIn(stage, left)).not.toContain('era.conflict')
-    wait(stage, ERA_BEHIND_MS)
+    wait(stage, GENERATION_BEHIND_MS)
     expect(problemsIn(stage, left)).toContain('era.conflict')
   })
 })
@@ -117,7 +121,7 @@ describe('an era that a survivor asks for', () => {
     const [first = ELSEWHERE, second = ELSEWHERE] = ids
     expect(answerTo(stage, left, first).message).toBe('there is no such proposal here')
     expect(answerTo(stage, left, second)).toMatchObject({ ok: true })
-    expect(eraIn(left)).toBe(second)
+    expect(generationIn(left)).toBe(second)
   })
 })
 
@@ -148,7 +152,7 @@ describe('a server that has left its era', () => {
     confirm(other)
     expect(left.disk).toBe(disk)
     confirm(third)
-    expect(eraIn(left)).toBe(id)
+    expect(generationIn(left)).toBe(id)
     expect(left.state.blocked).toBeNull()
   })
 
@@ -156,7 +160,7 @@ describe('a server that has left its era', () => {
     const { stage, left, gone } = await leaving()
     const [other] = gone
     stage.tell(left, { kind: 'connected', peer: other.id })
-    wait(stage, ERA_RETRY_MS)
+    wait(stage, GENERATION_RETRY_MS)
     const told = (): NodeId[] =>
       left.said.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
     const before = told()
@@ -174,7 +178,7 @@ describe('a server that has left its era', () => {
     confirm(other)
     expect(left.state.blocked?.code).toBe('state.other-machine')
     confirm(third)
-    expect(eraIn(left)).toBe(id)
+    expect(generationIn(left)).toBe(id)
     expect(left.state.blocked?.code).toBe('state.other-machine')
   })
 })
@@ -199,7 +203,7 @@ describe('an era that an operator signed', () => {
     const [other] = gone
     const start = startOf(left)
     const { id } = begun(left, start)
-    const signature = other.keys.crypto.sign(eraStatement(id))
+    const signature = other.keys.crypto.sign(generationStatement(id))
     const era = { start, operator: { operator, signature }, confirmations: [] }
     const hear = (): void => stage.hear(left, other.id, { kind: 'era.share', era })
     stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
@@ -207,6 +211,6 @@ describe('an era that an operator signed', () => {
     expect(left.state.durable.eras).toEqual([])
     left.state.blocked = null
     hear()
-    expect(eraIn(left)).toBe(id)
+    expect(generationIn(left)).toBe(id)
   })
 })

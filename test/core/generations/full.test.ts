@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { VOTER_CHANGES_MAX } from '../../../src/core/base/timing.ts'
-import { eraStatement } from '../../../src/core/generations/generation.ts'
+import { generationStatement } from '../../../src/core/generations/generation.ts'
 import { serversChange } from '../../../src/core/membership/server-replacement.ts'
 import { planStatement, type VoterChange } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, cast, leaderOf, planIn } from '../cast.ts'
-import { answerTo, eraIn, problemsIn, proposed, settled, survey } from './ruins.ts'
+import { answerTo, generationIn, problemsIn, proposed, settled, survey } from './ruins.ts'
 
 /** Four machines, one of which replaced a server, after these voters. All is really signed. */
 async function after(
@@ -98,14 +98,14 @@ test('an era is not full where the same servers came and went', async () => {
 test('its servers go on together in a new era, by a person’s word on each', async () => {
   const stage = await full()
   const servers = serversIn(stage)
-  const before = eraIn(leaderOf(stage))
+  const before = generationIn(leaderOf(stage))
   for (const server of servers) {
     const found = proposed(survey(stage, server))
     expect(found.survivors).toHaveLength(3)
     expect(answerTo(stage, server, found.id)).toMatchObject({ ok: true })
   }
   stage.until(() =>
-    servers.every((server) => eraIn(server) !== before && server.state.replication.leader !== null),
+    servers.every((server) => generationIn(server) !== before && server.state.replication.leader !== null),
   )
   expect(planIn(leaderOf(stage)).chain).toEqual([])
   expect(problemsIn(stage, leaderOf(stage))).not.toContain('era.full')
@@ -119,7 +119,7 @@ test('an operator’s word on the leader takes all machines into the new era', a
   const stage = await full([operator.id])
   const leader = leaderOf(stage)
   const { id } = proposed(survey(stage, leader))
-  const signature = operator.keys.crypto.sign(eraStatement(id))
+  const signature = operator.keys.crypto.sign(generationStatement(id))
   expect(answerTo(stage, leader, id, { operator: operator.id, signature })).toMatchObject({ ok: true })
-  stage.until(() => stage.actors.every((actor) => eraIn(actor) === id))
+  stage.until(() => stage.actors.every((actor) => generationIn(actor) === id))
 })

@@ -2,10 +2,10 @@ import { describe, expect, test } from 'vitest'
 import { digest, type NodeId } from '../../../src/core/base/ids.ts'
 import {
   addressGap,
-  type Era,
-  type EraStart,
-  eraStatement,
+  type ClusterGeneration,
   follows,
+  type GenerationStart,
+  generationStatement,
   keepsDatastore,
   proofOf,
   rootOf,
@@ -18,7 +18,17 @@ import type { CertifiedPlan, Plan } from '../../../src/core/plan/plan.ts'
 import { decodeMessage, encodeMessage } from '../../../src/core/protocol.ts'
 import { formed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
 import { target } from '../os-stage.ts'
-import { begun, confirmedBy, eraIn, proposed, recover, ruined, settled, startOf, survey } from './ruins.ts'
+import {
+  begun,
+  confirmedBy,
+  generationIn,
+  proposed,
+  recover,
+  ruined,
+  settled,
+  startOf,
+  survey,
+} from './ruins.ts'
 
 describe('the first plan of an era', () => {
   test('keeps who is left and all that they have, and lets those who are gone leave', async () => {
@@ -191,7 +201,7 @@ describe('an era is proven', () => {
       { node: other.id, signature: mine.signature },
     ]
     const { crypto } = left.keys
-    const combined = (confirmations: Era['confirmations']): Era =>
+    const combined = (confirmations: ClusterGeneration['confirmations']): ClusterGeneration =>
       withConfirmations(crypto, id, own, { ...own, confirmations })
     expect(combined(swapped).confirmations).toEqual([mine])
     expect(combined([...swapped, theirs]).confirmations).toEqual([mine, theirs])
@@ -207,8 +217,12 @@ describe('an era is proven', () => {
     }
     const start = startOf(left, { base: withOperator })
     const { id } = begun(left, start)
-    const signature = person.keys.crypto.sign(eraStatement(id))
-    const era = (operator: NodeId): Era => ({ start, operator: { operator, signature }, confirmations: [] })
+    const signature = person.keys.crypto.sign(generationStatement(id))
+    const era = (operator: NodeId): ClusterGeneration => ({
+      start,
+      operator: { operator, signature },
+      confirmations: [],
+    })
     expect(proofOf(left.keys.crypto, id, era(person.id))).toBe('operator')
     expect(proofOf(left.keys.crypto, id, era(left.id))).toBeNull()
     expect(proofOf(left.keys.crypto, id, { ...era(person.id), start: startOf(left) })).toBeNull()
@@ -220,7 +234,7 @@ describe('an era is proven', () => {
     const { crypto } = left.keys
     const { root } = left.state
     if (root === null) throw new Error('no era')
-    const era = (start: EraStart): Era => ({ start, operator: null, confirmations: [] })
+    const era = (start: GenerationStart): ClusterGeneration => ({ start, operator: null, confirmations: [] })
     expect(follows(crypto, root, era(startOf(left)))?.id).toBe(begun(left, startOf(left)).id)
     const base = planIn(left)
     const forged = { ...base, plan: { ...base.plan, nextAddress: 99 } }
@@ -286,18 +300,18 @@ describe('a survey', () => {
 describe('a new era', () => {
   test('of one survivor leads, certifies and admits again', async () => {
     const { stage, left } = await ruined()
-    const old = eraIn(left)
+    const old = generationIn(left)
     expect(recover(stage, left, proposed(survey(stage, left)).id)).toBe(true)
     stage.until(() => left.state.replication.leadership !== null)
     stage.pass(2_000)
-    expect(eraIn(left)).not.toBe(old)
+    expect(generationIn(left)).not.toBe(old)
     expect(planIn(left).index).toBeGreaterThan(1)
-    expect(statusIn(stage, left).cluster).toMatchObject({ era: eraIn(left), state: 'formed' })
+    expect(statusIn(stage, left).cluster).toMatchObject({ era: generationIn(left), state: 'formed' })
     // The disk knows it, also after a power cut.
     stage.switchOff(left)
     stage.switchOn(left)
     stage.until(() => left.state.replication.leadership !== null)
-    expect(left.state.root?.id).toBe(eraIn(left))
+    expect(left.state.root?.id).toBe(generationIn(left))
   })
 
   test('of two begins when both have said so, and neither gives a word in the old one meanwhile', async () => {
@@ -306,7 +320,7 @@ describe('a new era', () => {
     if (a === undefined || b === undefined) throw new Error('no five')
     for (const actor of gone) stage.switchOff(actor)
     stage.pass(10_000)
-    const old = eraIn(a)
+    const old = generationIn(a)
     const { id, waitsFor } = proposed(survey(stage, a))
     expect(waitsFor).toEqual(['host-0', 'host-1'])
     expect(recover(stage, a, id)).toBe(true)
@@ -327,7 +341,7 @@ describe('a new era', () => {
     )
     // Four of five do without it, and need no new era.
     expect(b.state.replication.leader).not.toBeNull()
-    expect(eraIn(b)).toBe(old)
+    expect(generationIn(b)).toBe(old)
     expect(recover(stage, b, id)).toBe(false)
     expect(a.state.durable.consent).not.toBeNull()
   })
@@ -370,7 +384,7 @@ describe('a new era', () => {
     const { stage, left, gone } = await ruined({ cluster: { operators: [key.id] } })
     const [ahead, back] = gone
     const { id, plan } = proposed(survey(stage, left))
-    const signature = back.keys.crypto.sign(eraStatement(id))
+    const signature = back.keys.crypto.sign(generationStatement(id))
     expect(recover(stage, left, id, { operator: left.id, signature })).toBe(false)
     expect(recover(stage, left, id, { operator: back.id, signature })).toBe(true)
     stage.isolate(left)

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Digest, digest, eraTag, term } from '../../../src/core/base/ids.ts'
+import { type Digest, digest, generationTag, term } from '../../../src/core/base/ids.ts'
 import { simpleConfig } from '../../../src/core/plan/joint-config.ts'
 import { planStatement } from '../../../src/core/plan/plan.ts'
 import type { Message } from '../../../src/core/protocol.ts'
@@ -32,17 +32,17 @@ const WORDS: Readonly<
   lead: ({ leader, voter }, era) => {
     const planIndex = planIn(leader).index + 1
     const { leaderTerm } = leader.state.replication
-    return [leader, voter, { kind: 'lead', era: eraTag(era), term: leaderTerm, planIndex, view: null }]
+    return [leader, voter, { kind: 'lead', era: generationTag(era), term: leaderTerm, planIndex, view: null }]
   },
   beat: ({ leader, voter }, era) => {
     const { leaderTerm } = leader.state.replication
     const said = { term: leaderTerm, planIndex: 0, seen: 0, facts: null }
-    return [voter, leader, { kind: 'beat', era: eraTag(era), ...said }]
+    return [voter, leader, { kind: 'beat', era: generationTag(era), ...said }]
   },
   'beat.answer': ({ leader, voter }, era) => {
     const { index } = planIn(leader)
     const said = { term: leader.state.replication.leaderTerm, planIndex: index + 1, view: null }
-    return [leader, voter, { kind: 'beat.answer', era: eraTag(era), leader: 'me', ...said }]
+    return [leader, voter, { kind: 'beat.answer', era: generationTag(era), leader: 'me', ...said }]
   },
   poll: ({ voter, other }, era) => {
     const { term: lastTerm, index: lastIndex } = planIn(voter)

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { NO_DATASTORE } from '../../../sim/ordinary.ts'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
-import { ERAS_MAX } from '../../../src/core/generations/generation.ts'
+import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
@@ -142,9 +142,9 @@ describe('a survey', () => {
     const { durable } = left.state
     left.state.durable = {
       ...durable,
-      eras: Array.from({ length: ERAS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
+      eras: Array.from({ length: GENERATIONS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
     }
-    expect(why()).toBe(`this cluster has already had ${ERAS_MAX} new eras, which is the maximum`)
+    expect(why()).toBe(`this cluster has already had ${GENERATIONS_MAX} new eras, which is the maximum`)
     stage.tell(left, { kind: 'clone', address: '192.168.0.9' })
     expect(why()).toContain('runs with this node’s identity')
   })

@@ -1,10 +1,15 @@
 /** Clusters whose quorum is lost for good: survey, confirmation, and made-up answers of other nodes. */
 
 import type { Digest } from '../../../src/core/base/ids.ts'
-import { type Era, type EraStart, eraStatement, rootOf } from '../../../src/core/generations/generation.ts'
+import {
+  type ClusterGeneration,
+  type GenerationStart,
+  generationStatement,
+  rootOf,
+} from '../../../src/core/generations/generation.ts'
 import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { CommandAnswer } from '../../../src/core/plan/commands.ts'
-import type { EraRoot } from '../../../src/core/plan/plan.ts'
+import type { GenerationRoot } from '../../../src/core/plan/plan.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { type Actor, type Cast, type Casting, formed, planIn, statusIn } from '../cast.ts'
 
@@ -63,7 +68,7 @@ export function answerTo(
   stage: Cast,
   actor: Actor,
   era: Digest,
-  operator: Era['operator'] = null,
+  operator: ClusterGeneration['operator'] = null,
 ): CommandAnswer {
   const request = `recover ${actor.effects.length}`
   stage.tell(actor, { kind: 'recover', request, era, operator })
@@ -74,7 +79,7 @@ export function answerTo(
 
 export const recover = (...given: Parameters<typeof answerTo>): boolean => answerTo(...given).ok
 
-export function startOf(left: Actor, more: Partial<EraStart> = {}): EraStart {
+export function startOf(left: Actor, more: Partial<GenerationStart> = {}): GenerationStart {
   const base = planIn(left)
   return {
     base,
@@ -87,21 +92,25 @@ export function startOf(left: Actor, more: Partial<EraStart> = {}): EraStart {
   }
 }
 
-export const begun = (actor: Actor, start: EraStart): EraRoot => {
+export const begun = (actor: Actor, start: GenerationStart): GenerationRoot => {
   const root = rootOf(actor.keys.crypto, start)
   if (root === null) throw new Error('it does not follow')
   return root
 }
 
-export const confirmedBy = (id: Digest, start: EraStart, ...actors: readonly Actor[]): Era => ({
+export const confirmedBy = (
+  id: Digest,
+  start: GenerationStart,
+  ...actors: readonly Actor[]
+): ClusterGeneration => ({
   start,
   operator: null,
   confirmations: actors.map(({ id: node, keys }) => ({
     node,
-    signature: keys.crypto.sign(eraStatement(id)),
+    signature: keys.crypto.sign(generationStatement(id)),
   })),
 })
 
-export const eraIn = (actor: Actor): string => planIn(actor).plan.era
+export const generationIn = (actor: Actor): string => planIn(actor).plan.era
 export const problemsIn = (stage: Cast, actor: Actor): string[] =>
   statusIn(stage, actor).problems.map(({ code }) => code)

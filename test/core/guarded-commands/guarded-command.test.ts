@@ -1,15 +1,15 @@
 import { describe, expect, test } from 'vitest'
 import {
   DECLINE_MS,
-  ERRAND_ABANDONED_MS,
-  ERRAND_ASK_MS,
+  GUARDED_COMMAND_ABANDONED_MS,
+  GUARDED_COMMAND_ASK_MS,
   HOLDER_SILENT_MS,
   OS_STEADY_MS,
 } from '../../../src/core/base/timing.ts'
 import type { Effect, Event } from '../../../src/core/events.ts'
-import { errandDecision, isOver } from '../../../src/core/guarded-commands/phase.ts'
-import { errandActFault } from '../../../src/core/guarded-commands/queue.ts'
-import { type Cause, signErrandResult } from '../../../src/core/plan/causes.ts'
+import { guardedCommandDecision, isOver } from '../../../src/core/guarded-commands/phase.ts'
+import { commandLockError } from '../../../src/core/guarded-commands/queue.ts'
+import { type Cause, signGuardedCommandResult } from '../../../src/core/plan/causes.ts'
 import { applyCause } from '../../../src/core/plan/changes.ts'
 import { type Command, commandStatement } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
@@ -60,7 +60,7 @@ const begin = (
 const over = (stage: Cast, actor: Actor, code: number | null = 0): void =>
   stage.tell(actor, { kind: 'errand.over', process: '7 7', code })
 
-const actIn = (stage: Cast): Plan['act'] => planIn(leaderOf(stage)).plan.act
+const lockIn = (stage: Cast): Plan['act'] => planIn(leaderOf(stage)).plan.act
 const causes = (stage: Cast): string[] => planIn(leaderOf(stage)).plan.history.map(({ cause }) => cause)
 
 async function three(
@@ -87,11 +87,11 @@ describe('a command under an act', () => {
     const { stage, a } = await running()
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     stage.pass(3_600_000)
-    expect(actIn(stage)).toMatchObject({ kind: 'run', node: a.id })
+    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
     over(stage, a)
     stage.pass(OS_STEADY_MS - 1_000)
-    expect(actIn(stage)).not.toBeNull()
-    stage.until(() => actIn(stage) === null)
+    expect(lockIn(stage)).not.toBeNull()
+    stage.until(() => lockIn(stage) === null)
     expect(causes(stage).slice(-2)).toEqual(['run', 'ran'])
     expect(historyOf(a.state).at(-2)).toMatchObject({ text: expect.stringContaining('by kured: kernel') })
   })
@@ -100,15 +100,15 @@ describe('a command under an act', () => {
     const { stage, a } = await running(true)
     over(stage, a)
     stage.pass(600_000)
-    expect(actIn(stage)).not.toBeNull()
+    expect(lockIn(stage)).not.toBeNull()
     stage.switchOff(a)
     stage.pass(600_000)
-    expect(actIn(stage)).not.toBeNull()
+    expect(lockIn(stage)).not.toBeNull()
     expect(statusIn(stage, leaderOf(stage)).problems).toContainEqual(
       expect.objectContaining({ code: 'act.ghost', hint: expect.stringContaining('muster act break') }),
     )
     stage.switchOn(a)
-    stage.until(() => actIn(stage) === null)
+    stage.until(() => lockIn(stage) === null)
     expect(causes(stage)).not.toContain('unguarded')
     expect(causes(stage).at(-1)).toBe('ran')
   })
@@ -116,14 +116,14 @@ describe('a command under an act', () => {
   test('that was to reboot and failed is over', async () => {
     const { stage, a } = await running(true)
     over(stage, a, 1)
-    stage.until(() => actIn(stage) === null)
+    stage.until(() => lockIn(stage) === null)
   })
 
   test('is not over because another process ended', async () => {
     const { stage, a } = await running()
     stage.tell(a, { kind: 'errand.over', process: '8 8', code: 0 })
     stage.pass(3 * OS_STEADY_MS)
-    expect(actIn(stage)).toMatchObject({ kind: 'run', node: a.id })
+    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: a.id })
   })
 
   test('is on the disk as the next run reads it', async () => {
@@ -139,12 +139,12 @@ describe('a command under an act', () => {
     stage.restart(a)
     expect(a.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     stage.pass(600_000)
-    expect(actIn(stage)).not.toBeNull()
+    expect(lockIn(stage)).not.toBeNull()
     // The answer may have been lost with the former daemon: the process still stands at its gate.
     expect(begin(stage, a)).toMatchObject({ ok: true })
     expect(begin(stage, a, { process: '8 8' })).toMatchObject({ ok: false, later: false })
     over(stage, a, null)
-    stage.until(() => actIn(stage) === null)
+    stage.until(() => lockIn(stage) === null)
   })
 
   test('does not begin while too few say that the others are well, and says who does not', async () => {
@@ -165,8 +165,8 @@ describe('a command under an act', () => {
     stage.until(() => planIn(a).plan.act !== null)
     stage.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = stage.now
-    while (actIn(stage) !== null) begin(stage, a)
-    expect(stage.now - from).toBeLessThan(DECLINE_MS + 2 * ERRAND_ASK_MS)
+    while (lockIn(stage) !== null) begin(stage, a)
+    expect(stage.now - from).toBeLessThan(DECLINE_MS + 2 * GUARDED_COMMAND_ASK_MS)
     expect(causes(stage).at(-1)).toBe('returned')
   })
 
@@ -176,13 +176,13 @@ describe('a command under an act', () => {
     stage.until(() => planIn(a).plan.act !== null)
     stage.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
     stage.pass(1_000)
-    expect(actIn(stage)).toBeNull()
+    expect(lockIn(stage)).toBeNull()
     expect(causes(stage).at(-1)).toBe('returned')
     expect(askFor(stage, a).ok).toBe(true)
-    stage.pass(ERRAND_ABANDONED_MS - 5_000)
-    expect(actIn(stage)).not.toBeNull()
+    stage.pass(GUARDED_COMMAND_ABANDONED_MS - 5_000)
+    expect(lockIn(stage)).not.toBeNull()
     stage.pass(10_000)
-    expect(actIn(stage)).toBeNull()
+    expect(lockIn(stage)).toBeNull()
     expect(begin(stage, a)).toMatchObject({ ok: false })
   })
 
@@ -202,7 +202,7 @@ describe('a command under an act', () => {
     expect(answers()).toHaveLength(1)
     stage.tell(a, { kind: 'errand.cancel', attempt })
     expect(answers()[1]).toBe('the command was cancelled')
-    stage.until(() => actIn(stage) === null)
+    stage.until(() => lockIn(stage) === null)
     expect(askFor(stage, a).ok).toBe(true)
     stage.until(() => planIn(a).plan.act !== null)
     stage.tell(a, beginning(a))
@@ -223,7 +223,7 @@ describe('a command under an act', () => {
     stage.drop = () => false
     const attempt = planIn(a).plan.act?.attempt
     expect(begin(stage, a, { attempt: attempt ?? 1 })).toMatchObject({ ok: false, later: false })
-    stage.until(() => actIn(stage) === null)
+    stage.until(() => lockIn(stage) === null)
   })
 
   test('waits behind another, in the order of asking, with who holds what', async () => {
@@ -234,7 +234,7 @@ describe('a command under an act', () => {
     stage.pass(1_000)
     askFor(stage, leader)
     over(stage, a)
-    while (actIn(stage) !== null) {
+    while (lockIn(stage) !== null) {
       askFor(stage, b)
       askFor(stage, leader)
       stage.pass(1_000)
@@ -255,9 +255,9 @@ describe('a command under an act', () => {
     const operator = { operator: id, index, signature }
     const given = { kind: 'command', request: 'run', command, who: 'ann', why: null, operator } as const
     expect(asked(stage, agent, given)).toMatchObject({ ok: true })
-    expect(actIn(stage)).toMatchObject({ kind: 'run', node: agent.id })
+    expect(lockIn(stage)).toMatchObject({ kind: 'run', node: agent.id })
     expect(give(stage, leader, { verb: 'revoke', node: agent.id }).ok).toBe(true)
-    expect(actIn(stage)).toBeNull()
+    expect(lockIn(stage)).toBeNull()
   })
 
   test('of the leader waits until it handed over', async () => {
@@ -311,10 +311,10 @@ describe('a command under an act', () => {
     const { stage, a, leader } = await running()
     stage.switchOff(a)
     stage.pass(3 * 3_600_000)
-    const act = actIn(stage)
+    const act = lockIn(stage)
     expect(act).not.toBeNull()
     expect(give(stage, leader, { verb: 'act-break', attempt: act?.attempt ?? 0 }).ok).toBe(true)
-    stage.until(() => actIn(stage) === null)
+    stage.until(() => lockIn(stage) === null)
   })
 
   test('waits until the servers are complete, and the datastore has them all', async () => {
@@ -330,18 +330,18 @@ describe('a command under an act', () => {
     }
     const datastore = { ...bare.datastore, epoch: 1, made: 1, clusterId: 'ds-1', members: bare.voters }
     const settings = { ...bare.settings, distribution: 'etcd' as const }
-    const faultOf = (ids: Plan['voters']): string | null => {
+    const errorOf = (ids: Plan['voters']): string | null => {
       const plan: Plan = { ...bare, settings, datastore: { ...datastore, members: ids } }
       const step = { now: stage.now, crypto: keys.crypto, state, effects: [], dirty: false }
       const asking = { verb: 'act-run', node: a.id, acceptDowntime: false } as const
-      return errandActFault(step, plan, asking, a.id)?.fault ?? null
+      return commandLockError(step, plan, asking, a.id)?.fault ?? null
     }
-    expect(faultOf(bare.voters)).toBeNull()
-    expect(faultOf(bare.voters.filter((id) => id !== a.id))).toContain('is not a member of the datastore yet')
+    expect(errorOf(bare.voters)).toBeNull()
+    expect(errorOf(bare.voters.filter((id) => id !== a.id))).toContain('is not a member of the datastore yet')
     // Its join was given up a moment too early: it counts already.
-    expect(faultOf(bare.voters.filter((id) => id !== b.id))).toBe('another server is joining the datastore')
+    expect(errorOf(bare.voters.filter((id) => id !== b.id))).toBe('another server is joining the datastore')
     state.membership.droppedSince.set(b.id, stage.now)
-    expect(faultOf(bare.voters)).toBe('a lost server is being replaced')
+    expect(errorOf(bare.voters)).toBe('a lost server is being replaced')
   })
 
   test('asks in vain for no longer than a person waits', async () => {
@@ -351,7 +351,7 @@ describe('a command under an act', () => {
     stage.drop = (_from, _to, { kind }) => kind === 'permit'
     const from = stage.now
     begin(stage, a)
-    expect(stage.now - from).toBeLessThan(ERRAND_ASK_MS + 1_000)
+    expect(stage.now - from).toBeLessThan(GUARDED_COMMAND_ASK_MS + 1_000)
   })
 })
 
@@ -360,10 +360,10 @@ describe('what was decided of a command', () => {
     const { a } = await running(true)
     const { plan } = planIn(a)
     const attempt = plan.act?.attempt ?? 0
-    const begun = errandDecision(a.state, plan, attempt)
+    const begun = guardedCommandDecision(a.state, plan, attempt)
     if (begun === null) throw new Error('nothing is on disk')
-    expect(errandDecision(a.state, plan, attempt + 1)).toBeNull()
-    expect(errandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
+    expect(guardedCommandDecision(a.state, plan, attempt + 1)).toBeNull()
+    expect(guardedCommandDecision(a.state, { ...plan, era: planIn(a).base }, attempt)).toBeNull()
     expect(isOver(a.state, begun)).toBe(false)
     expect(isOver(a.state, { ...begun, boot: 'another' })).toBe(true)
     // The machine did not know its boot.
@@ -381,7 +381,7 @@ describe('a holder that is gone', () => {
     stage.pass(10_000)
     const ghost = statusIn(stage, leader).problems.find(({ code }) => code === 'act.ghost')
     expect(ghost?.message).toContain(a.claim.name)
-    expect(ghost?.hint).toContain(`muster act break ${actIn(stage)?.attempt}`)
+    expect(ghost?.hint).toContain(`muster act break ${lockIn(stage)?.attempt}`)
     expect(statusIn(stage, leader).act).toMatchObject({ kind: 'run', by: { who: 'kured', why: 'kernel' } })
     stage.switchOn(a)
     stage.pass(5_000)
@@ -452,12 +452,12 @@ describe('what every voter computes', () => {
       applyCause(a.keys.crypto, plan, { what, by: b.id, term: 1, index: index + 1, at: 0 })
     const word = { node: a.id, attempt, began: true }
     const said = (changes: Partial<typeof word>, by: Actor = a): Plan | null =>
-      apply({ kind: 'ran', ran: signErrandResult(by.keys.crypto, plan.era, { ...word, ...changes }) })
+      apply({ kind: 'ran', ran: signGuardedCommandResult(by.keys.crypto, plan.era, { ...word, ...changes }) })
     expect(said({})).toMatchObject({ act: null })
     expect(said({}, b)).toBeNull()
     expect(said({ node: b.id }, b)).toBeNull()
     expect(said({ attempt: attempt + 1 })).toBeNull()
-    const forged = { ...signErrandResult(a.keys.crypto, plan.era, word), began: false }
+    const forged = { ...signGuardedCommandResult(a.keys.crypto, plan.era, word), began: false }
     expect(apply({ kind: 'ran', ran: forged })).toBeNull()
     expect(apply({ kind: 'unguarded', node: a.id, since: 0 })).toMatchObject({ act: plan.act })
     stage.pass(1)

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { etcdFault, type Feature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
+import { etcdError, type Feature, releasesWith } from '../../../src/core/kubernetes/releases.ts'
 
 describe('a release', () => {
   it.each<[Feature, string | null, boolean]>([
@@ -36,9 +36,9 @@ describe('etcd 3.6', () => {
     ['v1.33.4+k3s1', 'v1.33.13+k3s1', 'v1.33.10+k3s1'],
     ['v1.33.8+k0s.0', 'v1.34.1+k0s.0', 'v1.33.13+k0s.1'],
   ])('does not follow the etcd of %s with %s', (before, wanted, between) => {
-    expect(etcdFault(before, wanted)).toContain(`to ${between} first`)
-    expect(etcdFault(before, between)).toBeNull()
-    expect(etcdFault(between, wanted)).toBeNull()
+    expect(etcdError(before, wanted)).toContain(`to ${between} first`)
+    expect(etcdError(before, between)).toBeNull()
+    expect(etcdError(between, wanted)).toBeNull()
   })
 
   it.each([
@@ -49,6 +49,6 @@ describe('etcd 3.6', () => {
     ['v1.30.0+k3s1', 'v1.31.2+k3s1'],
     ['a build of my own', 'v1.34.1+k3s1'],
   ])('may follow that of %s with %s, or does not come', (before, wanted) => {
-    expect(etcdFault(before, wanted)).toBeNull()
+    expect(etcdError(before, wanted)).toBeNull()
   })
 })

@@ -3,7 +3,7 @@ import {
   DATASTORE_SILENT_MS,
   ISOLATED_GAP_MS,
   ISOLATED_MS,
-  OS_TURN_MS,
+  OS_ROLLOUT_STEP_MS,
   RECALL_MS,
 } from '../../../src/core/base/timing.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
@@ -157,7 +157,7 @@ describe('a server whose image on trial cuts it off', () => {
     stage.pass(2 * ISOLATED_MS)
     expect(stepOf(server)?.kind).toBe('rollback')
     expect(permitsAnother(stage, server)).toBe(false)
-    stage.pass(OS_TURN_MS + 1_000)
+    stage.pass(OS_ROLLOUT_STEP_MS + 1_000)
     expect(permitsAnother(stage, server)).toBe(true)
   })
 
@@ -170,7 +170,7 @@ describe('a server whose image on trial cuts it off', () => {
     stage.tell(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
     stage.pass(RECALL_MS)
     expect(permitsAnother(stage, server)).toBe(false)
-    stage.pass(OS_TURN_MS)
+    stage.pass(OS_ROLLOUT_STEP_MS)
     expect(permitsAnother(stage, server)).toBe(true)
   })
 })

@@ -51,7 +51,7 @@ test('no server has its turn while the datastore waits for the vote of one that 
     },
     ...{ next: 'servers', order: [goes], servers: [], under: [], unasked: [], patienceMs: 1 },
     lacks: () => null,
-    faultOf: () => null,
+    errorOf: () => null,
     endOf: () => null,
   }
   expect(waitsFor(step, plan, course, goes)).toBeNull()

@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { HOLDER_SILENT_MS } from '../../../src/core/base/timing.ts'
-import { actLine, membershipProblems, turnAgeMs } from '../../../src/core/membership/membership-problems.ts'
+import {
+  lockLine,
+  membershipProblems,
+  rolloutStepAgeMs,
+} from '../../../src/core/membership/membership-problems.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
@@ -108,7 +112,7 @@ test('an agent that was told to reboot is missed by its own turn, and only while
     { ...line, node: agent.id, at: stage.now + wallOffsetMs - HOLDER_SILENT_MS },
     { ...line, node: other.id, at: stage.now + wallOffsetMs },
   ]
-  expect(turnAgeMs(leader.state, { ...plan, history }, agent.id, stage.now)).toBe(HOLDER_SILENT_MS)
+  expect(rolloutStepAgeMs(leader.state, { ...plan, history }, agent.id, stage.now)).toBe(HOLDER_SILENT_MS)
   const os = {
     ...beginOs(plan, { target: target('good-1'), policy: DEFAULT_POLICY }, null),
     under: [{ node: agent.id, attempt: 1 }],
@@ -127,5 +131,5 @@ test('an act began with its own node’s line of the history', async () => {
     { ...line, node },
     { ...line, node: other, at: 2 },
   ]
-  expect(actLine({ ...plan, history, act: { kind: 'join', node, attempt: 2 } })?.at).toBe(1)
+  expect(lockLine({ ...plan, history, act: { kind: 'join', node, attempt: 2 } })?.at).toBe(1)
 })

@@ -7,7 +7,7 @@ import {
   leaveDatastore,
   removeMember,
 } from '../../../src/core/plan/changes/membership.ts'
-import type { NextPlan, Plan, RemoveAct } from '../../../src/core/plan/plan.ts'
+import type { NextPlan, Plan, RemoveLock } from '../../../src/core/plan/plan.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
 import { type Actor, type Cast, formed, isFormed, leaderOf, planIn, sent, statusIn } from '../cast.ts'
 
@@ -329,7 +329,7 @@ describe('the voters', () => {
     const { plan } = planIn(leaderOf(stage))
     const [node] = plan.voters
     if (node === undefined) throw new Error('nobody votes')
-    const act = (why: RemoveAct['why']): Plan => ({
+    const act = (why: RemoveLock['why']): Plan => ({
       ...plan,
       acts: 1,
       act: { kind: 'remove', node, attempt: 1, why, successor: null },
@@ -377,7 +377,7 @@ describe('the voters', () => {
       snapshot: null,
       rotates: false,
     }
-    const act: RemoveAct = { kind: 'remove', node: member.id, attempt: 1, why: 'revoked', successor: null }
+    const act: RemoveLock = { kind: 'remove', node: member.id, attempt: 1, why: 'revoked', successor: null }
     const serving = { ...plan, rollout, act, datastore: { ...plan.datastore, members: [...plan.voters] } }
     const revoked = removeMember(serving, member, 'revoked', null)
     expect(revoked?.rollout?.moved).toEqual([member.id])

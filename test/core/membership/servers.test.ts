@@ -6,8 +6,8 @@ import { millis, type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { FACTS_REPEAT_MS, REMOVAL_UNSAFE_MS } from '../../../src/core/base/timing.ts'
 import {
   deadServers,
-  promotionFault,
-  removalFault,
+  promotionError,
+  removalError,
   serversChange,
   successorOf,
 } from '../../../src/core/membership/server-replacement.ts'
@@ -64,7 +64,7 @@ describe('a server', () => {
     const { stage, state, server, other, plan, members, nameOf, view } = await scene()
     const fault = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
-      return removalFault(state, { ...plan, ...changes }, server.id, stage.now)
+      return removalError(state, { ...plan, ...changes }, server.id, stage.now)
     }
     const learner = (id: NodeId) =>
       members.map((member) => (member.name === nameOf(id) ? { ...member, voter: false } : member))
@@ -107,7 +107,7 @@ describe('a server', () => {
   test('is added to seven at most, and only where most of the greater number are there', async () => {
     const { stage, state, server, plan } = await scene()
     const fault = (changes: Partial<Plan>): string | null =>
-      promotionFault(state, { ...plan, ...changes }, stage.now)
+      promotionError(state, { ...plan, ...changes }, stage.now)
     expect(fault({})).toBeNull()
     const more = ['d', 'e', 'f', 'g'].map(nodeId)
     expect(fault({ voters: [...plan.voters, ...more] })).toBe('there are 7 servers already')

@@ -1,7 +1,7 @@
 /** No power cut may boot an image whose turn ended before the reboot. */
 import { expect, test } from 'vitest'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
-import { wantsErrandPermit } from '../../../src/core/guarded-commands/phase.ts'
+import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/phase.ts'
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
 import { type Actor, amend, leaderOf, planIn } from '../cast.ts'
@@ -51,7 +51,7 @@ test('a turn that a person ended: the image is disarmed before a command of that
   const asking = { kind: 'errand.begin', request: 'r', attempt: 9, process: 'p', reboots: true } as const
   const isWanted = (): boolean => {
     server.state.errand.asking = { ...asking, until: stage.now }
-    return wantsErrandPermit(server.state, act)
+    return wantsGuardedCommandPermit(server.state, act)
   }
   expect(isWanted()).toBe(false)
   stage.work()

@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { type NodeId, nodeId } from '../../../src/core/base/ids.ts'
 import { removeMember } from '../../../src/core/plan/changes/membership.ts'
-import { breakTurn } from '../../../src/core/plan/changes/rollout.ts'
+import { breakRolloutStep } from '../../../src/core/plan/changes/rollout.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { steered } from '../os-stage.ts'
@@ -73,7 +73,7 @@ describe('a turn', () => {
     const both = image({ under: [own, others] })
     const failed = applied([both, { kind: 'os-failed', node: agent, attempt: 1, reason: 'it fell back' }])
     expect(failed.os?.under).toEqual([others])
-    expect(breakTurn(both, 2)).toMatchObject({ node: spare, changes: { os: { under: [own] } } })
+    expect(breakRolloutStep(both, 2)).toMatchObject({ node: spare, changes: { os: { under: [own] } } })
     const changing = settings({ under: [agent, spare], maxUnavailable: 2 })
     expect(applied([changing, { kind: 'turned', node: agent, number: 3 }]).rollout?.under).toEqual([spare])
   })

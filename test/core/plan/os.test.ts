@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { DECLINE_MS, OS_TURN_MS, UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
+import { DECLINE_MS, OS_ROLLOUT_STEP_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { DEFAULT_POLICY, type RolloutPolicy } from '../../../src/core/plan/os.ts'
 import { type Actor, type Cast, followersOf, leaderOf, planIn, statusIn } from '../cast.ts'
 import { orderOf } from '../k3s-stage.ts'
@@ -324,7 +324,7 @@ describe('an upgrade of five machines', () => {
     const holder = stage.actors.find(({ id }) => id === act?.node)
     if (holder === undefined || act === null) throw new Error('no holder')
     stage.switchOff(holder)
-    stage.pass(OS_TURN_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000)
+    stage.pass(OS_ROLLOUT_STEP_MS + DEFAULT_POLICY.healthDeadlineMs + 60_000)
     expect(osIn(stage)?.state).toBe('halted')
     expect(planIn(leaderOf(stage)).plan.act).toEqual(act)
     expect(command(stage, leaderOf(stage), { verb: 'act-break', attempt: act.attempt })).toBe('ok')
@@ -349,7 +349,7 @@ describe('an upgrade of five machines', () => {
       expect(before.os?.state).toBe('running')
       const told = stage.now
       stage.workUntil(() => osIn(stage)?.state === 'halted')
-      expect(stage.now - told).toBeLessThan(2 * UPGRADE_FAULT_MS)
+      expect(stage.now - told).toBeLessThan(2 * UPGRADE_ERROR_MS)
       const { act, os } = planIn(leaderOf(stage)).plan
       expect(os?.reason).toMatch(/^host-\d: the trial cannot be armed: no room for grubenv$/)
       expect(act).toEqual(before.act)

@@ -3,7 +3,7 @@ import { encode } from '../../../src/core/base/codec.ts'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import { type NodeRecord, signRecord } from '../../../src/core/base/record.ts'
-import { type ActOutcome, type Cause, outcomeStatement } from '../../../src/core/plan/causes.ts'
+import { type Cause, type LockOutcome, outcomeStatement } from '../../../src/core/plan/causes.ts'
 import { applyCause, applyCauses } from '../../../src/core/plan/changes.ts'
 import { type Plan, planHashOf } from '../../../src/core/plan/plan.ts'
 import { type Actor, type Cast, formed, planIn } from '../cast.ts'
@@ -67,7 +67,7 @@ function recordOf(stage: Cast, actor: Actor, changes: Partial<NodeRecord> = {}) 
   return signRecord(actor.keys.crypto, record)
 }
 
-function outcomeOf(actor: Actor, plan: Plan, changes: Partial<ActOutcome> = {}): Cause['what'] {
+function outcomeOf(actor: Actor, plan: Plan, changes: Partial<LockOutcome> = {}): Cause['what'] {
   const content = {
     act: plan.act?.kind === 'initialise' ? ('initialise' as const) : ('join' as const),
     node: actor.id,

@@ -6,7 +6,7 @@ import type { Cause } from '../../../src/core/plan/causes.ts'
 import { beginOs } from '../../../src/core/plan/changes/os.ts'
 import { applyCause } from '../../../src/core/plan/changes.ts'
 import { DEFAULT_POLICY, type OsRollout } from '../../../src/core/plan/os.ts'
-import type { Act, Plan } from '../../../src/core/plan/plan.ts'
+import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
 import type { SettingsRollout } from '../../../src/core/plan/settings-rollout.ts'
 import { type Actor, formed, leaderOf, planIn } from '../cast.ts'
 import { target } from '../os-stage.ts'
@@ -77,4 +77,4 @@ export async function scene(): Promise<PlanScene> {
   }
 }
 
-export const holding = (plan: Plan, act: Act): Plan => ({ ...plan, act })
+export const holding = (plan: Plan, act: DisruptionLock): Plan => ({ ...plan, act })

@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest'
-import { UPGRADE_DEADLINE_MS, UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
+import { UPGRADE_DEADLINE_MS, UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { type ActOutcome, type Cause, outcomeStatement } from '../../../src/core/plan/causes.ts'
-import { haltedWithoutAct } from '../../../src/core/plan/changes/rollout.ts'
+import { type Cause, type LockOutcome, outcomeStatement } from '../../../src/core/plan/causes.ts'
+import { haltedWithoutLock } from '../../../src/core/plan/changes/rollout.ts'
 import { changeKubernetes } from '../../../src/core/plan/changes/settings-rollout.ts'
 import { applyCause } from '../../../src/core/plan/changes.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { asksForDowntime, kubernetesChangeFault, revisionFor } from '../../../src/core/plan/revisions.ts'
+import { asksForDowntime, kubernetesChangeError, revisionFor } from '../../../src/core/plan/revisions.ts'
 import { withoutNode } from '../../../src/core/plan/rollout.ts'
 import { type Actor, type Cast, leaderOf, planIn, sent, statusIn } from '../cast.ts'
 import {
@@ -40,7 +40,7 @@ async function scene(count = 5) {
   }
   const change = (to: Plan, k3s: Partial<KubernetesSettings>, acceptDowntime = false): Plan | string => {
     const settings = { ...(to.settings.k3s ?? plainKubernetes()), ...k3s }
-    const fault = kubernetesChangeFault(to, { settings, acceptDowntime })
+    const fault = kubernetesChangeError(to, { settings, acceptDowntime })
     return fault ?? { ...to, ...changeKubernetes(to, { settings, acceptDowntime }) }
   }
   const changed = (to: Plan, k3s: Partial<KubernetesSettings>): Plan => {
@@ -48,7 +48,7 @@ async function scene(count = 5) {
     if (typeof next === 'string') throw new Error(next)
     return next
   }
-  const done = (to: Plan, actor: Actor, changes: Partial<ActOutcome> = {}): Cause['what'] => {
+  const done = (to: Plan, actor: Actor, changes: Partial<LockOutcome> = {}): Cause['what'] => {
     const content = {
       act: 'upgrade' as const,
       node: actor.id,
@@ -166,7 +166,7 @@ describe('settings of k3s that change', () => {
     expect(revisionFor(next, leader.id)).toMatchObject({ revision: 0 })
     expect(revisionFor(next, agent.id)).toMatchObject({ revision: 0 })
     expect(
-      kubernetesChangeFault(next, {
+      kubernetesChangeError(next, {
         settings: { ...plainKubernetes(), version: OLD },
         acceptDowntime: false,
       }),
@@ -203,7 +203,7 @@ describe('a server’s turn', () => {
   test('that a person ends may have changed it already: it goes on with the new settings', async () => {
     const { plan, changed, must, first, second } = await scene()
     const held = must(changed(plan, { version: NEW }), { kind: 'upgrade', node: first.id })
-    const { rollout = null } = haltedWithoutAct(held, 'a person')
+    const { rollout = null } = haltedWithoutLock(held, 'a person')
     expect(rollout?.state).toBe('halted')
     const broken = { ...held, act: null, rollout }
     expect(revisionFor(broken, first.id)).toMatchObject({ revision: 1, settings: { version: NEW } })
@@ -327,7 +327,7 @@ describe('a leader', () => {
   })
 
   test.each([
-    ['tells of an error for a minute', UPGRADE_FAULT_MS, 'it is on fire'],
+    ['tells of an error for a minute', UPGRADE_ERROR_MS, 'it is on fire'],
     ['is not well after ten minutes', UPGRADE_DEADLINE_MS, 'not healthy'],
   ])('halts it when a server %s', async (what, afterMs, why) => {
     const stage = await running({ count: 5 })

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import type { Effect } from '../../../src/core/events.ts'
-import type { ErrandOrder } from '../../../src/core/plan/command-rollout.ts'
+import type { GuardedCommandOrder } from '../../../src/core/plan/command-rollout.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
-import { noticesOf } from '../../../src/core/status/cluster-events.ts'
+import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { type Actor, type Cast, type Casting, formed, leaderOf, planIn, statusIn } from '../cast.ts'
@@ -27,7 +27,7 @@ interface Hosts {
   until(isTrue: () => boolean): void
 }
 
-const orderOf = (actor: Actor): ErrandOrder | null =>
+const orderOf = (actor: Actor): GuardedCommandOrder | null =>
   actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
 
 /** @param run how the command ends on this machine; `runs`: not yet */
@@ -81,7 +81,7 @@ async function ready(casting: Partial<Casting> = {}): Promise<Cast> {
   return stage
 }
 
-const errandIn = (stage: Cast) => planIn(leaderOf(stage)).plan.errand
+const guardedCommandIn = (stage: Cast) => planIn(leaderOf(stage)).plan.errand
 const causes = (stage: Cast): string[] => planIn(leaderOf(stage)).plan.history.map(({ cause }) => cause)
 
 describe('a command for all machines', () => {
@@ -90,7 +90,7 @@ describe('a command for all machines', () => {
     const first = leaderOf(stage)
     expect(give(stage, first, RUN_ALL)).toMatchObject({ ok: true })
     const { began, until } = hosts(stage)
-    until(() => errandIn(stage) === undefined)
+    until(() => guardedCommandIn(stage) === undefined)
     expect(new Set(began).size).toBe(3)
     expect(began).toHaveLength(3)
     expect(began.at(-1)).toBe(first)
@@ -115,13 +115,13 @@ describe('a command for all machines', () => {
     expect(shown.rollout).toMatchObject({ state: 'running', command: "sh -c 'apt-get -y upgrade'" })
     expect(shown.rollout?.nodes.map(({ state }) => state).sort()).toEqual(['changing', 'waiting', 'waiting'])
     expect(shown.act).toMatchObject({ kind: 'run', node: one?.claim.name })
-    const { told } = noticesOf(null, shown, historyOf(leaderOf(stage).state), stage.now)
+    const { told } = clusterEventsOf(null, shown, historyOf(leaderOf(stage).state), stage.now)
     isHeld = false
-    until(() => errandIn(stage) === undefined)
+    until(() => guardedCommandIn(stage) === undefined)
     const after = statusIn(stage, leaderOf(stage))
     expect(after.rollout).toMatchObject({ state: 'done', command: expect.stringContaining('weekly') })
     expect(after.rollout?.nodes.map(({ state }) => state)).toEqual(['done', 'done', 'done'])
-    const { notices } = noticesOf(told, after, historyOf(leaderOf(stage).state), stage.now)
+    const { notices } = clusterEventsOf(told, after, historyOf(leaderOf(stage).state), stage.now)
     expect(notices.map(({ event }) => event)).toEqual(['rollout.done'])
   })
 
@@ -131,7 +131,7 @@ describe('a command for all machines', () => {
     upgrade(stage, leader, 'good-1')
     give(stage, leader, { verb: 'rollout', to: 'abort' })
     give(stage, leader, RUN_ALL)
-    hosts(stage).until(() => errandIn(stage) === undefined)
+    hosts(stage).until(() => guardedCommandIn(stage) === undefined)
     expect(statusIn(stage, leader)).toMatchObject({
       rollout: { state: 'done', command: expect.stringContaining('weekly') },
       beside: { state: 'aborted' },
@@ -143,7 +143,7 @@ describe('a command for all machines', () => {
     give(stage, leaderOf(stage), RUN_ALL)
     let fault: string | null = 'the command exited with code 100: E: Unable to lock'
     const { began, until } = hosts(stage, () => fault)
-    until(() => errandIn(stage)?.state === 'halted')
+    until(() => guardedCommandIn(stage)?.state === 'halted')
     const [one] = began
     stage.pass(600_000)
     expect(began).toHaveLength(1)
@@ -158,7 +158,7 @@ describe('a command for all machines', () => {
     )
     fault = null
     expect(give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' }).ok).toBe(true)
-    until(() => errandIn(stage) === undefined)
+    until(() => guardedCommandIn(stage) === undefined)
     expect(began).toHaveLength(4)
     expect(began.filter((actor) => actor === one)).toHaveLength(2)
   })
@@ -197,9 +197,9 @@ describe('a command for all machines', () => {
     stage.switchOn(one)
     const attempt = orderOf(one)?.attempt ?? 0
     stage.tell(one, { kind: 'errand.verdict', attempt, fault: 'the command did not finish' })
-    until(() => errandIn(stage)?.state === 'halted')
+    until(() => guardedCommandIn(stage)?.state === 'halted')
     expect(began).toHaveLength(1)
-    expect(errandIn(stage)).toMatchObject({ failed: one.id, attempt: null })
+    expect(guardedCommandIn(stage)).toMatchObject({ failed: one.id, attempt: null })
   })
 
   test('halts where a machine takes too long, which keeps its act until it is well', async () => {
@@ -207,19 +207,19 @@ describe('a command for all machines', () => {
     give(stage, leaderOf(stage), { ...RUN_ALL, timeoutMs: 60_000 })
     let isHeld = true
     const { began, until } = hosts(stage, () => (isHeld ? 'runs' : null))
-    until(() => errandIn(stage)?.state === 'halted')
-    expect(errandIn(stage)?.reason).toContain('after a minute')
+    until(() => guardedCommandIn(stage)?.state === 'halted')
+    expect(guardedCommandIn(stage)?.reason).toContain('after a minute')
     expect(planIn(leaderOf(stage)).plan.act).toMatchObject({ kind: 'run', node: began[0]?.id })
     isHeld = false
     until(() => planIn(leaderOf(stage)).plan.act === null)
-    expect(errandIn(stage)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
+    expect(guardedCommandIn(stage)).toMatchObject({ state: 'halted', moved: [began[0]?.id] })
   })
 
   test('whose reboot never comes says so on every machine, also after an abort, until it has come', async () => {
     const stage = await ready()
     give(stage, leaderOf(stage), { ...RUN_ALL, reboots: true, timeoutMs: 60_000 })
     const { began, until } = hosts(stage)
-    until(() => errandIn(stage)?.state === 'halted')
+    until(() => guardedCommandIn(stage)?.state === 'halted')
     const [one] = began
     if (one === undefined) throw new Error('nobody began')
     const { name } = one.claim
@@ -246,14 +246,14 @@ describe('a command for all machines', () => {
     let fault: string | null = null
     const { until } = hosts(stage, () => fault)
     give(stage, leaderOf(stage), RUN_ALL)
-    until(() => errandIn(stage) === undefined)
+    until(() => guardedCommandIn(stage) === undefined)
     expect(give(stage, leaderOf(stage), abort)).toMatchObject({
       ok: false,
       message: 'no rollout is under way',
     })
     fault = 'the command exited with code 1'
     give(stage, leaderOf(stage), { ...RUN_ALL, words: ['false'] })
-    until(() => errandIn(stage)?.state === 'halted')
+    until(() => guardedCommandIn(stage)?.state === 'halted')
     give(stage, leaderOf(stage), abort)
     const { rollout } = statusIn(stage, leaderOf(stage))
     expect(rollout).toMatchObject({ state: 'aborted', command: 'false; weekly' })
@@ -275,11 +275,11 @@ describe('a command for all machines', () => {
     until(() => began.length === 1)
     expectHidden()
     fault = 'the command exited with code 1: hunter2 is wrong'
-    until(() => errandIn(stage)?.state === 'halted')
+    until(() => guardedCommandIn(stage)?.state === 'halted')
     expectHidden()
     fault = null
     give(stage, leaderOf(stage), { verb: 'rollout', to: 'resume' })
-    until(() => errandIn(stage) === undefined)
+    until(() => guardedCommandIn(stage) === undefined)
     expectHidden()
   })
 

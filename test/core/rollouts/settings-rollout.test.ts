@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { UPGRADE_FAULT_MS } from '../../../src/core/base/timing.ts'
+import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { rolloutFacts } from '../../../src/core/datastore/distribution.ts'
 import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
 import { type Actor, planIn, statusIn } from '../cast.ts'
@@ -38,7 +38,7 @@ test('a full datastore is not healthy on any machine, and does not halt the roll
   const stage = await running({ count: 4, cluster: { servers: 3 } })
   const agents = agentsOf(stage)
   const isSlow = (actor: Actor): boolean =>
-    stage.now < since + 2 * UPGRADE_FAULT_MS && !agents.includes(actor)
+    stage.now < since + 2 * UPGRADE_ERROR_MS && !agents.includes(actor)
   const full = (actor: Actor) => ({
     ...(agents.includes(actor) ? {} : { problems: [spaceAlarm('k3s')] }),
     ...(isSlow(actor) ? { prepared: null } : {}),

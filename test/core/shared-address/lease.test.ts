@@ -171,9 +171,9 @@ describe('the shared address', () => {
     const silent = stage.actors.findLast((actor) => actor !== holder)
     stage.drop = (from, to, { kind }) => from === silent && to === holder && kind === 'address.answer'
     stage.restart(holder)
-    const isOnCard = () => orderOf(holder)?.hold === 'as-is' && stage.now < hold.until
+    const isOnInterface = () => orderOf(holder)?.hold === 'as-is' && stage.now < hold.until
     const others = () => holders(stage).filter((actor) => actor !== holder)
-    while (isOnCard()) {
+    while (isOnInterface()) {
       expect(others()).toEqual([])
       stage.pass(50)
     }

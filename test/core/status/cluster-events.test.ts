@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest'
 import {
+  type ClusterEvent,
+  clusterEventSchema,
+  clusterEventsOf,
+  type DeliveredEvents,
   idsOfSame,
-  type Notice,
-  noticeSchema,
-  noticesOf,
   PROBLEM_PATIENCE_MS,
   QUORUM_PATIENCE_MS,
   SILENCE_PATIENCE_MS,
-  type ToldNotices,
   TURN_PATIENCE_MS,
   toldSchema,
 } from '../../../src/core/status/cluster-events.ts'
@@ -26,17 +26,17 @@ const since = (ms: number): string => new Date(ms).toISOString()
 class Watcher {
   status: StatusDocument = readyStatus()
   history: HistoryEntry[] = historyOfThree()
-  told: ToldNotices | null = null
+  told: DeliveredEvents | null = null
   mistaken: readonly string[] = []
   now = START
 
-  look(afterMs = 0): Notice[] {
+  look(afterMs = 0): ClusterEvent[] {
     this.now += afterMs
-    const { told, notices, mistaken } = noticesOf(this.told, this.status, this.history, this.now)
+    const { told, notices, mistaken } = clusterEventsOf(this.told, this.status, this.history, this.now)
     // As it comes back from the disk.
     this.told = toldSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken
-    return notices.map((notice) => noticeSchema.parse(notice))
+    return notices.map((notice) => clusterEventSchema.parse(notice))
   }
 
   events(afterMs = 0): string[] {

@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
 import { type RiskState, watchRisks } from '../../../src/core/status/apps/lasting-risks.ts'
 import {
-  newNoticesOf,
+  newClusterEventsOf,
   outageSchema,
   outageStateOf,
   watchApps,
 } from '../../../src/core/status/apps/outages.ts'
-import { endOf, type Notice } from '../../../src/core/status/cluster-events.ts'
+import { type ClusterEvent, endOf } from '../../../src/core/status/cluster-events.ts'
 import type { AppHealth } from '../../../src/core/status/health.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
@@ -19,7 +19,7 @@ class Leader {
   state = outageStateOf([])
   untold: RiskState['untold'] = new Map()
   now = Date.UTC(2026, 0, 2)
-  readonly notices: Notice[] = []
+  readonly notices: ClusterEvent[] = []
 
   /** Looks every ten seconds, and returns what it has told meanwhile. */
   sees(seconds: number, ...apps: AppHealth[]): string[] {
@@ -29,7 +29,7 @@ class Leader {
       const down = watchApps(this.state, ...seen)
       const next = { ...down, ...watchRisks({ ...down, untold: this.untold }, ...seen) }
       this.untold = next.untold
-      this.notices.push(...newNoticesOf(this.state.outages, next.outages))
+      this.notices.push(...newClusterEventsOf(this.state.outages, next.outages))
       this.state = { ...next, outages: next.outages.map((outage) => outageSchema.parse(outage)) }
     }
     return this.notices.slice(before).map(({ event, message }) => `${event}: ${message}`)

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, it } from 'vitest'
-import type { Notice } from '../../../src/core/status/cluster-events.ts'
+import type { ClusterEvent } from '../../../src/core/status/cluster-events.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
 import { documentOf, run } from '../../cli/run.ts'
@@ -10,7 +10,7 @@ import { node } from '../../host/api/fixtures.ts'
 const lab = useDaemon()
 const events = (...options: string[]): string[] => ['events', '--socket', lab().socket, ...options]
 
-const notice = (id: string, changes: Partial<Notice> = {}): Notice => ({
+const notice = (id: string, changes: Partial<ClusterEvent> = {}): ClusterEvent => ({
   id,
   at: '2026-01-02T03:04:05.678Z',
   event: 'rollout.halted',
@@ -26,7 +26,7 @@ const later = notice('b', {
   message: 'rack-2\u001b[2J is back',
   hint: '',
 })
-const saying = (...all: Notice[]) =>
+const saying = (...all: ClusterEvent[]) =>
   async function* () {
     yield* all
   }

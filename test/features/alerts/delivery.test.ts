@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Secret } from '../../../src/core/base/secret.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
-import { type Notices, startNotices } from '../../../src/features/alerts/delivery.ts'
+import { type EventDelivery, startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import type { EventFormat } from '../../../src/features/alerts/webhook-payload.ts'
 import { eventually } from '../../eventually.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
@@ -25,7 +25,7 @@ let receiver: Server
 const answers: number[] = []
 let isFull = false
 const told: Told[] = []
-const running: Notices[] = []
+const running: EventDelivery[] = []
 
 beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), 'muster-notices-'))
@@ -82,8 +82,8 @@ function start(
     othersMs = 0,
     format = 'json' as EventFormat,
   } = {},
-): Notices {
-  const notices = startNotices({
+): EventDelivery {
+  const notices = startEventDelivery({
     directory: at,
     status: () => cluster.status,
     outages: () => [],
@@ -105,7 +105,7 @@ function start(
 }
 const messages = (): string[] => told.map(({ body }) => JSON.parse(body).message)
 /** The first look is the baseline: nothing of the past is reported. */
-const hasLooked = (notices: Notices, cluster: Cluster, name: string): Promise<void> =>
+const hasLooked = (notices: EventDelivery, cluster: Cluster, name: string): Promise<void> =>
   eventually(() => {
     if (notices.recent().length === 0) cluster.halt(name)
     expect(notices.recent().length).toBeGreaterThan(0)

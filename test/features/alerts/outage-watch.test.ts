@@ -5,7 +5,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Outage } from '../../../src/core/status/apps/outages.ts'
 import { rethrow } from '../../../src/core/status/guard.ts'
 import type { AppHealth } from '../../../src/core/status/health.ts'
-import { type Notices, startNotices } from '../../../src/features/alerts/delivery.ts'
+import { type EventDelivery, startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { type OutageWatch, startOutageWatch } from '../../../src/features/alerts/outage-watch.ts'
 import { eventually } from '../../eventually.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
@@ -14,7 +14,7 @@ import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 /** Three servers, on whose clock ten seconds pass with each look at the apps. */
 class Servers {
   readonly directory = mkdtempSync(join(tmpdir(), 'muster-outages-'))
-  readonly running = new Map<string, { readonly notices: Notices; readonly watch: OutageWatch }>()
+  readonly running = new Map<string, { readonly notices: EventDelivery; readonly watch: OutageWatch }>()
   /** Null while Kubernetes does not answer. */
   apps: AppHealth[] | null = [TILL_DOWN]
   leader = 0
@@ -33,7 +33,7 @@ class Servers {
     })
     const directory = join(this.directory, node(n).name)
     mkdirSync(directory, { recursive: true })
-    const notices = startNotices({
+    const notices = startEventDelivery({
       directory,
       status,
       history: () => [],

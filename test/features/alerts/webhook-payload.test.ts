@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Secret } from '../../../src/core/base/secret.ts'
-import { startNotices } from '../../../src/features/alerts/delivery.ts'
+import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import {
   type EventDocument,
   type EventFormat,
@@ -80,7 +80,7 @@ afterEach(() => {
 async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean; message: string }> {
   const address = server.address()
   const port = typeof address === 'object' ? address?.port : 0
-  const notices = startNotices({
+  const notices = startEventDelivery({
     directory,
     status: readyStatus,
     history: historyOfThree,

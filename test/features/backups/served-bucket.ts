@@ -4,13 +4,13 @@ import { writeFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { onTestFinished } from 'vitest'
-import { S3_CREDENTIALS, S3Double } from '../../../lab/s3/bucket.ts'
+import { S3_CREDENTIALS, S3Fake } from '../../../lab/s3/bucket.ts'
 import type { S3Destination } from '../../../src/features/backups/s3-destination.ts'
 import { placeAt } from './destination-at.ts'
 import { temporary } from './fixtures.ts'
 
 export interface ServedBucket {
-  readonly bucket: S3Double
+  readonly bucket: S3Fake
   readonly s3: S3Destination
   /** The credentials file. */
   readonly keys: string
@@ -18,7 +18,7 @@ export interface ServedBucket {
 }
 
 export async function bucketAt(path = '/backups/shop 12/', host = '127.0.0.1'): Promise<ServedBucket> {
-  const bucket = new S3Double('backups')
+  const bucket = new S3Fake('backups')
   bucket.server.listen(0, '127.0.0.1')
   await once(bucket.server, 'listening')
   onTestFinished(() => void bucket.server.close())

@@ -5,7 +5,7 @@ import { execa } from 'execa'
 import { afterEach, describe, expect, it } from 'vitest'
 import { CHROMIUM_FLAGS } from '../../../lab/machines/chromium.ts'
 import { freePort } from '../../../lab/machines/free-port.ts'
-import { startPageServer } from '../../../src/features/dashboard/server.ts'
+import { startDashboardServer } from '../../../src/features/dashboard/server.ts'
 import { FakeDaemon, readyStatus } from '../../host/api/fixtures.ts'
 import { busyStatus } from './busy.ts'
 
@@ -30,7 +30,7 @@ async function lookAt(port: number, afterMs: number): Promise<string> {
 
 async function serve(daemon: FakeDaemon): Promise<number> {
   const port = await freePort()
-  const page = startPageServer({ view: daemon, port, listen: ['127.0.0.1'], log: () => undefined })
+  const page = startDashboardServer({ view: daemon, port, listen: ['127.0.0.1'], log: () => undefined })
   closing.push(page.close)
   return port
 }

@@ -8,18 +8,18 @@ import type { ImageAnswer } from '../../../src/host/api/view.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
 import { run } from '../../cli/run.ts'
-import { type ServedPage, servePage, type Visitor, visit, wordsOf } from '../../cli/visitor.ts'
+import { type ServedDashboard, serveDashboard, type Visitor, visit, wordsOf } from '../../cli/visitor.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 import { busyStatus } from './busy.ts'
 
 const lab = useDaemon()
-const served: ServedPage[] = []
+const served: ServedDashboard[] = []
 afterEach(async () => {
   for (const page of served.splice(0)) expect(await page.stop()).toMatchObject({ code: 0 })
 })
 const open = async (...argv: string[]): Promise<Visitor> => {
   await lab().start()
-  const page = await servePage(['--socket', lab().socket, ...argv])
+  const page = await serveDashboard(['--socket', lab().socket, ...argv])
   served.push(page)
   return visit(page.address())
 }
@@ -184,7 +184,7 @@ describe('muster page', () => {
     }
     // Otherwise this machine's daemon is asked first.
     expect(await here.type(['context', 'use', 'shop-0'])).toMatchObject({ code: 0 })
-    const page = await servePage([], here.type)
+    const page = await serveDashboard([], here.type)
     served.push(page)
     const { home, read, send } = await visit(page.address())
     expect(await read(home)).toMatch(/shop-0 formed 1 of 1 shop-1 formed 1 of 1/)
@@ -220,7 +220,7 @@ describe('muster page', () => {
 describe('the page of muster page is closed to', () => {
   it('whoever has no cookie, and to a second use of the address', async () => {
     await lab().start()
-    const page = await servePage(['--socket', lab().socket])
+    const page = await serveDashboard(['--socket', lab().socket])
     served.push(page)
     const first = page.address()
     const { home } = await visit(first)

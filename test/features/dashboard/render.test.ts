@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import { actionLinks } from '../../../src/features/dashboard/cli/action-links.ts'
-import { renderPage } from '../../../src/features/dashboard/render.ts'
+import { renderDashboard } from '../../../src/features/dashboard/render.ts'
 import { formingStatus, historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
 import { healthOf, STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 import { busyStatus, longHistory, MARKUP } from './busy.ts'
@@ -11,7 +11,7 @@ const page = async (
   status = readyStatus(),
   history = historyOfThree(),
   health: ClusterHealth | null = null,
-) => String(await renderPage({ status, health, history }, NOW))
+) => String(await renderDashboard({ status, health, history }, NOW))
 /** Visible text of a part. */
 const words = (text: string, id: string) =>
   (new RegExp(`id="${id}".*?</(?:section|header)>`, 's').exec(text)?.[0] ?? '')
@@ -30,7 +30,7 @@ describe('the page', () => {
       history: historyOfThree(),
       onBug: (part: string) => parts.push(part),
     }
-    const text = String(await renderPage(shown, NOW))
+    const text = String(await renderDashboard(shown, NOW))
     expect(parts).toEqual(['page.work'])
     expect(words(text, 'work')).toContain('bug in muster')
     expect(words(text, 'machines')).toBe(words(await page(), 'machines'))
@@ -71,12 +71,12 @@ describe('the page', () => {
 
   it('says whether each app is up, and names apps only to who has a key', async () => {
     const shown = { status: readyStatus(), health: healthOf(TILL_DOWN, STOCK), history: [] }
-    const all = String(await renderPage(shown, NOW))
+    const all = String(await renderDashboard(shown, NOW))
     expect(words(all, 'head')).toContain(
       '1 of 2 apps is not up. 4 of 4 machines alive 1 of 2 apps up 3 h ago last backup',
     )
     expect(all).not.toMatch(/till|stock/)
-    const own = String(await renderPage(shown, NOW, actionLinks('')))
+    const own = String(await renderDashboard(shown, NOW, actionLinks('')))
     expect(words(own, 'head')).toContain('1 of 2 apps is not up: till.')
     expect(words(own, 'apps')).toContain('till 0 of 1 shop cannot get its image stock 1 of 1')
   })
@@ -88,10 +88,10 @@ describe('the page', () => {
       volumes: 2,
     }
     const shown = { status: readyStatus(), health: { ...healthOf(STOCK), remarks }, history: [] }
-    const all = String(await renderPage(shown, NOW))
+    const all = String(await renderDashboard(shown, NOW))
     expect(words(all, 'head')).toMatch(/apps may not answer from outside.* 2 volumes not in the backup/)
     expect(all).not.toMatch(/till|stock/)
-    const own = String(await renderPage(shown, NOW, actionLinks('')))
+    const own = String(await renderDashboard(shown, NOW, actionLinks('')))
     expect(words(own, 'apps')).toContain(
       'no answer the Ingress shop/till at risk rack-2 alone runs shop/stock',
     )

@@ -3,7 +3,7 @@ import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../lab/machines/free-port.ts'
-import { startPageServer } from '../../../src/features/dashboard/server.ts'
+import { startDashboardServer } from '../../../src/features/dashboard/server.ts'
 import { eventually } from '../../eventually.ts'
 import { FakeDaemon } from '../../host/api/fixtures.ts'
 
@@ -13,7 +13,7 @@ afterEach(async () => {
 })
 
 function open(port: number, listen: readonly string[] = [], view = new FakeDaemon()) {
-  const page = startPageServer({ view, port, listen, log: () => undefined })
+  const page = startDashboardServer({ view, port, listen, log: () => undefined })
   closing.push(page.close)
   return page
 }

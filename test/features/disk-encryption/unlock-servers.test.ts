@@ -9,7 +9,7 @@ import {
   forgetsKey,
   type Surroundings,
   settle,
-  wantedKeepers,
+  wantedUnlockServers,
 } from '../../../src/features/disk-encryption/core/unlock-servers.ts'
 
 const TANG = { id: 'http://router', name: 'http://router' }
@@ -43,13 +43,13 @@ describe('a disk', () => {
     const agents = [{ isPlain: true }, { isAlive: false }, {}, {}, {}, {}].map((more, rttMs) =>
       member(`${rttMs}`, { isServer: false, rttMs, ...more }),
     )
-    const wanted = wantedKeepers(around({ others: [...agents, member('b')] }), [bound(8, '5')])
+    const wanted = wantedUnlockServers(around({ others: [...agents, member('b')] }), [bound(8, '5')])
     expect(wanted.map(({ id }) => id)).toEqual(['b', '5', '2', '3'])
   })
 
   it('wants no machine beside a named server, and nobody once it is revoked', () => {
-    expect(wantedKeepers(around({ tang: [TANG] }), [B])).toEqual([TANG])
-    expect(wantedKeepers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
+    expect(wantedUnlockServers(around({ tang: [TANG] }), [B])).toEqual([TANG])
+    expect(wantedUnlockServers(around({ tang: [TANG], ...left('a', 'revoked') }), [])).toEqual([])
   })
 
   it('keeps its clear key until a binding holds, to a keeper that has not left meanwhile', () => {

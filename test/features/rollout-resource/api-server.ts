@@ -81,7 +81,7 @@ class MemoryStore implements ObjectStore {
   }
 }
 
-export class ApiServerDouble {
+export class ApiServerFake {
   readonly store = new MemoryStore()
   readonly #server: Server
   readonly #ca: Pair
@@ -109,11 +109,11 @@ export class ApiServerDouble {
     })
   }
 
-  static async start(): Promise<ApiServerDouble> {
+  static async start(): Promise<ApiServerFake> {
     const ca = await createAuthority('k3s-server-ca')
     const serving = await sign(ca, { commonName: 'k3s', hosts: ['127.0.0.1'], uses: ['server'] })
     const admin = await sign(ca, { commonName: 'system:admin', organization: ADMIN, uses: ['client'] })
-    const api = new ApiServerDouble(ca, serving, admin)
+    const api = new ApiServerFake(ca, serving, admin)
     api.#server.listen(0, '127.0.0.1')
     await once(api.#server, 'listening')
     return api

@@ -15,7 +15,7 @@ import { connectKubernetes } from '../../../src/host/distribution/kubernetes/api
 import type { CommandIssuer } from '../../../src/host/state/core-driver.ts'
 import { eventually } from '../../eventually.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
-import { ApiServerDouble } from './api-server.ts'
+import { ApiServerFake } from './api-server.ts'
 
 const IMAGE = `https://files.example/os-v2.img@sha256:${'a'.repeat(64)}`
 const PATIENCE = { timeoutMs: 120_000, everyMs: 50 }
@@ -55,7 +55,7 @@ class Cluster {
 
 function serverOf(
   cluster: Cluster,
-  api: ApiServerDouble,
+  api: ApiServerFake,
   id: string,
   { onTestFinished }: TestContext,
 ): string[] {
@@ -90,13 +90,13 @@ const bodyOf = (name: string, spec: object): object => ({
   spec: { images: [IMAGE], ...spec },
 })
 
-async function create(api: ApiServerDouble, name: string, spec: object = {}): Promise<void> {
+async function create(api: ApiServerFake, name: string, spec: object = {}): Promise<void> {
   const isThere = async (): Promise<boolean> =>
     (await api.ask('POST', ROLLOUTS_PATH, bodyOf(name, spec))).status === 201
   await until('the resource is taken', isThere, PATIENCE)
 }
 
-async function untilPhase(api: ApiServerDouble, name: string, phase: string): Promise<RolloutResource> {
+async function untilPhase(api: ApiServerFake, name: string, phase: string): Promise<RolloutResource> {
   let last = ''
   const look = async (): Promise<RolloutResource | null> => {
     last = (await api.ask('GET', `${ROLLOUTS_PATH}/${name}`)).text
@@ -109,7 +109,7 @@ async function untilPhase(api: ApiServerDouble, name: string, phase: string): Pr
 
 describe('a server that leads a Kubernetes', () => {
   it('makes Rollouts known, and carries out each once, whoever leads', async (test) => {
-    await using api = await ApiServerDouble.start()
+    await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     const said = serverOf(cluster, api, 'a', test)
     serverOf(cluster, api, 'b', test)
@@ -139,7 +139,7 @@ describe('a server that leads a Kubernetes', () => {
 })
 
 describe('a watch', () => {
-  async function listed(server: ApiServerDouble, { onTestFinished }: TestContext) {
+  async function listed(server: ApiServerFake, { onTestFinished }: TestContext) {
     const { server: url, credentials } = parseKubeconfig(server.kubeconfig())
     const api = connectKubernetes(url, credentials)
     onTestFinished(api.close)
@@ -153,7 +153,7 @@ describe('a watch', () => {
   const event = (type: string) => ({ value: { type, object: { metadata: { name: 'os' } } } })
 
   it('tells each change since the list, until the caller leaves', async (test) => {
-    await using server = await ApiServerDouble.start()
+    await using server = await ApiServerFake.start()
     const { watch, leaving } = await listed(server, test)
     const events = watch()
     expect(await events.next()).toMatchObject(event('ADDED'))
@@ -168,7 +168,7 @@ describe('a watch', () => {
   })
 
   it('ends if the connection breaks, the server refuses, or the version is too old', async (test) => {
-    await using server = await ApiServerDouble.start()
+    await using server = await ApiServerFake.start()
     const { watch } = await listed(server, test)
     const events = watch()
     expect(await events.next()).toMatchObject(event('ADDED'))
@@ -182,7 +182,7 @@ describe('a watch', () => {
 
 describe('the API server', () => {
   it('refuses by the definition what is wrong, and counts as a generation what is not status', async (test) => {
-    await using api = await ApiServerDouble.start()
+    await using api = await ApiServerFake.start()
     const cluster = new Cluster()
     serverOf(cluster, api, 'a', test)
     await create(api, 'os', { state: 'Paused' })

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { homeFor, keeperOf, nextJob } from '../../../src/features/volumes/core/jobs.ts'
+import { backupServerOf, homeFor, nextJob } from '../../../src/features/volumes/core/jobs.ts'
 import { COMMAND, HOW, PAUSE, policyOf } from '../../../src/features/volumes/core/policy.ts'
 import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
 import {
@@ -76,17 +76,15 @@ describe('a backup', () => {
   })
 
   it('goes where the last one went while that server lives, and to its own machine only as the last resort', () => {
-    expect(['', 'b', 'ab'].map((silent) => keeperOf(on('c', savedAgo(1)), site('c', silent))?.id)).toEqual([
-      'b',
-      'a',
-      'c',
-    ])
+    expect(
+      ['', 'b', 'ab'].map((silent) => backupServerOf(on('c', savedAgo(1)), site('c', silent))?.id),
+    ).toEqual(['b', 'a', 'c'])
   })
 
   it('goes to a witness only while no other server can take it', () => {
     const keeper = (silent: string) => {
       const machines = site('a', silent).machines.map((one) => ({ ...one, isTainted: one.id === 'b' }))
-      return keeperOf(on('a', savedAgo(1)), site('a', silent, { machines }))?.id
+      return backupServerOf(on('a', savedAgo(1)), site('a', silent, { machines }))?.id
     }
     expect([keeper(''), keeper('c')]).toEqual(['c', 'b'])
   })

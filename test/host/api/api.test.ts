@@ -100,9 +100,11 @@ describe('the API', () => {
     const client = connectTo(socketPath)
     const process = '77 12345'
     daemon.errandAnswers.push({ ok: false, message: 'not yet', hint: null, later: true })
-    expect(await client.beginErrand({ attempt: 7, process, reboots: true })).toMatchObject({ later: true })
-    await client.endErrand({ process, code: 3 })
-    await client.cancelErrand({ attempt: 7 })
+    expect(await client.beginGuardedCommand({ attempt: 7, process, reboots: true })).toMatchObject({
+      later: true,
+    })
+    await client.endGuardedCommand({ process, code: 3 })
+    await client.cancelGuardedCommand({ attempt: 7 })
     expect(daemon.errands).toEqual([
       { attempt: 7, process, reboots: true },
       { process, code: 3 },

@@ -2,7 +2,7 @@
 
 import { Readable } from 'node:stream'
 import type { Digest } from '../../../src/core/base/ids.ts'
-import type { Era } from '../../../src/core/generations/generation.ts'
+import type { ClusterGeneration } from '../../../src/core/generations/generation.ts'
 import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
@@ -23,8 +23,8 @@ import type {
 } from '../../../src/host/api/view.ts'
 import type { LogEvent } from '../../../src/host/base/log/log.ts'
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
-import { InquiryError, type InquiryQuestion } from '../../../src/host/net/rpc/protocol.ts'
-import type { CommandIssuer, ErrandBegin } from '../../../src/host/state/core-driver.ts'
+import { type InquiryQuestion, PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
+import type { CommandIssuer, GuardedCommandBegin } from '../../../src/host/state/core-driver.ts'
 
 const ids = ['12D3KooWAlpha', '12D3KooWBravo', '12D3KooWCharlie', '12D3KooWDelta', '12D3KooWEcho'] as const
 const ALPHA = ids[0]
@@ -132,8 +132,8 @@ export const logEvent = (event: string, fields: LogEvent['fields'] = {}): LogEve
   fields,
 })
 
-type ErrandSaid =
-  | ErrandBegin
+type GuardedCommandReport =
+  | GuardedCommandBegin
   | { readonly cancelled: number }
   | { readonly process: string; readonly code: number }
 
@@ -155,7 +155,7 @@ export class FakeDaemon implements DaemonView {
     refused: { message: 'there is nothing to recover', hint: 'see `muster status`' },
   }
   readonly surveys: { readonly from: string | null; readonly by: Pick<CommandIssuer, 'who' | 'why'> }[] = []
-  readonly recoveries: { readonly era: Digest; readonly operator: Era['operator'] }[] = []
+  readonly recoveries: { readonly era: Digest; readonly operator: ClusterGeneration['operator'] }[] = []
   kubeconfigAnswer: AnswerOf<'kubeconfig'> = {
     ok: false,
     message: 'this is no server',
@@ -171,8 +171,8 @@ export class FakeDaemon implements DaemonView {
   readonly manifestsTaken: RequestOf<'takeManifest'>[] = []
   filesTaken: string[] = []
   /** For commands under an act. */
-  errands: ErrandSaid[] = []
-  onErrand: (said: ErrandSaid) => void = () => undefined
+  errands: GuardedCommandReport[] = []
+  onErrand: (said: GuardedCommandReport) => void = () => undefined
   errandAnswers: CommandAnswer[] = []
   readonly backupsAsked: (string | null)[] = []
   found: BackupListing = { backups: [], silent: [] }
@@ -318,7 +318,7 @@ export class FakeDaemon implements DaemonView {
     this.questions.push({ node, question })
     const answer = this.answers.get(node ?? 'rack-1')
     if (answer !== undefined) return Promise.resolve(answer(question, signal))
-    return Promise.reject(new InquiryError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
+    return Promise.reject(new PeerCallError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
   }
 
   diskWarnings: DaemonView['diskWarnings'] = () => ({ warnings: [] })
@@ -343,26 +343,26 @@ export class FakeDaemon implements DaemonView {
     return this.answer
   }
 
-  beginErrand(errand: ErrandBegin): Promise<CommandAnswer> {
+  beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer> {
     this.#hear(errand)
     return Promise.resolve(this.errandAnswers.shift() ?? this.answer)
   }
 
   drainAnswers: CommandAnswer[] = []
 
-  drainForErrand(): Promise<CommandAnswer> {
+  drainForGuardedCommand(): Promise<CommandAnswer> {
     return Promise.resolve(this.drainAnswers.shift() ?? this.answer)
   }
 
-  cancelErrand(attempt: number): void {
+  cancelGuardedCommand(attempt: number): void {
     this.#hear({ cancelled: attempt })
   }
 
-  endErrand(process: string, code: number): void {
+  endGuardedCommand(process: string, code: number): void {
     this.#hear({ process, code })
   }
 
-  #hear(said: ErrandSaid): void {
+  #hear(said: GuardedCommandReport): void {
     this.errands.push(said)
     this.onErrand(said)
   }
@@ -372,7 +372,7 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.surveyAnswer)
   }
 
-  recover(era: Digest, operator: Era['operator']): Promise<CommandAnswer> {
+  recover(era: Digest, operator: ClusterGeneration['operator']): Promise<CommandAnswer> {
     this.recoveries.push({ era, operator })
     return Promise.resolve(this.answer)
   }

@@ -6,17 +6,10 @@ import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
-import { BootcDouble, OstreeDouble, RpmOstreeDouble } from './engines/deployments.ts'
+import { BootcFake, OstreeFake, RpmOstreeFake } from './engines/deployments.ts'
 import { failedWith } from './engines/fake.ts'
-import {
-  K3osDouble,
-  KairosAgentDouble,
-  RaucDouble,
-  RosDouble,
-  SnapDouble,
-  TalosDouble,
-} from './engines/fakes.ts'
-import { KairosUkiDouble } from './engines/kairos-uki.ts'
+import { K3osFake, KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } from './engines/fakes.ts'
+import { KairosUkiFake } from './engines/kairos-uki.ts'
 import { slotContract, type TestMachine } from './slot-engine.ts'
 
 const doubles: readonly (readonly [
@@ -24,26 +17,26 @@ const doubles: readonly (readonly [
   () => TestMachine,
   Parameters<typeof slotContract>[0]['death'],
 ])[] = [
-  ['rauc, installing without arming', () => new RaucDouble(false), 'died'],
-  ['rauc, as it comes', () => new RaucDouble(true), 'died'],
-  ['ostree', () => new OstreeDouble(), null],
-  ['rpm-ostree with greenboot', () => new RpmOstreeDouble(), 'died'],
-  ['atomic host', () => new RpmOstreeDouble(['atomic', 'host']), 'died'],
-  ['bootc with greenboot', () => new BootcDouble(), 'died'],
-  ['bootc over composefs', () => new BootcDouble('composefs'), 'died'],
-  ['Ubuntu Core 16 and 18', () => new SnapDouble(false), 'died'],
-  ['Ubuntu Core 20 and later', () => new SnapDouble(true), 'died'],
-  ['kairos-agent with GRUB', () => new KairosAgentDouble(), 'died'],
-  ['kairos-agent with images for UEFI', () => new KairosUkiDouble(), 'died'],
-  ['Talos', () => new TalosDouble(), 'unknown'],
-  ['Talos before 1.13', () => new TalosDouble('v1.12.4'), 'unknown'],
-  ['RancherOS', () => new RosDouble(), null],
-  ['k3OS', () => new K3osDouble(), null],
+  ['rauc, installing without arming', () => new RaucFake(false), 'died'],
+  ['rauc, as it comes', () => new RaucFake(true), 'died'],
+  ['ostree', () => new OstreeFake(), null],
+  ['rpm-ostree with greenboot', () => new RpmOstreeFake(), 'died'],
+  ['atomic host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
+  ['bootc with greenboot', () => new BootcFake(), 'died'],
+  ['bootc over composefs', () => new BootcFake('composefs'), 'died'],
+  ['Ubuntu Core 16 and 18', () => new SnapFake(false), 'died'],
+  ['Ubuntu Core 20 and later', () => new SnapFake(true), 'died'],
+  ['kairos-agent with GRUB', () => new KairosAgentFake(), 'died'],
+  ['kairos-agent with images for UEFI', () => new KairosUkiFake(), 'died'],
+  ['Talos', () => new TalosFake(), 'unknown'],
+  ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
+  ['RancherOS', () => new RosFake(), null],
+  ['k3OS', () => new K3osFake(), null],
 ]
 for (const [name, machine, death] of doubles) slotContract({ name, death, machine: async () => machine() })
 
 it('k3OS is believed only for its link: an upgrade that could not write ends well', async () => {
-  const machine = new K3osDouble()
+  const machine = new K3osFake()
   machine.isFull = true
   try {
     const engine = await machine.engine()
@@ -58,9 +51,9 @@ it('k3OS is believed only for its link: an upgrade that could not write ends wel
 })
 
 it.each([
-  ['Talos v1.12.4', () => new TalosDouble('v1.12.4')],
-  ['Talos v1.13.2', () => new TalosDouble('v1.13.2')],
-  ['Ubuntu Core', () => new SnapDouble(true)],
+  ['Talos v1.12.4', () => new TalosFake('v1.12.4')],
+  ['Talos v1.13.2', () => new TalosFake('v1.13.2')],
+  ['Ubuntu Core', () => new SnapFake(true)],
 ])('%s does not go down before its turn to reboot', async (_, make) => {
   const machine = make()
   try {
@@ -78,7 +71,7 @@ it.each([
 it.each(['reboot', 'poweroff'])(
   'kairos-agent stages nothing where its upgrades end with a %s',
   async (key) => {
-    const machine = new KairosUkiDouble()
+    const machine = new KairosUkiFake()
     machine.config[`upgrade.${key}`] = 'true\n'
     try {
       const engine = await machine.engine()
@@ -96,7 +89,7 @@ it.each(['reboot', 'poweroff'])(
 )
 
 it('Kairos’ EFI partition is not left writable where what runs has no room to be kept', async () => {
-  const machine = new KairosUkiDouble()
+  const machine = new KairosUkiFake()
   try {
     const { digest } = machine.target('dies')
     await (await machine.engine()).stage(machine.target('dies'))

@@ -110,8 +110,8 @@ class Notes implements CoreHost {
   isKubeletSilent = async () => false
   orderServing = (): void => undefined
   shortApps = async () => ({ short: null })
-  orderErrand = (): void => undefined
-  watchErrand = (): void => undefined
+  orderGuardedCommand = (): void => undefined
+  watchGuardedCommand = (): void => undefined
   keepSigns = (): void => undefined
   keepSilence = (): void => undefined
   shun = (): void => undefined

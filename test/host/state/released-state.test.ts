@@ -10,7 +10,7 @@ import { digest, millis } from '../../../src/core/base/ids.ts'
 import { parseToken } from '../../../src/core/base/token.ts'
 import { start } from '../../../src/core/node.ts'
 import { genesisRoot, settingsOf, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
-import { openNoticeOutbox } from '../../../src/features/alerts/outbox.ts'
+import { openClusterEventOutbox } from '../../../src/features/alerts/outbox.ts'
 import { openBackup } from '../../../src/features/backups/backup-file.ts'
 import { DefaultSchedule } from '../../../src/features/backups/default-schedule.ts'
 import { clusterKey, readRecords, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
@@ -18,7 +18,7 @@ import { lastStart } from '../../../src/host/distribution/kubernetes/start/last-
 import { readFormerKeys } from '../../../src/host/net/p2p/admission/former-keys.ts'
 import { readRememberedPeers } from '../../../src/host/net/p2p/discovery/remembered-peers.ts'
 import { lastArmed } from '../../../src/host/os/engines/tool-engine.ts'
-import { readTurn } from '../../../src/host/os/rollout-step/record-file.ts'
+import { readRolloutStep } from '../../../src/host/os/rollout-step/record-file.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { KeptImages } from '../../../src/host/os/sources/kept-images.ts'
 import { openEnvelope } from '../../../src/host/state/envelope.ts'
@@ -184,14 +184,14 @@ describe('what b34da5e0 left beside the state', () => {
   it('is how the network and people know the machine', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
     expect(readKnownSigns(server)?.disks).toHaveLength(1)
-    expect(openNoticeOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
+    expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
       'rollout.done',
       'rollout.done',
     ])
   })
 
   it('is what was done for a rollout', async () => {
-    expect(await readTurn(join(server, 'os'))).toMatchObject({
+    expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
       turn: { kind: 'up', attempt: 9 },
     })

@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
-import { stagedImageFault } from '../../../src/host/os/rollout-step/staged-image-check.ts'
+import { stagedImageError } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
 
 let directory: string
@@ -66,7 +66,7 @@ async function look(
         ? Promise.resolve({ exitCode: 0, stdout: here, stderr: '' })
         : real.run(program, args, options),
   }
-  const found = await stagedImageFault(
+  const found = await stagedImageError(
     { stagedRoot: async () => ({ path, tool }) },
     {
       shell,

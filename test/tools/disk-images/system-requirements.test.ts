@@ -10,7 +10,7 @@ import {
   type SystemRequirements,
 } from '../../../src/tools/disk-images/system-requirements.ts'
 
-const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], machineFaults: [], files: [] }
+const NOTHING: SystemRequirements = { program: null, blocks: {}, others: [], machineErrors: [], files: [] }
 const K3S: SystemRequirements = { ...NOTHING, program: { name: 'k3s', path: null } }
 const HOOK = 'etc/initramfs-tools/scripts/slots'
 const SERVICE = 'etc/systemd/system/multi-user.target.wants/muster.service'
@@ -131,7 +131,7 @@ it.each([
 
 it('says only what muster’s own Debian leaves out of the cloud-config', async () => {
   const image = await imageOf([...DEBIAN, 'usr/lib/muster/cloud-config'])
-  const wanted = { ...NOTHING, others: ['users', 'packages'], machineFaults: ['a fault'] }
+  const wanted = { ...NOTHING, others: ['users', 'packages'], machineErrors: ['a fault'] }
   expect(await refuseUnfitSystem(image, wanted)).toEqual([
     'a fault',
     'only `muster image build` reads `packages:`',

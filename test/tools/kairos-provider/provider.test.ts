@@ -147,8 +147,8 @@ describe('agent.bootstrap', () => {
     const pinned = encodeToken(pinToken(parseToken(TOKEN), 'ab'.repeat(32)))
     make('system/providers/agent-provider-kairos')
     make('oem/90_custom.yaml', `#cloud-config\nmuster: {token: ${pinned}}\nk3s: {enabled: true}\n`)
-    const { newcomerFaults } = readConfig({ files: [], env: {}, flags: {}, root, mayBeMember: true })
-    expect(newcomerFaults).toMatchObject([
+    const { newcomerErrors } = readConfig({ files: [], env: {}, flags: {}, root, mayBeMember: true })
+    expect(newcomerErrors).toMatchObject([
       { key: 'k3s', message: expect.stringContaining('agent-provider-kairos') },
     ])
   })

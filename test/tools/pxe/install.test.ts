@@ -8,7 +8,7 @@ import { dnsmasqArguments, rangeBeside, reader } from '../../../src/tools/pxe/dn
 import { needsIn } from '../../../src/tools/pxe/drivers.ts'
 import { startImageServer } from '../../../src/tools/pxe/image-server.ts'
 import { type Machine, Machines } from '../../../src/tools/pxe/machines.ts'
-import { sharedAddressRemark } from '../../../src/tools/pxe/network-interface.ts'
+import { sharedAddressWarning } from '../../../src/tools/pxe/network-interface.ts'
 import { piecesOf } from '../../../src/tools/pxe/pieces.ts'
 
 const MIB = 1024 * 1024
@@ -94,7 +94,7 @@ it.each([
   ['192.0.2.130', expect.stringContaining('is not in the network of eth0 (192.0.2.1/25)')],
 ])('a person hears before the first machine is installed if %s cannot be shared there', (shared, remark) => {
   const card = { name: 'eth0', address: '192.0.2.1', netmask: '255.255.255.128' }
-  expect(sharedAddressRemark(shared, card)).toEqual(remark)
+  expect(sharedAddressWarning(shared, card)).toEqual(remark)
 })
 
 describe('a machine is followed', () => {

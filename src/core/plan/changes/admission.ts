@@ -14,7 +14,7 @@ export function admit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: Ne
   if (departedOf(plan, signed.record.id) !== undefined) return takeBack(crypto, plan, signed, next)
   const isOpen = plan.settings.admission === 'open'
   const changes =
-    isOpen && admissionFault(crypto, plan, signed) === null ? admitMember(plan, signed, false) : null
+    isOpen && admissionError(crypto, plan, signed) === null ? admitMember(plan, signed, false) : null
   return changes === null ? null : next(changes, signed.record.id, 'admitted')
 }
 
@@ -53,7 +53,7 @@ function takeBack(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPl
 
 export const isTooOld = ({ level = 0 }: Plan, { record }: SignedRecord): boolean => record.rules < level
 
-export function admissionFault(crypto: Crypto, plan: Plan, signed: SignedRecord): string | null {
+export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord): string | null {
   const { record } = signed
   const left = departedOf(plan, record.id)
   if (left !== undefined) return left.why === 'revoked' ? 'it was revoked' : 'it has left the cluster'

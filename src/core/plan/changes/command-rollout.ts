@@ -1,18 +1,23 @@
 /** `muster act run --all`: each machine holds the act in its turn (guarded-command.ts). */
 import type { NodeId } from '../../base/ids.ts'
-import type { ErrandResult } from '../causes.ts'
-import { commandText, type ErrandRollout, shownCommand } from '../command-rollout.ts'
+import type { GuardedCommandResult } from '../causes.ts'
+import { type CommandRollout, commandText, shownCommand } from '../command-rollout.ts'
 import type { Command } from '../commands.ts'
 import type { NextPlan, Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
-import { type ErrandFault, errandFault, giveErrandAct, leaderFault } from './guarded-command.ts'
+import {
+  type GuardedCommandFault,
+  grantCommandLock,
+  guardedCommandError,
+  leaderError,
+} from './guarded-command.ts'
 import { completed, failedAt } from './rollout.ts'
 
 type RunAll = Extract<Command, { verb: 'run-all' }>
 
-export function runAllFault(plan: Plan, { words, acceptDowntime }: RunAll): ErrandFault | null {
+export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandFault | null {
   const { errand, voters } = plan
   // The same command, given again while some machines are away, begins anew for all.
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
@@ -36,7 +41,7 @@ export function runAllFault(plan: Plan, { words, acceptDowntime }: RunAll): Erra
 
 const isSame = (a: readonly string[], b: readonly string[]): boolean => commandText(a) === commandText(b)
 
-export const beginErrands = ({ members }: Plan, command: RunAll, number: number): ErrandRollout => {
+export const beginGuardedCommands = ({ members }: Plan, command: RunAll, number: number): CommandRollout => {
   const { words, reboots, drains, timeoutMs, acceptDowntime } = command
   return {
     words,
@@ -54,23 +59,23 @@ export const beginErrands = ({ members }: Plan, command: RunAll, number: number)
   }
 }
 
-export function turnErrand(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
+export function commandOfRolloutStep(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
   const { errand } = plan
   if (errand?.state !== 'running' || !errand.left.includes(node)) return null
   const { acceptDowntime } = errand
-  if (errandFault(plan, { node, origin: node, acceptDowntime }) !== null) return null
-  if (leaderFault(plan, node, by) !== null) return null
-  const lent = giveErrandAct(plan, node, acceptDowntime)
+  if (guardedCommandError(plan, { node, origin: node, acceptDowntime }) !== null) return null
+  if (leaderError(plan, node, by) !== null) return null
+  const lent = grantCommandLock(plan, node, acceptDowntime)
   return next({ ...lent, errand: { ...errand, attempt: lent.acts } }, node, 'run')
 }
 
-export const endErrand = (plan: Plan, ran: ErrandResult, next: NextPlan): Plan => {
+export const endGuardedCommand = (plan: Plan, ran: GuardedCommandResult, next: NextPlan): Plan => {
   const name = ran.fault !== undefined ? 'run-failed' : ran.began ? 'ran' : 'returned'
-  return next({ act: null, ...errandAfter(plan, ran) }, ran.node, name)
+  return next({ act: null, ...guardedCommandAfter(plan, ran) }, ran.node, name)
 }
 
 /** An unused turn comes again later. */
-function errandAfter(plan: Plan, ran: ErrandResult): Pick<Plan, 'errand'> {
+function guardedCommandAfter(plan: Plan, ran: GuardedCommandResult): Pick<Plan, 'errand'> {
   const { errand } = plan
   const rollout = rolloutOf(plan, 'command')
   if (errand === undefined || rollout?.holder !== ran.node) return {}

@@ -16,7 +16,7 @@ import {
 import { markInReason } from '../../old-formats/plan.ts'
 import { fromOldChange, withOldFailoverOf } from '../../old-formats/settings.ts'
 import {
-  backupFault,
+  backupError,
   backupToTake,
   beginFromBackup,
   isReplaceable,
@@ -24,15 +24,15 @@ import {
   withoutBackup,
 } from '../backup.ts'
 import type { Cause, CommandCause } from '../causes.ts'
-import { authorityFault } from '../command-authority.ts'
-import { type ErrandRollout, shownCommand } from '../command-rollout.ts'
+import { authorityError } from '../command-authority.ts'
+import { type CommandRollout, shownCommand } from '../command-rollout.ts'
 import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
 import type { SealedSecret } from '../genesis.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
 import {
-  actWord,
   COMMANDS_MAX,
   departedOf,
+  lockWord,
   memberOf,
   type NextPlan,
   nameOf,
@@ -40,20 +40,25 @@ import {
   revokedWithSecrets,
   settingsOf,
 } from '../plan.ts'
-import { kubernetesChangeFault, restartFault, settingsUnderWay } from '../revisions.ts'
+import { kubernetesChangeError, restartError, settingsUnderWay } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
-import { admissionFault, admitMember, isTooOld } from './admission.ts'
+import { admissionError, admitMember, isTooOld } from './admission.ts'
 import { changeArchives } from './app-archives.ts'
-import { beginErrands, runAllFault } from './command-rollout.ts'
+import { beginGuardedCommands, runAllError } from './command-rollout.ts'
 import { abortedWith } from './datastore.ts'
 import { settingsWithHeartbeat } from './etcd-heartbeat.ts'
-import { errandFault, giveErrandAct, leaderFault, withoutErrand } from './guarded-command.ts'
+import {
+  grantCommandLock,
+  guardedCommandError,
+  leaderError,
+  withoutGuardedCommand,
+} from './guarded-command.ts'
 import { levelRefusal, raiseLevel } from './level.ts'
 import { changeManifest, changeManifests } from './manifests.ts'
 import { beginRemoval, isCounted, promote, removeMember, replaceMember, SERVERS_MAX } from './membership.ts'
-import { beginOs, upgradeFault } from './os.ts'
+import { beginOs, upgradeError } from './os.ts'
 import { type CommandRefusal, isRefusal, refusal } from './refusal.ts'
-import { breakTurn, haltedWithoutAct } from './rollout.ts'
+import { breakRolloutStep, haltedWithoutLock } from './rollout.ts'
 import { changeKubernetes, rotateK3s } from './settings-rollout.ts'
 import { steer } from './steer.ts'
 
@@ -73,9 +78,9 @@ export function applyCommand(
   // Never older than the last history entry, or a command that the plan has forgotten could be replayed.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
-  const unlawful = authorityFault(crypto, plan, ordered)
+  const unlawful = authorityError(crypto, plan, ordered)
   if (unlawful !== null) return refusal(unlawful.message, unlawful.hint)
-  const untimely = timeFault(plan, what, at) ?? levelRefusal(plan, levelOfCommand(ordered.command))
+  const untimely = timeError(plan, what, at) ?? levelRefusal(plan, levelOfCommand(ordered.command))
   if (untimely !== null) return untimely
   const done = carryOut(crypto, plan, what, ordered.command, proposed)
   if (isRefusal(done)) return done
@@ -84,7 +89,7 @@ export function applyCommand(
   return next({ ...done.changes, commands }, done.node, done.name)
 }
 
-function timeFault(plan: Plan, { ordered }: CommandCause, at: number): CommandRefusal | null {
+function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRefusal | null {
   if (plan.commands.some(({ id }) => id === ordered.id))
     return refusal('this command was already carried out', 'see `muster history`')
   if (ordered.index > at || at > ordered.index + COMMAND_WINDOW) {
@@ -144,20 +149,21 @@ function carryOut(
       return changes === null ? notPromoted(plan, id) : { changes, node: id, name: 'promoted' }
     }
     case 'act-break':
-      return breakAct(plan, command.attempt)
+      return breakLock(plan, command.attempt)
     case 'act-run': {
       const id = meant(command.node, 0)
       if (id === null) return unknown(command.node)
       const { acceptDowntime } = command
       const fault =
-        errandFault(plan, { node: id, origin: ordered.origin, acceptDowntime }) ?? leaderFault(plan, id, by)
+        guardedCommandError(plan, { node: id, origin: ordered.origin, acceptDowntime }) ??
+        leaderError(plan, id, by)
       if (fault !== null) return refusal(fault.fault, fault.hint, fault.later)
-      return { changes: giveErrandAct(plan, id, acceptDowntime), node: id, name: 'run' }
+      return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
     }
     case 'run-all': {
-      const fault = runAllFault(plan, command)
+      const fault = runAllError(plan, command)
       if (fault !== null) return refusal(fault.fault, fault.hint, fault.later)
-      return { changes: { errand: beginErrands(plan, command, index) }, node: null, name: 'run-all' }
+      return { changes: { errand: beginGuardedCommands(plan, command, index) }, node: null, name: 'run-all' }
     }
     case 'config': {
       const read =
@@ -177,7 +183,7 @@ function carryOut(
       return isRefusal(settings) ? settings : { changes: { settings }, node: null, name: 'manifest' }
     }
     case 'upgrade': {
-      const fault = upgradeFault(plan, command)
+      const fault = upgradeError(plan, command)
       const isBusy = isOsUnderWay(plan) || settingsUnderWay(plan)?.state === 'running'
       if (fault !== null) return refusal(fault, 'see `muster rollout status`', isBusy)
       return { changes: { os: beginOs(plan, command, before) }, node: null, name: 'upgrade-begun' }
@@ -191,8 +197,8 @@ function carryOut(
     case 'restore': {
       const id = meant(command.node, 0)
       if (id === null) return unknown(command.node)
-      if (!isReplaceable(plan)) return actHeld(plan)
-      const fault = backupFault(plan, id)
+      if (!isReplaceable(plan)) return lockHeld(plan)
+      const fault = backupError(plan, id)
       if (fault !== null) return refusal(fault.fault, fault.hint)
       const changes = beginFromBackup(plan, id, command)
       if (
@@ -213,11 +219,11 @@ function carryOut(
 const unknown = (word: string): CommandRefusal =>
   refusal(`no node is called ${word}`, 'see `muster node list` for names and IDs')
 
-const actHeld = (plan: Plan): CommandRefusal => {
+const lockHeld = (plan: Plan): CommandRefusal => {
   const { act } = plan
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
-    `act ${act?.attempt} is under way: ${holder} has to ${actWord(act?.kind ?? '')}`,
+    `act ${act?.attempt} is under way: ${holder} has to ${lockWord(act?.kind ?? '')}`,
     `wait until it ends; if it never will, run \`muster act break ${act?.attempt}\``,
     true,
   )
@@ -243,7 +249,7 @@ function approve(
     return { changes: { members: replaceMember(plan, { ...member, mayServe: true }) }, node: id, name }
   }
   if (record === undefined) return unknown(id)
-  const fault = admissionFault(crypto, plan, record)
+  const fault = admissionError(crypto, plan, record)
   if (fault !== null) return notAdmitted(plan, record, fault)
   return { changes: admitMember(plan, record, as === 'server'), node: id, name }
 }
@@ -280,7 +286,7 @@ function revoke(
   const departed = removeMember(known, whom, 'revoked', left?.successor ?? null)
   if (departed === null) return tooManyRevoked
   const settings = { ...plan.settings, admission: 'approve' as const }
-  const freed = isCounted(plan, id) ? {} : withoutErrand(plan, id)
+  const freed = isCounted(plan, id) ? {} : withoutGuardedCommand(plan, id)
   return { changes: { ...freed, ...removal, ...departed, settings }, node: id, name: 'revoked' }
 }
 
@@ -292,7 +298,7 @@ function revokedRemoval(plan: Plan, id: NodeId): Partial<Pick<Plan, 'acts' | 'ac
 }
 
 const verifiedBy = (crypto: Crypto, plan: Plan, record: SignedRecord): boolean =>
-  admissionFault(crypto, { ...plan, members: [] }, record) !== 'its record is not signed by it'
+  admissionError(crypto, { ...plan, members: [] }, record) !== 'its record is not signed by it'
 
 function serverRemoval(
   plan: Plan,
@@ -301,7 +307,7 @@ function serverRemoval(
   successor: NodeId | null,
   reset?: string,
 ): Pick<Plan, 'acts' | 'act'> | CommandRefusal {
-  if (plan.act !== null) return actHeld(plan)
+  if (plan.act !== null) return lockHeld(plan)
   const begun = beginRemoval(plan, id, why, successor, reset)
   return begun ?? refusal('this is the only server', 'approve and promote another node first')
 }
@@ -317,7 +323,7 @@ function remove(plan: Plan, id: NodeId, successor: NodeId | null, reset?: string
   }
   const changes = removeMember(plan, member, why, successor, reset)
   if (changes === null) return tooManyRevoked
-  return { changes: { ...changes, ...withoutErrand(plan, id) }, node: id, name: why }
+  return { changes: { ...changes, ...withoutGuardedCommand(plan, id) }, node: id, name: why }
 }
 
 function demote(plan: Plan, id: NodeId): Obeyed | CommandRefusal {
@@ -343,7 +349,7 @@ function replace(
   let prepared: Plan = plan
   if (member === undefined) {
     if (record === undefined) return unknown(by)
-    const fault = admissionFault(crypto, plan, record)
+    const fault = admissionError(crypto, plan, record)
     if (fault !== null) return notAdmitted(plan, record, fault)
     prepared = { ...plan, ...admitMember(plan, record, before.mayServe) }
   } else if (before.mayServe) {
@@ -356,7 +362,7 @@ function replace(
 }
 
 function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
-  if (plan.act !== null) return actHeld(plan)
+  if (plan.act !== null) return lockHeld(plan)
   if (plan.voters.length >= SERVERS_MAX)
     return refusal(`there are already ${SERVERS_MAX} servers`, 'demote one of them first')
   return memberOf(plan, id) === undefined
@@ -368,9 +374,9 @@ function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
 }
 
 /** What the holder still does, it does without the plan. */
-function breakAct(plan: Plan, attempt: number): Obeyed | CommandRefusal {
+function breakLock(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   const { act, datastore } = plan
-  const turn = breakTurn(plan, attempt)
+  const turn = breakRolloutStep(plan, attempt)
   if (turn !== null) return { changes: turn.changes, node: turn.node, name: 'act-broken' }
   if (act === null || act.attempt !== attempt)
     return refusal(`act ${attempt} is not under way`, 'see `muster act list`')
@@ -381,7 +387,7 @@ function breakAct(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
   const from = isKept ? datastore : withoutBackup(datastore)
-  const halted = haltedWithoutAct(plan, `a person ended the act of ${nameOf(plan, act.node)}`)
+  const halted = haltedWithoutLock(plan, `a person ended the act of ${nameOf(plan, act.node)}`)
   const settings = isKept ? plan.settings : settingsAfterGivingUp(plan)
   const changes = { ...halted, settings, act: null, datastore: { ...from, aborted, remains } }
   return { changes, node: act.node, name: 'act-broken' }
@@ -449,19 +455,19 @@ function rollOut(
   const current = plan.settings.k3s
   if (k3s === null || current === null || sameKubernetes(k3s, current)) return {}
   const change = { settings: k3s, acceptDowntime }
-  if (plan.errand !== undefined) return errandFirst(plan.errand)
+  if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (isOsUnderWay(plan))
     return refusal(
       'a node is rebooting into another image',
       `wait until it is back; if it never comes back, run ${osBreakText(plan)}`,
     )
-  const fault = kubernetesChangeFault(plan, change)
+  const fault = kubernetesChangeError(plan, change)
   return fault === null
     ? (changeKubernetes(plan, change) ?? {})
     : refusal(fault, settingsUnderWay(plan) === null ? 'nothing was changed' : 'see `muster rollout status`')
 }
 
-const errandFirst = ({ words }: ErrandRollout): CommandRefusal =>
+const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
   refusal(
     `a command for all machines has not finished yet: ${shownCommand(words)}`,
     'let it finish, or cancel it with `muster rollout abort`',
@@ -484,11 +490,11 @@ function rotate(
     return refusal('the servers have changed meanwhile', 'repeat the command')
   const secrets = { agentGeneration, secrets: [...rotated] }
   if (distribution === 'none') return obeyed(secrets)
-  if (plan.act !== null) return actHeld(plan)
-  if (plan.errand !== undefined) return errandFirst(plan.errand)
+  if (plan.act !== null) return lockHeld(plan)
+  if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan))
     return refusal('a rollout is under way', 'let it finish: see `muster rollout status`')
-  const few = restartFault(plan)
+  const few = restartError(plan)
   if (plan.datastore.clusterId !== null && few !== null && !acceptDowntime)
     return refusal(few, 'accept that with --accept-downtime, or add servers first')
   return obeyed({ ...secrets, ...rotateK3s(plan, acceptDowntime) })

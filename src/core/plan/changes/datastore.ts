@@ -2,7 +2,7 @@
 
 import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
-import type { ActOutcome, Decline } from '../causes.ts'
+import type { Decline, LockOutcome } from '../causes.ts'
 import { isOsUnderWay } from '../os.ts'
 import { ABORTED_MAX, isServer, type NextPlan, type Plan } from '../plan.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
@@ -76,7 +76,7 @@ export function join(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   return next({ acts, act: { kind: 'join', node, attempt: acts } }, node)
 }
 
-export function endAct(plan: Plan, outcome: ActOutcome, next: NextPlan): Plan | null {
+export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan | null {
   const { datastore } = plan
   const rollout = movedBy(plan.rollout, outcome.node)
   switch (outcome.act) {
@@ -110,7 +110,7 @@ export function endAct(plan: Plan, outcome: ActOutcome, next: NextPlan): Plan | 
 }
 
 /** The holder gets another act or turn later. */
-export function declineAct(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
+export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
   const { node, attempt } = decline
   if (plan.act?.attempt === attempt) return next({ act: null }, node)
   const under = plan.os?.under.filter((turn) => turn.attempt !== attempt) ?? []

@@ -5,30 +5,33 @@
 
 import type { NodeId } from '../../base/ids.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
-import { actWord, isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
+import { isServer, lockWord, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 
-export interface ErrandFault {
+export interface GuardedCommandFault {
   readonly fault: string
   readonly hint: string
   readonly later: boolean
 }
 
-export const waitFault = (fault: string): ErrandFault => ({
+export const waitError = (fault: string): GuardedCommandFault => ({
   fault,
   hint: 'wait, then try again; `muster act run` does so by itself',
   later: true,
 })
-const never = (fault: string, hint: string): ErrandFault => ({ fault, hint, later: false })
+const never = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
 
-interface Errand {
+interface GuardedCommand {
   readonly node: NodeId
   readonly origin: NodeId
   readonly acceptDowntime: boolean
 }
 
-export function errandFault(plan: Plan, { node, origin, acceptDowntime }: Errand): ErrandFault | null {
+export function guardedCommandError(
+  plan: Plan,
+  { node, origin, acceptDowntime }: GuardedCommand,
+): GuardedCommandFault | null {
   const { act, voters } = plan
   if (memberOf(plan, node) === undefined)
     return never('the node is not a member of the cluster', '`muster status` shows what it is waiting for')
@@ -38,16 +41,16 @@ export function errandFault(plan: Plan, { node, origin, acceptDowntime }: Errand
   if (isServer(plan, node) && few !== null && !acceptDowntime)
     return never(few, 'accept that with --accept-downtime, or add servers first')
   if (act !== null)
-    return waitFault(`${nameOf(plan, act.node)} holds act ${act.attempt} (${actWord(act.kind)})`)
+    return waitError(`${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})`)
   // Without a datastore no node is proven healthy, and to make one needs the act.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null)
-    return waitFault('there is no datastore yet')
+    return waitError('there is no datastore yet')
   const changing = [
     ...(plan.os?.under ?? []).map((turn) => turn.node),
     ...(settingsUnderWay(plan)?.under ?? []),
   ]
   if (changing.length > 0) {
-    const fault = waitFault(`a rollout is changing ${changing.map((id) => nameOf(plan, id)).join(', ')}`)
+    const fault = waitError(`a rollout is changing ${changing.map((id) => nameOf(plan, id)).join(', ')}`)
     const hint = `wait until it ends; if it never will, run ${osBreakText(plan)}`
     return isOsUnderWay(plan) ? { ...fault, hint } : fault
   }
@@ -58,19 +61,23 @@ export function errandFault(plan: Plan, { node, origin, acceptDowntime }: Errand
  * A leader hands over first: while it is down it cannot watch its own turn. The only server keeps its act
  * through its reboot.
  */
-export const leaderFault = (plan: Plan, node: NodeId, leader: NodeId): ErrandFault | null =>
+export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
   node === leader && plan.voters.length > 1
-    ? waitFault(`${nameOf(plan, node)} is the leader, and hands over first`)
+    ? waitError(`${nameOf(plan, node)} is the leader, and hands over first`)
     : null
 
 /** From before the command begins until the node is proven healthy. */
-export function giveErrandAct(plan: Plan, node: NodeId, acceptDowntime: boolean): Pick<Plan, 'acts' | 'act'> {
+export function grantCommandLock(
+  plan: Plan,
+  node: NodeId,
+  acceptDowntime: boolean,
+): Pick<Plan, 'acts' | 'act'> {
   const acts = plan.acts + 1
   return { acts, act: { kind: 'run', node, attempt: acts, acceptDowntime } }
 }
 
 /** An agent that leaves takes its act with it: no quorum needs it. */
-export const withoutErrand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
+export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
   act?.kind === 'run' && act.node === node ? { act: null } : {}
 
 export const isRebootTold = ({ history }: Plan, node: NodeId, since: number): boolean =>

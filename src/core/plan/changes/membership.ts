@@ -6,7 +6,7 @@ import { sortedBy } from '../../base/codec.ts'
 import { compareText, type NodeId } from '../../base/ids.ts'
 import type { Member, SealedSecret } from '../genesis.ts'
 import { uniqueName } from '../node-names.ts'
-import { osTurnOf, withoutRestore } from '../os.ts'
+import { osRolloutStepOf, withoutRestore } from '../os.ts'
 import {
   DEPARTED_MAX,
   type DepartedMember,
@@ -16,7 +16,7 @@ import {
   type NextPlan,
   nameOf,
   type Plan,
-  type RemoveAct,
+  type RemoveLock,
 } from '../plan.ts'
 import { rolloutOf, storeRollout, withoutNode } from '../rollout.ts'
 import { resumedIfComplete } from './rollout.ts'
@@ -29,7 +29,7 @@ export function promote(plan: Plan, sealed: SealedSecret): Partial<Plan> | null 
   const member = memberOf(plan, sealed.node)
   if (plan.act !== null || member?.role !== 'agent' || plan.voters.length >= SERVERS_MAX) return null
   // About to reboot: as a server it would do so during another's act.
-  if (osTurnOf(plan, sealed.node) !== null) return null
+  if (osRolloutStepOf(plan, sealed.node) !== null) return null
   return {
     members: replaceMember(plan, { ...member, role: 'server', mayServe: true }),
     voters: [...plan.voters, member.id].sort(compareText),
@@ -50,7 +50,7 @@ export const isCounted = (plan: Plan, id: NodeId): boolean =>
 export function beginRemoval(
   plan: Plan,
   node: NodeId,
-  why: RemoveAct['why'],
+  why: RemoveLock['why'],
   successor: NodeId | null,
   reset?: string,
 ): Pick<Plan, 'acts' | 'act'> | null {
@@ -70,7 +70,7 @@ export function removeServer(plan: Plan, node: NodeId, why: 'dead' | 'revoked', 
   return changes === null ? null : next(changes, node, why === 'dead' ? 'replace-dead' : 'remove')
 }
 
-const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveAct | null => {
+const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveLock | null => {
   const { act } = plan
   return act?.kind === 'remove' && act.node === node && act.attempt === attempt ? act : null
 }

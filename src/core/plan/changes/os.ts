@@ -11,14 +11,14 @@ import {
   type OsRollout,
   osBreakText,
   osLeft,
-  osTurns,
+  osRolloutSteps,
   type RebootResult,
   type RolloutPolicy,
 } from '../os.ts'
 import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
-import { restoreFault } from '../rollback-restore.ts'
+import { restoreError } from '../rollback-restore.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
 import { completed, failedAt } from './rollout.ts'
 
@@ -27,12 +27,12 @@ export interface ImageUpgrade {
   readonly policy: RolloutPolicy
 }
 
-export function upgradeFault(plan: Plan, { target, policy }: ImageUpgrade): string | null {
-  const names = osTurns(plan).map(({ node }) => nameOf(plan, node))
+export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): string | null {
+  const names = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
   if (names.length > 0)
     return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
   if (settingsUnderWay(plan)?.state === 'running') return 'a rollout of the distribution is under way'
-  const fault = restoreFault(plan) ?? downtimeFault(plan, policy)
+  const fault = restoreError(plan) ?? downtimeError(plan, policy)
   if (fault !== null) return fault
   if (policy.snapshot && !hasSnapshots(plan))
     return 'muster cannot take a snapshot of this cluster’s datastore: leave out --snapshot'
@@ -41,7 +41,7 @@ export function upgradeFault(plan: Plan, { target, policy }: ImageUpgrade): stri
   return null
 }
 
-export function downtimeFault(
+export function downtimeError(
   { voters }: Plan,
   { acceptDowntime }: Pick<RolloutPolicy, 'acceptDowntime'>,
 ): string | null {
@@ -111,7 +111,7 @@ export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPla
   if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
   // A leader hands over first (guarded-command.ts).
   if (node === by && plan.voters.length > 1) return null
-  if (downtimeFault(plan, os.policy) !== null) return null
+  if (downtimeError(plan, os.policy) !== null) return null
   if (!os.isCanaryPassed && os.under.length > 0) return null
   const acts = plan.acts + 1
   return next({ acts, act: { kind: 'reboot', node, attempt: acts } }, node)

@@ -36,7 +36,7 @@ export function resumed(rollout: Rollout): Rollout | null {
   return { ...rollout, state: 'running', reason: null, failed: [], isCanaryPassed }
 }
 
-const withoutTurn = (rollout: Rollout, node: NodeId): Rollout => ({
+const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
   ...rollout,
   holder: rollout.holder === node ? null : rollout.holder,
   under: rollout.under.filter((turn) => turn.node !== node),
@@ -49,7 +49,7 @@ export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   return afterCanaries(
     plan,
     resumedIfComplete({
-      ...withoutTurn(rollout, node),
+      ...withoutRolloutStep(rollout, node),
       moved: isNamed ? moved : [...moved, node],
       left: left.filter((id) => id !== node),
       failed: kind === 'image' ? failed : failed.filter((one) => one.node !== node),
@@ -84,7 +84,7 @@ export function failedAt(
 ): Rollout {
   const reason = `${nameOf(plan, node)}: ${why}`.slice(0, REASON_MAX)
   const failed = [...rollout.failed, { node, attempt, reason }].slice(-FAILED_MAX)
-  return halted({ ...withoutTurn(rollout, node), failed }, node, reason)
+  return halted({ ...withoutRolloutStep(rollout, node), failed }, node, reason)
 }
 
 // --- what the leader proposes ------------------------------------------------------------------------------
@@ -113,17 +113,17 @@ export function endRollout(plan: Plan, kind: RolloutKind, number: number, next: 
 // --- without the holder's result -------------------------------------------------------------------------
 
 /** If the act was a turn of a rollout, that halts. */
-export function haltedWithoutAct(plan: Plan, why: string): ReturnType<typeof storeRollout> {
+export function haltedWithoutLock(plan: Plan, why: string): ReturnType<typeof storeRollout> {
   const { act } = plan
   const rollout = ROLLOUT_KINDS.map((kind) => rolloutOf(plan, kind)).find(
     (one) => one !== null && one.holder !== null,
   )
   if (act === null || rollout == null) return {}
-  const changes = storeRollout(plan, halted(withoutTurn(rollout, act.node), act.node, why))
+  const changes = storeRollout(plan, halted(withoutRolloutStep(rollout, act.node), act.node, why))
   return changes.rollout == null ? changes : { rollout: withNewest(plan, changes.rollout, [act.node]) }
 }
 
-export function breakTurn(
+export function breakRolloutStep(
   plan: Plan,
   attempt: number,
 ): { readonly node: NodeId; readonly changes: ReturnType<typeof storeRollout> } | null {
@@ -132,5 +132,5 @@ export function breakTurn(
   if (rollout === null || turn === undefined) return null
   const { node } = turn
   const why = `a person ended the turn of ${nameOf(plan, node)}`
-  return { node, changes: storeRollout(plan, halted(withoutTurn(rollout, node), node, why)) }
+  return { node, changes: storeRollout(plan, halted(withoutRolloutStep(rollout, node), node, why)) }
 }

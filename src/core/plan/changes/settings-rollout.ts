@@ -7,7 +7,7 @@ import {
   asksForDowntime,
   isNewestInUse,
   type KubernetesChange,
-  kubernetesChangeFault,
+  kubernetesChangeError,
   newestSettings,
   serversLeft,
   settingsUnderWay,
@@ -23,7 +23,7 @@ import { completed } from './rollout.ts'
  */
 export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
   const target = newestSettings(plan)
-  if (target === null || kubernetesChangeFault(plan, change) !== null) return null
+  if (target === null || kubernetesChangeError(plan, change) !== null) return null
   return sameKubernetes(change.settings, target.settings) ? null : begin(plan, target, change, false)
 }
 

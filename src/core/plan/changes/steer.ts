@@ -9,15 +9,15 @@ import type { Command } from '../commands.ts'
 import type { RolloutPolicy } from '../os.ts'
 import type { Plan } from '../plan.ts'
 import { settingsUnderWay } from '../revisions.ts'
-import { restoreFault, snapshotToTake } from '../rollback-restore.ts'
+import { restoreError, snapshotToTake } from '../rollback-restore.ts'
 import { type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'
 import { giveUpSnapshot } from './datastore.ts'
-import { beginOsRollback, downtimeFault, upgradeFault } from './os.ts'
+import { beginOsRollback, downtimeError, upgradeError } from './os.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 import { paused, resumed } from './rollout.ts'
 
 type Steering = Omit<Extract<Command, { verb: 'rollout' }>, 'verb'>
-export type SteeringVerb = Steering['to']
+export type SteeringCommand = Steering['to']
 
 export function steer(
   plan: Plan,
@@ -42,7 +42,7 @@ export function steer(
     }
     case 'limit': {
       if (kind !== 'image') return storeRollout(on, { ...rollout, acceptDowntime: true })
-      const fault = downtimeFault(on, rollout)
+      const fault = downtimeError(on, rollout)
       return fault === null ? storeRollout(on, rollout) : refuse(fault)
     }
     case 'abort':
@@ -50,7 +50,7 @@ export function steer(
     case 'rollback': {
       const back = beginOsRollback(on, restoreSnapshot === true)
       if (typeof back === 'string') return refuse(back)
-      const fault = upgradeFault(on, back)
+      const fault = upgradeError(on, back)
       return fault === null ? { os: back } : refuse(fault)
     }
     default:
@@ -70,7 +70,7 @@ function kindMeant(plan: Plan, named: Steering['kind']): RolloutKind {
 function unknownTo(
   { os }: Plan,
   kind: 'settings' | 'command',
-  to: SteeringVerb,
+  to: SteeringCommand,
   { acceptDowntime, ...others }: Partial<RolloutPolicy>,
 ): CommandRefusal | null {
   const isLimit = to === 'limit'
@@ -96,7 +96,7 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
   // A snapshot that cannot be restored may be given up.
-  const fault = snapshotToTake(plan) === null ? restoreFault(plan) : null
+  const fault = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (fault !== null) return refuse(fault)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }
   return { ...storeRollout(withoutRestore, aborted), ...giveUpSnapshot(plan) }

@@ -71,9 +71,9 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   if (index.isServing(pod)) return null
   if (pod.isOver) return pod.fault === null ? null : { cause: 'over', text: pod.fault }
   const home = index.localVolumeOf(pod)?.machine ?? null
-  const homeFault = home === null ? null : machineFault(home, index)
-  if (homeFault !== null) return { cause: 'lost', text: `its volume is on ${home}, which ${homeFault}` }
-  const fault = pod.machine === null ? null : machineFault(pod.machine, index)
+  const homeError = home === null ? null : machineError(home, index)
+  if (homeError !== null) return { cause: 'lost', text: `its volume is on ${home}, which ${homeError}` }
+  const fault = pod.machine === null ? null : machineError(pod.machine, index)
   if (fault !== null) {
     const text = `on ${pod.machine}, which ${fault}${outlookOf(pod, kind, index, wallMs)}`
     // The pod that takes its place says more.
@@ -96,7 +96,7 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
 }
 
 /** Returns words that follow "which", or null for a machine that works. */
-function machineFault(name: string, { silent, nodes }: WorkloadIndex): string | null {
+function machineError(name: string, { silent, nodes }: WorkloadIndex): string | null {
   if (silent.has(name)) return 'is silent'
   const node = nodes.get(name)
   if (node === undefined) return 'is not in the cluster'

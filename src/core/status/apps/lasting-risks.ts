@@ -1,6 +1,6 @@
 /** The event for apps that stay on one machine. It is kept and copied among the outages, and so is told once. */
 import { joinNames } from '../../base/join-names.ts'
-import { endOf, MESSAGE_MAX, machinesInTurn, type Notice } from '../cluster-events.ts'
+import { type ClusterEvent, endOf, MESSAGE_MAX, machinesInTurn } from '../cluster-events.ts'
 import type { AppHealth } from '../health.ts'
 import type { StatusDocument } from '../status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
@@ -32,7 +32,7 @@ export function watchRisks(
   }
   const isOpen = ({ isRisk, up }: Outage): boolean => isRisk === true && up === null
   const outages = before.outages.map((one) =>
-    isOpen(one) && one.apps.every(isOver) ? { ...one, up: endNotice(one, at) } : one,
+    isOpen(one) && one.apps.every(isOver) ? { ...one, up: endClusterEvent(one, at) } : one,
   )
   const told = new Set(outages.filter(isOpen).flatMap((one) => one.apps))
   const risky =
@@ -45,7 +45,7 @@ export function watchRisks(
     const names = together.map((app) => `${fullName(app)} on ${app.risk?.machine}`)
     const message = `at risk, with only one machine: ${joinNames(names)}`.slice(0, MESSAGE_MAX)
     const id = `${status.cluster.era}:risk:${at}:${outages.length}`
-    const down: Notice = {
+    const down: ClusterEvent = {
       id,
       at,
       event: 'problem.appeared',
@@ -59,7 +59,7 @@ export function watchRisks(
   return { outages, untold: new Map(risky.map((app) => [keyOf(app), sinceOf(app)])) }
 }
 
-function endNotice({ apps, down }: Outage, at: string): Notice {
+function endClusterEvent({ apps, down }: Outage, at: string): ClusterEvent {
   const message = `${subjectOf(apps.map(nameIn))} no longer at risk`.slice(0, MESSAGE_MAX)
   return {
     id: endOf(down.id),

@@ -6,7 +6,13 @@
  */
 import * as z from 'zod'
 import { joinNames } from '../../base/join-names.ts'
-import { endOf, MESSAGE_MAX, machinesInTurn, type Notice, noticeSchema } from '../cluster-events.ts'
+import {
+  type ClusterEvent,
+  clusterEventSchema,
+  endOf,
+  MESSAGE_MAX,
+  machinesInTurn,
+} from '../cluster-events.ts'
 import { type AppHealth, isDown } from '../health.ts'
 import type { StatusDocument } from '../status.ts'
 import { START_MS } from './judge.ts'
@@ -28,8 +34,8 @@ export const OUTAGES_MAX = 128
 
 export const outageSchema = z.object({
   apps: z.array(z.string().max(600)).max(TOGETHER_MAX),
-  down: noticeSchema,
-  up: noticeSchema.nullable(),
+  down: clusterEventSchema,
+  up: clusterEventSchema.nullable(),
   /** These apps are not down, but at risk (lasting-risks.ts). */
   isRisk: z.literal(true).optional(),
 })
@@ -68,7 +74,7 @@ export function watchApps(
       const since = before.mending.get(outage.down.id) ?? wallMs
       mending.set(outage.down.id, since)
       const back = outage.apps.filter((key) => !isWhole || wanted.has(key))
-      return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upNotice(outage, back, at) }
+      return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upClusterEvent(outage, back, at) }
     })
 
   const told = new Set(outages.flatMap((outage) => (outage.up === null && !outage.isRisk ? outage.apps : [])))
@@ -90,7 +96,7 @@ export function watchApps(
   for (let from = 0; from < due.length && outages.length < OUTAGES_MAX; from += size) {
     const together = due.slice(from, from + size)
     const id = `${status.cluster.era}:app:${at}:${from}`
-    outages.push({ apps: together.map(keyOf), down: downNotice(together, id, at), up: null })
+    outages.push({ apps: together.map(keyOf), down: downClusterEvent(together, id, at), up: null })
   }
   return {
     outages,
@@ -99,7 +105,7 @@ export function watchApps(
   }
 }
 
-function downNotice(apps: readonly AppHealth[], id: string, at: string): Notice {
+function downClusterEvent(apps: readonly AppHealth[], id: string, at: string): ClusterEvent {
   // An app that is only cut off is not the cause.
   const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
   const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
@@ -109,7 +115,7 @@ function downNotice(apps: readonly AppHealth[], id: string, at: string): Notice 
   return { id, at, event: 'app.down', severity: 'error', message, hint, isShared: true }
 }
 
-function upNotice({ apps, down }: Outage, back: readonly string[], at: string): Notice {
+function upClusterEvent({ apps, down }: Outage, back: readonly string[], at: string): ClusterEvent {
   const subject = subjectOf((back.length > 0 ? back : apps).map(nameIn))
   const message = `${subject} ${back.length > 0 ? 'up again' : 'deleted, or scaled to 0'}`.slice(
     0,
@@ -131,9 +137,9 @@ export function mergeOutages(all: readonly Outage[]): Outage[] {
   return [...merged.values()].slice(0, OUTAGES_MAX)
 }
 
-export function newNoticesOf(before: readonly Outage[], after: readonly Outage[]): Notice[] {
-  const noticesIn = (outages: readonly Outage[]): Notice[] =>
+export function newClusterEventsOf(before: readonly Outage[], after: readonly Outage[]): ClusterEvent[] {
+  const clusterEventsIn = (outages: readonly Outage[]): ClusterEvent[] =>
     outages.flatMap(({ down, up }) => (up === null ? [down] : [down, up]))
-  const known = new Set(noticesIn(before).map(({ id }) => id))
-  return noticesIn(after).filter(({ id }) => !known.has(id))
+  const known = new Set(clusterEventsIn(before).map(({ id }) => id))
+  return clusterEventsIn(after).filter(({ id }) => !known.has(id))
 }

@@ -59,7 +59,7 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
     ]
   const { services } = index.read
   const ports = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
-  const proxyFault = ports === '' ? null : nodePortFault(args)
+  const proxyError = ports === '' ? null : nodePortError(args)
   const balanced = balancedByK3s(index)
   const local = services
     .filter((service) => service.isLocal && (service.type === 'NodePort' || balanced(service)))
@@ -71,7 +71,7 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
   const names = joinNames((now.length > 0 ? now : later).map(({ name }) => name))
   const where = now.length > 0 ? `: ${holder} has the address, but` : ', once that moves to a server with'
   return [
-    ...(proxyFault === null ? [] : [`the NodePort ${ports} at ${address}: ${proxyFault}`]),
+    ...(proxyError === null ? [] : [`the NodePort ${ports} at ${address}: ${proxyError}`]),
     ...(names === ''
       ? []
       : [
@@ -81,7 +81,7 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
 }
 
 /** k0s always runs kube-proxy in the mode iptables, which opens NodePorts at every address. */
-function nodePortFault(args: readonly string[]): string | null {
+function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
   if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))
     return 'without kube-proxy it may be closed there, because Cilium serves only one address of a network card'

@@ -2,7 +2,7 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../base/inferred.ts'
-import type { AppRemarks } from '../health.ts'
+import type { AppWarnings } from '../health.ts'
 
 export const volumeSchema = z.object({
   name: z.string().max(253),
@@ -33,7 +33,7 @@ export interface VolumeAge {
 /** The status names so many. */
 const OLDEST_MAX = 8
 
-export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppRemarks, 'saved'> {
+export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved'> {
   const saved = ages
     .flatMap(({ claim, at }) => (at === null ? [] : { claim, at }))
     .sort((a, b) => a.at - b.at)

@@ -168,7 +168,7 @@ export class WorkloadIndex {
       const silentSince = lastSeenMs === null ? 0 : wallMs - lastSeenMs
       return isReady && (renewedAt ?? 0) > Math.max(silentSince + LAST_WORD_MS, read.readAt - RENEWED_MS)
     }
-    const silent = members.filter((member) => isSilentMember(member) && !hasKubelet(member))
+    const silent = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
     this.silent = new Map(silent.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
     this.working = nodes.filter(({ name, isReady }) => isReady && !this.silent.has(name))
     const apps = read.workloads.filter(
@@ -215,7 +215,7 @@ export class WorkloadIndex {
   }
 }
 
-export const isSilentMember = ({ role, alive }: StatusNode): boolean => role !== 'pending' && !alive
+export const isUnreachableMember = ({ role, alive }: StatusNode): boolean => role !== 'pending' && !alive
 
 const labelKeys = (namespace: string, labels: Labels): string[] =>
   Object.entries(labels).map(([key, value]) => `${namespace} ${key}=${value}`)

@@ -6,10 +6,10 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { jsonText, plain } from '../../../cli/terminal/plain.ts'
 import { type Terminal, wrapped } from '../../../cli/terminal/terminal.ts'
-import { idsOfSame, type Notice } from '../../../core/status/cluster-events.ts'
+import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-events.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
 
@@ -61,7 +61,7 @@ function addTest(events: Command, context: Context): void {
     .action(async (_: JsonOption & SocketOption, command: Command) => {
       const options: JsonOption & SocketOption = command.optsWithGlobals()
       const { ok, message, hint } = await context.connect(options).testEvent()
-      if (!ok) throw new VerbError('MUSTER_E_REFUSED', message, hint ?? '')
+      if (!ok) throw new CliError('MUSTER_E_REFUSED', message, hint ?? '')
       if (options.json) context.printJson({ message })
       else context.print(plain(message))
     })
@@ -74,15 +74,15 @@ async function events(options: Options, context: Context): Promise<void> {
     throw new UsageError('--node and --all contradict each other', 'use one of them')
   const client = context.connect(options)
   const leaving = io.leaving()
-  const show = (notice: Notice): void => print(json ? jsonText(notice, 0) : textOf(notice, terminal))
-  const known = new Map<string, Notice>()
-  const take = (notice: Notice): void => {
+  const show = (notice: ClusterEvent): void => print(json ? jsonText(notice, 0) : textOf(notice, terminal))
+  const known = new Map<string, ClusterEvent>()
+  const take = (notice: ClusterEvent): void => {
     if (idsOfSame(notice.id).some((id) => known.has(id))) return
     known.set(notice.id, notice)
     if (follow) show(notice)
   }
   if (all) await eventsOfAllMachines(client, follow === true, leaving, take, context)
-  else for await (const notice of noticesOf(client, node, follow === true, leaving)) take(notice)
+  else for await (const notice of clusterEventsOf(client, node, follow === true, leaving)) take(notice)
   if (follow) return
   const kept = [...known.values()].sort((a, b) => (a.at < b.at ? -1 : 1))
   if (json) printJson({ apiVersion: 'muster/v1', events: kept })
@@ -90,12 +90,12 @@ async function events(options: Options, context: Context): Promise<void> {
   else kept.forEach(show)
 }
 
-function noticesOf(
+function clusterEventsOf(
   client: DaemonClient,
   node: string | undefined,
   follow: boolean,
   leaving: AbortSignal,
-): AsyncGenerator<Notice> {
+): AsyncGenerator<ClusterEvent> {
   return client.notices({ node, follow: follow ? '1' : undefined, apps: '1' }, leaving)
 }
 
@@ -104,7 +104,7 @@ async function eventsOfAllMachines(
   client: DaemonClient,
   follow: boolean,
   leaving: AbortSignal,
-  take: (notice: Notice) => void,
+  take: (notice: ClusterEvent) => void,
   { remark, cluster }: Context,
 ): Promise<void> {
   // From elsewhere each request has its own connection, and one may break.
@@ -115,7 +115,7 @@ async function eventsOfAllMachines(
       .filter(({ role, path }) => role !== 'pending' || path === 'self')
       .map(async ({ id }) => {
         try {
-          for await (const notice of noticesOf(client, id, follow, leaving)) take(notice)
+          for await (const notice of clusterEventsOf(client, id, follow, leaving)) take(notice)
         } catch (error) {
           if (!(error instanceof DaemonApiError || (isElsewhere && error instanceof NoDaemonError)))
             throw error
@@ -125,7 +125,7 @@ async function eventsOfAllMachines(
   )
 }
 
-function textOf({ at, severity, message, hint }: Notice, terminal: Terminal): string {
+function textOf({ at, severity, message, hint }: ClusterEvent, terminal: Terminal): string {
   const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.good }[severity]
   const when = terminal.faint(at.replace('T', ' ').replace(/\.\d+Z$/, 'Z'))
   return [

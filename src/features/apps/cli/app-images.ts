@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -120,7 +120,7 @@ async function untilOnMachines(
     if (line !== said) context.remark(`Waiting for the images on ${line}`)
     said = line
   }
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the images are not yet on ${said}`,
     'the manifest was not applied; the machines go on trying, so run the command again, or without --image to wait no longer',

@@ -1,7 +1,7 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
 import { archiveLine, archivesFor, bringImages, dropUnusedImages } from './app-images.ts'
 import { appNameOf } from './app-name.ts'
@@ -50,7 +50,7 @@ Examples:
   muster app apply https://get.example/v1.5/install.yaml --name till
   helm template shop ./chart | muster app apply - --name shop --yes`
 
-export function addAppApply(app: Verb, context: Context): void {
+export function addAppApply(app: CliCommand, context: Context): void {
   withAppOptions(app.command('apply'))
     .argument('<file>', 'a manifest: a file, an address, or - for the standard input')
     .option('--name <name>', 'the name of the app (default: that of the file)')
@@ -127,7 +127,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   if (answer?.hasBegun) return context.remark(`Waiting for Kubernetes to apply ${name} again.`)
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     `${name} lacks ${objectsText(missing)}, and this machine cannot have it applied again`,
     'run the command on a server, or with --cluster and an operator’s key',
@@ -144,13 +144,13 @@ async function requireWhole(
   const { name, state, reason } = app
   const missing = wasLacking ? straysOf(await checked(app, options, context), 'deleted') : []
   if (missing.length > 0)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `${name} still lacks ${objectsText(missing)}, which Kubernetes is deleting`,
       'run the command again once that is done; a volume claim goes only when no pod uses it',
     )
   if (state === 'applied') return
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,
     `its other objects may have been applied; correct it and apply it again, or take it out with \`muster app remove ${name}\``,

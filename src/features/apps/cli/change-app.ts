@@ -1,6 +1,6 @@
 /** What `app apply` and `app remove` share: their options, the question, the command, and the wait. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import {
   type CommandOptions,
   confirmAndSend,
@@ -10,7 +10,7 @@ import {
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
@@ -27,7 +27,7 @@ export interface AppOptions extends CommandOptions {
 /** Members ask a server no more often than this. */
 const POLL_MS = 750
 
-export const withAppOptions = (command: Verb): Verb =>
+export const withAppOptions = (command: CliCommand): CliCommand =>
   withYesOption(withCommandOptions(command))
     .option('--dry-run', 'show what would change and whether the cluster accepts it, and change nothing')
     .option('--timeout <duration>', 'how long to wait for Kubernetes', '5m')
@@ -39,7 +39,7 @@ export async function presentApps(options: AppOptions, context: Context): Promis
   const client = context.connect(options)
   const { distribution } = (await client.settings()).settings
   if (isKubernetes(distribution)) return await client.apps({ objects: '1' })
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_REFUSED',
     `this cluster runs no Kubernetes: its distribution is ${distribution}`,
     'apps need a cluster with k3s or k0s',
@@ -80,7 +80,7 @@ export async function sendManifest(
 ): Promise<void> {
   const client = context.connect(options)
   const taken = text === null ? null : await client.takeManifest({ name, text })
-  if (taken?.ok === false) throw new VerbError('MUSTER_E_REFUSED', taken.message, taken.hint)
+  if (taken?.ok === false) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
   const now = (await client.apps({})).find((app) => app.name === name)?.sha256 ?? null
   if (now !== seen) throw changedMeanwhile(name)
   const file = taken === null ? null : { url: null, sha256: taken.sha256 }
@@ -95,8 +95,8 @@ export const requireManifestAccepted = (
   context: Context,
 ): Promise<void> => requireAccepted({ verb: 'manifest', name, file: { url: null, sha256 } }, options, context)
 
-const changedMeanwhile = (name: string): VerbError =>
-  new VerbError(
+const changedMeanwhile = (name: string): CliError =>
+  new CliError(
     'MUSTER_E_REFUSED',
     `somebody else changed ${name} in the meantime`,
     'see `muster app list`, and run the command again',
@@ -126,7 +126,7 @@ export async function settled(
     last = app ?? last
     await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
   }
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `Kubernetes has not ${doing} within ${durationText(timeoutMs)}${last?.reason == null ? '' : `: ${last.reason}`}`,
     'it goes on trying: see `muster app list` and `muster status`, or run the command again to wait longer',

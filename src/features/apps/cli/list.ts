@@ -1,4 +1,4 @@
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import {
   type Context,
   type JsonOption,
@@ -19,7 +19,7 @@ Applied means that Kubernetes has all its objects;
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
-export function addAppList(app: Verb, context: Context): void {
+export function addAppList(app: CliCommand, context: Context): void {
   withSocket(withJson(app.command('list')))
     .summary('show the apps, and whether Kubernetes has applied them')
     .description('Shows each manifest of the cluster with its state and the beginning of its checksum.')

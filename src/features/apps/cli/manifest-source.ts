@@ -4,8 +4,8 @@ import { createReadStream } from 'node:fs'
 import { basename } from 'node:path'
 import { proxyAndCa } from '../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
-import type { ConfigFault } from '../../../config/config-error.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import type { ConfigIssue } from '../../../config/config-error.ts'
 import { MANIFEST_BYTES_MAX, readManifest } from '../../../config/manifest/read-manifest.ts'
 import { fileNameOf, readChecksum } from '../../../config/reading/checksums.ts'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -39,7 +39,7 @@ export async function manifestFrom(
   const wanted = checksum === undefined ? null : checksumOf(checksum, fileName ?? '-')
   const bytes = url === null ? await read(source, called, context) : await download(source, context)
   if (wanted !== null && wanted !== sumOf(bytes))
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `${called} has the checksum ${sumOf(bytes)}, not ${wanted}`,
       'check that both belong to the same version',
@@ -81,7 +81,7 @@ function addressOf(source: string, checksum: string | undefined): URL {
 }
 
 function checksumOf(value: string, fileName: string): string {
-  const faults: ConfigFault[] = []
+  const faults: ConfigIssue[] = []
   const sha256 = readChecksum(
     value,
     fileName,
@@ -126,7 +126,7 @@ async function download(url: string, context: Context): Promise<Buffer> {
   try {
     return await fetchBytes(url, proxyAndCa(context), context.io.timeout(DOWNLOAD_MS), MANIFEST_BYTES_MAX)
   } catch (error) {
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot download ${errorText(error)}`,
       'check the address, or download the file yourself and name it; a manifest may have 8 MiB',

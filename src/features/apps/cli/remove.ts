@@ -2,10 +2,10 @@
  * k3s leaves the objects of a file that vanishes, and k0s deletes them only if its leader sees it go. Both delete
  * what a manifest no longer has. So the app first gets a text without objects, and leaves once that is applied.
  */
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import { dropUnusedImages } from './app-images.ts'
 import {
@@ -31,7 +31,7 @@ command is interrupted, \`muster app list\` shows the app as removing: run the c
 ${COMMAND_HELP} It also has "name", and "deleted" as a list of
 {"group", "kind", "namespace", "name"}, or null if no server can tell.`
 
-export function addAppRemove(app: Verb, context: Context): void {
+export function addAppRemove(app: CliCommand, context: Context): void {
   withAppOptions(app.command('remove'))
     .argument('<name>', 'as `muster app list` shows it')
     .summary('delete an app and its objects')
@@ -54,7 +54,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     const names = apps.map((each) => each.name)
     const hint =
       names.length === 0 ? 'this cluster has none: nothing needs to be done' : nearest(name, names, 'apps')
-    throw new VerbError('MUSTER_E_REFUSED', `no app is called ${name}`, hint)
+    throw new CliError('MUSTER_E_REFUSED', `no app is called ${name}`, hint)
   }
   const others = apps.filter((each) => each !== app)
   const heading = `Kubernetes deletes the objects of ${name}:`
@@ -77,7 +77,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   const doing = `deleted the objects of ${name}`
   const { state, reason } = await settled({ name, sha256: NO_OBJECTS_SHA256 }, doing, options, context)
   if (state === 'refused')
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `Kubernetes has not ${doing}: ${reason}`,
       `it goes on trying; run \`muster app remove ${name}\` again once the cause is gone`,

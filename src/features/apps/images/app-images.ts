@@ -19,13 +19,13 @@ export interface AppImagesOptions {
   containerd(stopped: AbortSignal): Containerd | null
 }
 
-const FAULT_MAX = 300
+const REASON_MAX = 300
 
 export const imageReportSchema = z.object({
   architecture: z.string().max(32),
   /** The checksums of the archives for which nothing is left to do here. */
   ready: z.array(z.string().max(64)),
-  faults: z.record(z.string().max(64), z.string().max(FAULT_MAX)),
+  faults: z.record(z.string().max(64), z.string().max(REASON_MAX)),
 })
 export type ImageReport = z.infer<typeof imageReportSchema>
 
@@ -152,7 +152,7 @@ export class AppImages {
 
   #noteFault(sha256: string, why: string | null): void {
     if (why === null) this.#faults.delete(sha256)
-    else this.#faults.set(sha256, why.slice(0, FAULT_MAX))
+    else this.#faults.set(sha256, why.slice(0, REASON_MAX))
   }
 
   /** The pods of a former version run on if the new one does not start, and need their image. @returns whether all are gone */

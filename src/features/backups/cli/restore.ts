@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
-import { remarkVolumes, volumeLines } from '../../../cli/framework/affected-volumes.ts'
+import { volumeLines, warnOfVolumes } from '../../../cli/framework/affected-volumes.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -10,7 +10,7 @@ import {
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
@@ -18,7 +18,7 @@ import { digest } from '../../../core/base/ids.ts'
 import { encodeToken } from '../../../core/base/token.ts'
 import { k3sVersion } from '../../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../../core/plan/backup.ts'
-import { stepFault } from '../../../core/plan/revisions.ts'
+import { stepError } from '../../../core/plan/revisions.ts'
 import { restoreLines } from '../../../core/status/apps/volumes.ts'
 import type { BackupDocument } from '../../../host/api/answer-schemas.ts'
 import { keyCountText, originText, sizeText } from './backup-text.ts'
@@ -73,7 +73,7 @@ async function restore(from: string, options: Options, context: Context): Promis
     from: isFile ? resolve(from) : from,
     token: token && encodeToken(token),
   })
-  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { backup, takeover } = answer
   const status = await client.status()
   const { self, distribution } = status
@@ -86,7 +86,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   const manifests = isSaid ? { manifests: [...(isKept ? takeover.present : takeover.manifests)] } : {}
   const command = { verb: 'restore', node: self.id, backup: digest(backup.id), ...manifests } as const
   const volumes = await volumeLines(client, status, (all) => restoreLines(all, Date.parse(backup.at)))
-  if (options.yes === true) remarkVolumes(volumes, context)
+  if (options.yes === true) warnOfVolumes(volumes, context)
   const question = [questionOf(backup, context.io.now()), ...volumes].join('\n')
   const message = await confirmAndSend(command, question, options, context)
   if (options.json) context.printJson({ ok: true, message })
@@ -98,7 +98,7 @@ const FOLLOW =
 
 /** Null if the running Kubernetes can read the backup. */
 function versionStep(made: string | null, running: string | null): string | null {
-  if (made === null || running === null || stepFault(made, running) === null) return null
+  if (made === null || running === null || stepError(made, running) === null) return null
   const isNewer = (k3sVersion(made)?.minor ?? 0) > (k3sVersion(running)?.minor ?? 0)
   const way = isNewer
     ? 'upgrade this cluster to that version first'

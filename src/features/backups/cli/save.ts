@@ -6,7 +6,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import type { BackupDocument } from '../../../host/api/answer-schemas.ts'
 import { keyCountText, sizeText } from './backup-text.ts'
@@ -46,20 +46,20 @@ async function save(
   else context.print(plain(savedText(backup)))
 }
 
-/** @throws VerbError, also if only some place did not get it */
+/** @throws CliError, also if only some place did not get it */
 export async function saveBackup(
   name: string | null,
   options: SocketOption,
   context: Context,
 ): Promise<BackupDocument> {
   const answer = await context.connect(options).saveBackup({ name })
-  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { backup, missing } = answer
   const [first] = missing
   if (first === undefined) return backup
   const lacking = missing.map((place) => `not on ${place.name}: ${place.why}`).join('; ')
   const hint = `${first.hint}; then muster copies the backup there by itself`
-  throw new VerbError('MUSTER_E_REFUSED', `${savedText(backup)}; ${lacking}`, hint, { backup, missing })
+  throw new CliError('MUSTER_E_REFUSED', `${savedText(backup)}; ${lacking}`, hint, { backup, missing })
 }
 
 export function savedText(backup: BackupDocument): string {

@@ -29,7 +29,7 @@ export interface MakeBundleOptions {
   onProgress(part: BundlePart, bytes: number, size: number | null): void
   onPart(part: BundlePart, size: number): void
   /** The other parts are still downloaded. */
-  onFault(part: BundlePart, fault: Fault): void
+  onError(part: BundlePart, fault: Fault): void
 }
 
 type Fault = Pick<ContentError, 'message' | 'hint'>
@@ -73,7 +73,7 @@ export async function makeBundle(
         signal.throwIfAborted()
         if (!(error instanceof ContentError || error instanceof SlotError)) throw error
         missing.push(part.name)
-        options.onFault(part, error)
+        options.onError(part, error)
       }
     }
   } finally {

@@ -10,7 +10,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -53,7 +53,7 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
   if (there === null) await download({ name, sha256 }, file, context, options)
   // People repeat the whole line if the installation after this command failed.
   else if (there !== sha256)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `${file} already exists`,
       'move it away, or name another file with --output',
@@ -79,7 +79,7 @@ async function download(
   options: Options,
 ): Promise<void> {
   const answer = await connect(options).bundleFile(wanted)
-  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const beside = `${file}.part`
   const leaving = io.leaving()
   try {
@@ -89,9 +89,9 @@ async function download(
   } catch (error) {
     await rm(beside, { force: true })
     if (leaving.aborted)
-      throw new VerbError('MUSTER_E_REFUSED', 'interrupted: nothing was written', 'run the command again')
+      throw new CliError('MUSTER_E_REFUSED', 'interrupted: nothing was written', 'run the command again')
     const why = error instanceof Error ? error.message : String(error)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `cannot write ${file}: ${why}`,
       'run it as root, in a folder with enough free space',

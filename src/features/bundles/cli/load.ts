@@ -7,7 +7,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import type { BundleManifest } from '../manifest.ts'
@@ -42,7 +42,7 @@ async function load(file: string, options: JsonOption & SocketOption, context: C
   const status = await client.status()
   context.remark(`checking and storing ${file}; a large one takes minutes`)
   const answer = await client.loadBundle({ path: resolve(file) })
-  if (!answer.ok) throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { bundle } = answer
   if (options.json) return context.printJson({ ok: true, bundle })
   context.print([...bundleTable(bundle), '', ...nextSteps(bundle, status)].join('\n'))

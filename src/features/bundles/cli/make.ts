@@ -117,7 +117,7 @@ async function make(files: readonly string[], options: Options, context: Context
         progress('')
         remark(`${name}${arch === null ? '' : ` for ${arch}`}: ${sizeText(size)}`)
       },
-      onFault: (_, { message, hint }) => {
+      onError: (_, { message, hint }) => {
         progress('')
         remark(`${terminal.bad('missing:')} ${message}`)
         remark(`  hint: ${hint}`)

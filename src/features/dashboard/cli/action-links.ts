@@ -6,14 +6,14 @@ import {
   type StatusNode,
   type StatusRollout,
 } from '../../../core/status/status.ts'
-import type { Html, PageActions } from '../render.ts'
-import { PAGE_ACTIONS } from './actions.ts'
+import type { DashboardActions, Html } from '../render.ts'
+import { DASHBOARD_ACTIONS } from './actions.ts'
 
 type Link = readonly [words: string, label: string, known?: Readonly<Record<string, string>>]
 
 export const formPath = (words: string): string => `do/${words.replace(' ', '-')}`
 
-export function actionLinks(base: string): PageActions {
+export function actionLinks(base: string): DashboardActions {
   const row = (links: readonly Link[]): Html =>
     links.length === 0
       ? html``
@@ -77,13 +77,13 @@ function forRollout(rollout: StatusRollout): Link[] {
 function inHint(hint: string): Link[] {
   const links = [...hint.matchAll(/`muster ([^`]+)`/g)].flatMap(([, line = '']) => {
     const words = line.split(' ')
-    const found = [words.slice(0, 2).join(' '), words[0] ?? ''].find((path) => PAGE_ACTIONS.has(path))
+    const found = [words.slice(0, 2).join(' '), words[0] ?? ''].find((path) => DASHBOARD_ACTIONS.has(path))
     if (found === undefined) return []
     const rest = words.slice(found.split(' ').length)
     const flags = rest.flatMap((word) => (word.startsWith('--') ? [[word.slice(2), 'on'] as const] : []))
     if (flags.some(([flag]) => flag === 'help')) return []
     const values = rest.filter((word) => !word.startsWith('--'))
-    const fields = PAGE_ACTIONS.get(found)?.fields.flatMap(({ name }, at) => {
+    const fields = DASHBOARD_ACTIONS.get(found)?.fields.flatMap(({ name }, at) => {
       const value = values[at]
       return value === undefined || /^[A-Z]+$/.test(value) ? [] : [[name, value] as const]
     })

@@ -5,7 +5,7 @@ import { changesBetween } from '../../../cli/config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../../../cli/framework/cluster-command.ts'
 import { type CommandSpec, departureEffects, warningOf } from '../../../cli/framework/command-spec.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { ACT_BREAK_DESCRIPTION, actBreakCommand } from '../../../cli/lock/lock.ts'
+import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
@@ -21,7 +21,7 @@ import {
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
 import { saveBackup, savedText } from '../../backups/cli/save.ts'
 
-export interface PageAction {
+export interface DashboardAction {
   readonly title: string
   readonly description: string
   /** What the question depends on. */
@@ -60,7 +60,7 @@ const actionOf = ({
   warning,
   departure,
   command,
-}: CommandSpec): PageAction => ({
+}: CommandSpec): DashboardAction => ({
   title: summary,
   description,
   fields: Object.entries(args).map(([name, label]) => field(name, label, 'machine', false)),
@@ -80,7 +80,7 @@ const actionOf = ({
 })
 
 /** Whichever was rolled out last. */
-const rollback = (offer: PageAction): PageAction => ({
+const rollback = (offer: DashboardAction): DashboardAction => ({
   ...offer,
   async prepare(given, options, context) {
     const flags = new Set(Object.keys(offer.flags).filter((flag) => given.has(flag)))
@@ -101,14 +101,14 @@ const rollback = (offer: PageAction): PageAction => ({
   },
 })
 
-const actBreak: PageAction = {
+const lockBreak: DashboardAction = {
   title: 'end an act whose holder does not come back',
-  description: ACT_BREAK_DESCRIPTION,
+  description: LOCK_BREAK_DESCRIPTION,
   fields: [field('number', 'number of the act', 'text', false)],
   flags: {},
   takesReason: true,
   async prepare(given, options, context) {
-    const { command, question } = actBreakCommand(
+    const { command, question } = lockBreakCommand(
       given.get('number') ?? undefined,
       await context.connect(options).status(),
     )
@@ -116,7 +116,7 @@ const actBreak: PageAction = {
   },
 }
 
-const snapshotSave: PageAction = {
+const snapshotSave: DashboardAction = {
   title: 'back the datastore up now',
   description: 'Makes a backup of the datastore.',
   fields: [field('name', 'its name (default: the network’s name and the time)', 'text')],
@@ -128,7 +128,7 @@ const snapshotSave: PageAction = {
   }),
 }
 
-const upgrade: PageAction = {
+const upgrade: DashboardAction = {
   title: 'boot another image on every machine, one after another',
   description:
     'An image is ADDRESS@sha256:DIGEST, docker://REGISTRY/NAME:TAG, or ref:WORDS for the system’s own tool. `muster upgrade --help` has all forms.',
@@ -173,16 +173,19 @@ const upgrade: PageAction = {
   },
 }
 
-const actionsOf = (group: string, offers: Readonly<Record<string, CommandSpec>>): [string, PageAction][] =>
+const actionsOf = (
+  group: string,
+  offers: Readonly<Record<string, CommandSpec>>,
+): [string, DashboardAction][] =>
   Object.entries(offers).map(([verb, offer]) => [`${group} ${verb}`, actionOf(offer)])
 
-export const PAGE_ACTIONS: ReadonlyMap<string, PageAction> = new Map([
+export const DASHBOARD_ACTIONS: ReadonlyMap<string, DashboardAction> = new Map([
   ...actionsOf('node', NODE_COMMANDS),
-  ...actionsOf('rollout', ROLLOUT_COMMANDS).map(([path, action]): [string, PageAction] => [
+  ...actionsOf('rollout', ROLLOUT_COMMANDS).map(([path, action]): [string, DashboardAction] => [
     path,
     path === 'rollout rollback' ? rollback(action) : action,
   ]),
-  ['act break', actBreak],
+  ['act break', lockBreak],
   ['snapshot save', snapshotSave],
   ['upgrade', upgrade],
 ])

@@ -16,10 +16,10 @@ import type { Context, SocketOption } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 import { SCRIPT, STYLE } from '../assets.ts'
-import { type Html, renderPage } from '../render.ts'
+import { type Html, renderDashboard } from '../render.ts'
 import { abortedBy } from './abort.ts'
 import { actionLinks, formPath } from './action-links.ts'
-import { type ActionField, PAGE_ACTIONS, type PageAction, type PreparedAction } from './actions.ts'
+import { type ActionField, DASHBOARD_ACTIONS, type DashboardAction, type PreparedAction } from './actions.ts'
 import { addAssets, addErrorPages, errorHtml, smallPage } from './layout.ts'
 
 const ANSWERS_MAX = 64
@@ -55,10 +55,10 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
 
   routes.get(`${base}/`, async (request) => {
     const [status, history, health] = await Promise.all([client.status(), client.history(), client.health()])
-    return request.html(renderPage({ status, health, history }, context.io.now(), actionLinks(base)))
+    return request.html(renderDashboard({ status, health, history }, context.io.now(), actionLinks(base)))
   })
 
-  for (const [words, action] of PAGE_ACTIONS) {
+  for (const [words, action] of DASHBOARD_ACTIONS) {
     const path = `${base}/${formPath(words)}`
     routes.get(path, async (request) => {
       const given = new URL(request.req.url).searchParams
@@ -84,7 +84,11 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
     })
   }
 
-  async function carryOut(action: PageAction, given: URLSearchParams, answer: ActionResult): Promise<void> {
+  async function carryOut(
+    action: DashboardAction,
+    given: URLSearchParams,
+    answer: ActionResult,
+  ): Promise<void> {
     const why = given.get('why')?.trim()
     let prepared: PreparedAction | null = null
     try {
@@ -109,7 +113,7 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
 }
 
 const entryForm = (
-  { description, fields }: PageAction,
+  { description, fields }: DashboardAction,
   given: URLSearchParams,
   path: string,
   nodes: readonly StatusNode[],
@@ -131,7 +135,7 @@ const checkbox = (name: string, label: string, isChosen: boolean): Html =>
 
 /** Has the optional arguments too, if there was no entry form before. */
 const questionForm = (
-  { description, fields, flags, takesReason }: PageAction,
+  { description, fields, flags, takesReason }: DashboardAction,
   { question }: PreparedAction,
   given: URLSearchParams,
   path: string,

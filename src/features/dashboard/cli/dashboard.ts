@@ -8,7 +8,7 @@ import {
   type SocketOption,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { contextsPath } from '../../../cli/sites/contexts-path.ts'
 import { remoteClusterOf } from '../../../cli/sites/remote-cluster.ts'
@@ -37,7 +37,7 @@ To use it from another machine, forward the port: ssh -t -L 8080:127.0.0.1:8080 
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
-export function addPage(program: Command, context: Context): void {
+export function addDashboard(program: Command, context: Context): void {
   withSocket(program.command('page'))
     .summary('open the cluster in your browser, with buttons for actions')
     .description(
@@ -78,7 +78,7 @@ async function page(
     await once(server, 'listening')
   } catch (error) {
     const code = errorCode(error) ?? String(error)
-    throw new VerbError('MUSTER_E_REFUSED', `port ${port} cannot be used (${code})`, 'give another --port')
+    throw new CliError('MUSTER_E_REFUSED', `port ${port} cannot be used (${code})`, 'give another --port')
   }
   const opened = (server.address() as AddressInfo).port
   print(guard.address(opened))

@@ -15,7 +15,7 @@ import {
   isEncrypted,
   MAPPED_NAME,
 } from '../../../host/os/encrypted-layout/paths.ts'
-import { checkDisk, formatDisk, openByKeepers, openByRecoveryKey, waitingFacts } from '../unlock.ts'
+import { checkDisk, formatDisk, openByRecoveryKey, unlockWithServers, waitingFacts } from '../unlock.ts'
 
 const MAPPED = `/dev/mapper/${MAPPED_NAME}`
 const LOOK_MS = 200
@@ -126,5 +126,5 @@ async function wait(seconds: number, { print }: Context): Promise<void> {
     }
   }
   const end = (): void => ended.abort()
-  await Promise.all([tell().finally(end), openByKeepers(places, MAPPED_NAME, ended.signal)]).finally(end)
+  await Promise.all([tell().finally(end), unlockWithServers(places, MAPPED_NAME, ended.signal)]).finally(end)
 }

@@ -17,7 +17,7 @@ export const diskReportSchema = z.object({
 })
 export type DiskReport = z.infer<typeof diskReportSchema>
 
-export const CHECK_KEEPERS =
+export const CHECK_UNLOCK_SERVERS =
   'bring one of its keepers back, and do not switch it off meanwhile, or it needs the recovery key; `muster disk check` there tries them'
 
 /** @param alive the IDs of machines. Of a silent keeper the status tells already. */
@@ -28,10 +28,10 @@ export function diskProblems(name: string, report: DiskReport, alive: ReadonlySe
     message: `the recovery key’s slot on the disk of ${name} fails its trial, so only its present keepers surely open it`,
     hint: 'back up its volumes, remove the machine, and install it again, on another disk if `dmesg` shows errors',
   }
-  return [...keeperProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
+  return [...unlockServerProblems(name, report, alive), ...(report.takesRecoveryKey ? [] : [damaged])]
 }
 
-function keeperProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
+function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlySet<string>): HostProblem[] {
   const { hasClearKey, keepers, fault } = report
   const why = fault === null ? '' : ` (${fault})`
   const names = (some: typeof keepers): string => joinNames(some.map((keeper) => keeper.name))
@@ -46,7 +46,7 @@ function keeperProblems(name: string, report: DiskReport, alive: ReadonlySet<str
     ]
   if (!keepers.some(({ opens }) => opens)) {
     const message = `${name} could not start now: its disk needs one of ${names(keepers) || 'its keepers'}${why}`
-    return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_KEEPERS }]
+    return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS }]
   }
   const failing = keepers.filter((keeper) => !keeper.opens && (isTang(keeper) || alive.has(keeper.id)))
   if (failing.length === 0) return []

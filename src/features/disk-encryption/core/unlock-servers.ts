@@ -8,25 +8,25 @@
  */
 import type { DepartedMember } from '../../../core/plan/plan.ts'
 
-export interface Keeper {
+export interface BackupServer {
   /** A node's ID, or the URL of a tang server. */
   readonly id: string
   readonly name: string
   readonly thumbprint?: string | undefined
 }
 
-export const isTang = ({ id }: Pick<Keeper, 'id'>): boolean => id.includes('://')
+export const isTang = ({ id }: Pick<BackupServer, 'id'>): boolean => id.includes('://')
 
 export interface Binding {
   readonly slot: number
-  readonly keeper: Keeper
+  readonly keeper: BackupServer
   /** The node whose revocation ends it. After `muster reset` the disk is another one's. */
   readonly owner: string
   /** Which key of the keeper. */
   readonly key: string
 }
 
-export interface Neighbour extends Keeper {
+export interface Neighbour extends BackupServer {
   readonly isServer: boolean
   readonly isAlive: boolean
   /** When it was last asked, it had no encrypted disk, and so no keys for others. */
@@ -40,7 +40,7 @@ export interface Surroundings {
   readonly others: readonly Neighbour[]
   readonly departed: readonly { readonly id: string; readonly why: DepartedMember['why'] }[]
   /** With any of these, no machine is a keeper. */
-  readonly tang: readonly Keeper[]
+  readonly tang: readonly BackupServer[]
 }
 
 /** Beside all servers, which may be at another site. */
@@ -51,7 +51,10 @@ const BINDINGS_MAX = 16
 const whyLeft = ({ departed }: Pick<Surroundings, 'departed'>, id: string) =>
   departed.find((one) => one.id === id)?.why
 
-export function wantedKeepers(around: Surroundings, bindings: readonly Binding[]): readonly Keeper[] {
+export function wantedUnlockServers(
+  around: Surroundings,
+  bindings: readonly Binding[],
+): readonly BackupServer[] {
   if (whyLeft(around, around.self) === 'revoked') return []
   if (around.tang.length > 0) return around.tang
   const alive = around.others.filter(({ isAlive }) => isAlive)

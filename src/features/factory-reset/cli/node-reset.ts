@@ -1,7 +1,7 @@
 /** `muster node reset`: has the machine prepare, then removes it. host/os/factory-reset does the rest there. */
 
 import { randomBytes } from 'node:crypto'
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import { diskLines } from '../../../cli/framework/affected-disks.ts'
 import { refuseLastReplicas, volumeLines } from '../../../cli/framework/affected-volumes.ts'
 import {
@@ -15,7 +15,7 @@ import {
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
@@ -37,7 +37,7 @@ ${COMMAND_HELP}
 Example:
   muster --cluster shop-12 node reset node-3f2a --why "its disk is full of old images"`
 
-export function addNodeReset(node: Verb, context: Context): void {
+export function addNodeReset(node: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(node.command('reset')))
     .summary('erase a machine’s data, and let it join as a new one')
     .description('A factory reset: the machine leaves the cluster, erases its data, and joins as a new one.')
@@ -55,7 +55,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   const { id, name, role } = machine
   const servers = status.nodes.filter((each) => each.role === 'server').length
   if (role === 'server' && servers === 1)
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_REFUSED',
       `${name} is the only server`,
       'make another machine a server first, with `muster node promote NAME`; or, to end the cluster, choose the reset in each machine’s boot menu',
@@ -107,8 +107,8 @@ function memberNamed(word: string, { nodes }: StatusDocument): StatusNode {
   if (machine !== undefined && others.length === 0) return machine
   const names = members.map(({ name }) => name)
   throw machine === undefined
-    ? new VerbError('MUSTER_E_REFUSED', `no machine is called ${word}`, nearest(word, names, 'machines'))
-    : new VerbError(
+    ? new CliError('MUSTER_E_REFUSED', `no machine is called ${word}`, nearest(word, names, 'machines'))
+    : new CliError(
         'MUSTER_E_REFUSED',
         `${word} could be several machines`,
         'write the whole name, or more of the ID',
@@ -123,5 +123,5 @@ async function prepare(
   const answer = await client.prepareReset({ node: id, mark })
   if (answer.ok) return answer
   const hint = answer.hint.replace('remove NAME', () => `remove ${name}`)
-  throw new VerbError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, hint)
+  throw new CliError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, hint)
 }

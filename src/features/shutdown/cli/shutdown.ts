@@ -1,5 +1,5 @@
 /** `muster shutdown`: powers off the whole cluster, and tells how far that is for as long as its server is on. */
-import type { Command as Verb } from 'commander'
+import type { Command as CliCommand } from 'commander'
 import {
   type CommandOptions,
   reasonAndKeyOf,
@@ -7,7 +7,7 @@ import {
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
-import { UsageError, VerbError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
@@ -37,7 +37,7 @@ Examples:
 /** For a server that lost its power without closing the connection. */
 const LATE_MS = 5_000
 
-export function addShutdown(program: Verb, context: Context): void {
+export function addShutdown(program: CliCommand, context: Context): void {
   withYesOption(withSocket(withJson(program.command('shutdown'))))
     .summary('power off the whole cluster, in order')
     .description('Powers off all machines of the cluster, for a UPS or a move.')
@@ -72,14 +72,14 @@ async function shutDown(options: Options, context: Context): Promise<void> {
     if (last === null || !(error instanceof NoDaemonError)) throw error
   }
   if (last === null || !hasReached(last.stage, 'servers'))
-    throw new VerbError(
+    throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the server stopped answering before the shutdown was through',
       'machines that have the order go on by themselves; to be sure, run the command again on another server',
     )
   const staying = stayingLines(last)
   if (options.json) context.printJson({ ok: staying.length === 0, ...last })
-  else context.print([...staying, ...silentLines(last), POWER_ON].map(plain).join('\n'))
+  else context.print([...staying, ...unreachableLines(last), POWER_ON].map(plain).join('\n'))
   if (staying.length > 0) context.end(1)
 }
 
@@ -124,7 +124,7 @@ const stayingLines = ({ machines }: ShutdownProgress): string[] =>
     return state in reasons ? `${name} stays on (${reasons[state]}): power it off yourself` : []
   })
 
-const silentLines = ({ machines }: ShutdownProgress): string[] =>
+const unreachableLines = ({ machines }: ShutdownProgress): string[] =>
   machines.flatMap(({ name, state }) =>
     state === 'silent' ? `${name} did not answer: if it is on, power it off yourself` : [],
   )

@@ -9,11 +9,11 @@ import type { Inferred } from '../../../core/base/inferred.ts'
 import { majorityOf } from '../../../core/plan/quorum.ts'
 import {
   hasReached,
-  REMARK_MAX,
-  remarksSchema,
   type ShutdownRecord,
   type ShutdownStage,
   stageSchema,
+  WARNING_MAX,
+  warningsSchema,
 } from '../../../core/shutdown/order.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 
@@ -34,7 +34,7 @@ export const shutdownReportSchema = z.object({
   /** It can stop the apps, and make a backup. */
   isServing: z.boolean(),
   /** Why it did not take the order, or did not power off. */
-  stays: z.string().max(REMARK_MAX).nullable(),
+  stays: z.string().max(WARNING_MAX).nullable(),
 })
 export type ShutdownReport = Inferred<typeof shutdownReportSchema>
 
@@ -141,7 +141,7 @@ function whyNoBackup(view: ShutdownView, leftMs: number): string | null {
 /** For the person who gave the order. */
 export const shutdownProgressSchema = z.object({
   stage: stageSchema,
-  remarks: remarksSchema,
+  remarks: warningsSchema,
   /** The server that tells this comes first. `why` is for one that `stays`. */
   machines: z.array(
     z.object({ name: z.string(), role: z.string(), state: peerStateSchema, why: z.string().nullable() }),

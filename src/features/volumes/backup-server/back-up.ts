@@ -4,12 +4,12 @@ import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { COMMAND, type Method } from '../core/policy.ts'
 import type { Copy, LocalVolume, VolumeRecord } from '../core/record.ts'
 import { DAY_MS, expiredSnapshots } from '../core/snapshots.ts'
-import { faultOf, VolumeError } from '../errors.ts'
+import { errorOf, VolumeError } from '../errors.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord, recordName } from '../kubernetes/records.ts'
 import { copySnapshots, forgetAndPrune, listSnapshots, type Repository, readBack } from '../restic.ts'
 import { NoRoom, requireRoom, withinRoom } from '../room.ts'
-import { type Keeper, livingMachine, type Work } from './backup-server.ts'
+import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
 import { lend } from './rest-server.ts'
 import type { Store } from './stores.ts'
 
@@ -18,7 +18,7 @@ const READ_BACK_PERCENT = 5
 
 /** @throws if this server did not get the backup. What else went wrong is in the record */
 export async function backUp(
-  keeper: Keeper,
+  keeper: BackupServer,
   volume: LocalVolume,
   method: Method,
   work: Work,
@@ -37,7 +37,7 @@ export async function backUp(
   })
   const { repository, backup } = await saveHere(keeper, volume, method, work).catch(
     async (error: unknown) => {
-      if (!work.signal.aborted) await change({ triedAt, fault: faultOf(error) })
+      if (!work.signal.aborted) await change({ triedAt, fault: errorOf(error) })
       throw error
     },
   )
@@ -60,13 +60,13 @@ export async function backUp(
       copies.push(await tend(keeper, store, there, copyIn(store), work))
     } catch (error) {
       work.signal.throwIfAborted()
-      copies.push({ ...copyIn(store), fault: faultOf(error) })
+      copies.push({ ...copyIn(store), fault: errorOf(error) })
     }
   }
   return await change({ copies })
 }
 
-export async function saveHere(keeper: Keeper, volume: LocalVolume, method: Method, work: Work) {
+export async function saveHere(keeper: BackupServer, volume: LocalVolume, method: Method, work: Work) {
   const { claim, machine, path, name, record } = volume
   const holder = livingMachine(keeper, machine)
   const state = await keeper.call(holder, 'look', { path }, work.signal)
@@ -81,7 +81,7 @@ export async function saveHere(keeper: Keeper, volume: LocalVolume, method: Meth
   const repository = await keeper.own
     .findOrCreate(await keeper.key(), claim, work)
     .catch((error: unknown) => {
-      const { message, hint } = faultOf(error)
+      const { message, hint } = errorOf(error)
       throw new VolumeError(`on ${keeper.own.place()}, ${message}`, hint)
     })
   const doing = `saving it to ${keeper.own.place()}`
@@ -116,7 +116,7 @@ export async function saveHere(keeper: Keeper, volume: LocalVolume, method: Meth
 }
 
 async function dump(
-  { api, exec }: Keeper,
+  { api, exec }: BackupServer,
   claim: string,
   command: string,
   signal: AbortSignal,
@@ -133,7 +133,7 @@ async function dump(
 async function copyTo(
   store: Store,
   from: Repository,
-  keeper: Keeper,
+  keeper: BackupServer,
   claim: string,
   work: Work,
 ): Promise<Repository> {
@@ -147,7 +147,7 @@ async function copyTo(
 
 /** If the job runs out of room, what it wrote and what has expired is deleted, so that the next attempt may fit. */
 async function makingRoom<T>(
-  keeper: Keeper,
+  keeper: BackupServer,
   store: Store,
   repository: Repository,
   work: Work,
@@ -165,7 +165,12 @@ async function makingRoom<T>(
 }
 
 /** Keys that may not delete protect a bucket well, so a failure is only logged. */
-async function thinOut({ log }: Keeper, store: Store, repository: Repository, work: Work): Promise<void> {
+async function thinOut(
+  { log }: BackupServer,
+  store: Store,
+  repository: Repository,
+  work: Work,
+): Promise<void> {
   try {
     const ids = expiredSnapshots(await listSnapshots(repository, work)).map(({ id }) => id)
     const isTight =
@@ -177,13 +182,13 @@ async function thinOut({ log }: Keeper, store: Store, repository: Repository, wo
     await forgetAndPrune(repository, ids, isTight, work)
   } catch (error) {
     work.signal.throwIfAborted()
-    log('warn', 'volume.not-pruned', { place: store.place(), message: faultOf(error).message })
+    log('warn', 'volume.not-pruned', { place: store.place(), message: errorOf(error).message })
   }
 }
 
 /** Reads a repository back and thins it out, once a day. A damaged one is also read when a person saves. */
 async function tend(
-  keeper: Keeper,
+  keeper: BackupServer,
   store: Store,
   repository: Repository,
   copy: Copy,
@@ -198,7 +203,7 @@ async function tend(
     await readBack(repository, isDamaged ? 100 : READ_BACK_PERCENT, work)
   } catch (error) {
     work.signal.throwIfAborted()
-    return { ...copy, checkedAt, damage: faultOf(error).message }
+    return { ...copy, checkedAt, damage: errorOf(error).message }
   }
   await thinOut(keeper, store, repository, work)
   return { ...copy, checkedAt, damage: null }

@@ -8,7 +8,7 @@ import type { Container } from '../kubernetes/exec.ts'
 import type { Pace } from '../tools.ts'
 import type { Store } from './stores.ts'
 
-export interface Keeper {
+export interface BackupServer {
   readonly api: Pick<KubernetesApi, 'request' | 'delete' | 'nodes'>
   readonly call: Call
   /** This server's disk. */
@@ -28,7 +28,7 @@ export interface Work extends Pace {
   say(progress: string): void
 }
 
-export function livingMachine({ site }: Keeper, name: string): Machine {
+export function livingMachine({ site }: BackupServer, name: string): Machine {
   const machine = machineCalled(site(), name)
   if (!machine?.alive) throw new Unanswered(name)
   return machine

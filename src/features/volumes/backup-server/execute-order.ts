@@ -15,14 +15,14 @@ import {
   type VolumeRecord,
 } from '../core/record.ts'
 import type { Found } from '../core/snapshots.ts'
-import { faultOf, VolumeError } from '../errors.ts'
+import { errorOf, VolumeError } from '../errors.ts'
 import { bindVolume, wakeClaim, withdrawVolume } from '../kubernetes/binding.ts'
 import { stopPods } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { copySnapshots, listSnapshots, type Repository } from '../restic.ts'
 import { withinRoom } from '../room.ts'
 import { backUp, saveHere } from './back-up.ts'
-import { type Keeper, livingMachine, type Work } from './backup-server.ts'
+import { type BackupServer, livingMachine, type Work } from './backup-server.ts'
 import { lend } from './rest-server.ts'
 
 const REPORT_MS = 2_000
@@ -31,14 +31,14 @@ const POD_LOOK_MS = 500
 const PODS_END_MS = 10 * 60_000
 
 export class OrderRun {
-  readonly #keeper: Keeper
+  readonly #keeper: BackupServer
   readonly #volume: LocalVolume
   readonly #lost = new AbortController()
   readonly #work: Work
   #order: Order
   #progress: string
 
-  constructor(keeper: Keeper, volume: LocalVolume, order: Order, signal: AbortSignal) {
+  constructor(keeper: BackupServer, volume: LocalVolume, order: Order, signal: AbortSignal) {
     this.#keeper = keeper
     this.#volume = volume
     this.#order = order
@@ -70,7 +70,7 @@ export class OrderRun {
         job === 'undo'
           ? INTERRUPTED
           : job === 'carry out'
-            ? await this.#begin().then(() => null, faultOf)
+            ? await this.#begin().then(() => null, errorOf)
             : null
       this.#work.signal.throwIfAborted()
       if (fault !== null) await this.#undo(fault)
@@ -181,7 +181,7 @@ export class OrderRun {
         // The volume's own machine may be between the two renames, so no app may start there until it has answered.
         if (error instanceof Unanswered && to === machine && machineCalled(keeper.site(), to) !== null)
           throw error
-        return await this.#undo(faultOf(error))
+        return await this.#undo(errorOf(error))
       }
     }
     this.#work.say('starting the app')

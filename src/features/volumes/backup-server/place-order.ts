@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { Unanswered } from '../calls.ts'
-import { homeFor, keeperOf } from '../core/jobs.ts'
+import { backupServerOf, homeFor } from '../core/jobs.ts'
 import type { FoundBackups, Planned, VolumeRequest } from '../core/listing.ts'
 import { HOW } from '../core/policy.ts'
 import { absence } from '../core/problems.ts'
@@ -15,12 +15,12 @@ import {
   type Site,
 } from '../core/record.ts'
 import { chooseSnapshot } from '../core/snapshots.ts'
-import { faultOf, VolumeError } from '../errors.ts'
+import { errorOf, VolumeError } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { listSnapshots } from '../restic.ts'
-import { type Keeper, livingMachine } from './backup-server.ts'
+import { type BackupServer, livingMachine } from './backup-server.ts'
 
 /** For listing one repository. restic itself tries an unreachable bucket for a quarter of an hour. */
 const LIST_MS = 60_000
@@ -31,11 +31,15 @@ const merged = (all: readonly FoundBackups[]): FoundBackups => ({
 })
 const silence = (name: string, error: unknown): FoundBackups => ({
   backups: [],
-  silent: [{ name, why: faultOf(error).message }],
+  silent: [{ name, why: errorOf(error).message }],
 })
 
 /** In the stores that this server reaches. */
-export async function backupsHere(keeper: Keeper, claim: string, ended: AbortSignal): Promise<FoundBackups> {
+export async function backupsHere(
+  keeper: BackupServer,
+  claim: string,
+  ended: AbortSignal,
+): Promise<FoundBackups> {
   const key = await keeper.key()
   const signal = AbortSignal.any([ended, AbortSignal.timeout(LIST_MS)])
   const lists = [keeper.own, ...keeper.external].map(async (store): Promise<FoundBackups> => {
@@ -52,7 +56,11 @@ export async function backupsHere(keeper: Keeper, claim: string, ended: AbortSig
 }
 
 /** Asks all servers, since each may have a folder of its own. Copies on their disks come first. */
-export async function findBackups(keeper: Keeper, claim: string, signal: AbortSignal): Promise<FoundBackups> {
+export async function findBackups(
+  keeper: BackupServer,
+  claim: string,
+  signal: AbortSignal,
+): Promise<FoundBackups> {
   const servers = keeper.site().machines.filter(({ isServer }) => isServer)
   const lists = servers.map((server) =>
     server.alive
@@ -69,7 +77,7 @@ export async function findBackups(keeper: Keeper, claim: string, signal: AbortSi
 }
 
 export async function placeOrder(
-  keeper: Keeper,
+  keeper: BackupServer,
   request: VolumeRequest,
   signal: AbortSignal,
 ): Promise<Planned> {
@@ -122,7 +130,7 @@ export async function placeOrder(
     warnings,
   }
   if (request.dryRun) return planned
-  const by = backup?.server ?? keeperOf(volume, site)?.id ?? site.self
+  const by = backup?.server ?? backupServerOf(volume, site)?.id ?? site.self
   // An older release would leave the order lying, and this call says so at once.
   for (const server of site.machines.filter(({ id }) => id === by))
     await keeper.call(server, 'wake', null, signal)
@@ -174,7 +182,7 @@ function requireData(kind: 'save' | 'move', volume: LocalVolume, site: Site): vo
 }
 
 async function targetOf(
-  keeper: Keeper,
+  keeper: BackupServer,
   { kind, to }: VolumeRequest,
   volume: LocalVolume,
   all: readonly LocalVolume[],
@@ -210,7 +218,7 @@ async function targetOf(
 }
 
 async function backupFor(
-  keeper: Keeper,
+  keeper: BackupServer,
   request: VolumeRequest,
   { claim, machine, record }: LocalVolume,
   signal: AbortSignal,

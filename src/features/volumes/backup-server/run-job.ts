@@ -1,16 +1,16 @@
 /** Does what features/volumes/core/jobs.ts has decided. */
 import type { Job } from '../core/jobs.ts'
 import { isAlive, type LocalVolume, machineCalled } from '../core/record.ts'
-import { faultOf, VolumeError } from '../errors.ts'
+import { errorOf, VolumeError } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { changeRecord } from '../kubernetes/records.ts'
 import { backUp } from './back-up.ts'
-import { type Keeper, livingMachine } from './backup-server.ts'
+import { type BackupServer, livingMachine } from './backup-server.ts'
 import { OrderRun } from './execute-order.ts'
 import { placeOrder } from './place-order.ts'
 
 export async function runJob(
-  keeper: Keeper,
+  keeper: BackupServer,
   job: Job,
   volume: LocalVolume,
   signal: AbortSignal,
@@ -26,7 +26,7 @@ export async function runJob(
     case 'recover':
       return await recover(keeper, volume, signal).catch(async (error: unknown) => {
         if (!signal.aborted)
-          await changeRecord(keeper, volume, () => ({ triedAt: Date.now(), fault: faultOf(error) }))
+          await changeRecord(keeper, volume, () => ({ triedAt: Date.now(), fault: errorOf(error) }))
       })
     default:
       if (record?.order) await new OrderRun(keeper, volume, record.order, signal).run(job)
@@ -34,7 +34,7 @@ export async function runJob(
 }
 
 /** Moves old copies aside. Otherwise an app would find one after a restore of the datastore to an earlier time. */
-async function retire(keeper: Keeper, volume: LocalVolume, signal: AbortSignal): Promise<void> {
+async function retire(keeper: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<void> {
   const { claim, path, record } = volume
   const { volumes } = await readInventory(keeper.api)
   for (const machine of record?.left.filter((name) => isAlive(keeper.site(), name)) ?? []) {
@@ -50,7 +50,7 @@ async function retire(keeper: Keeper, volume: LocalVolume, signal: AbortSignal):
 }
 
 /** For a volume that came with another cluster's datastore. If its machine has come along with the data, that counts. */
-async function recover(keeper: Keeper, volume: LocalVolume, signal: AbortSignal): Promise<void> {
+async function recover(keeper: BackupServer, volume: LocalVolume, signal: AbortSignal): Promise<void> {
   const { claim, machine, path } = volume
   const site = keeper.site()
   if (

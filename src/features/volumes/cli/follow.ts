@@ -1,7 +1,7 @@
 /** Follows an order to its end. The servers carry it out, so it goes on if this command is ended. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Context } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import type { ListedVolume } from '../core/listing.ts'
 
@@ -15,7 +15,7 @@ export function accepted<T extends { ok: true }>(
   answer: T | { ok: false; message: string; hint: string },
 ): T {
   if (answer.ok) return answer
-  throw new VerbError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
 }
 
 export async function followOrder(
@@ -33,7 +33,7 @@ export async function followOrder(
     heardAt = performance.now()
     const { order, outcome } = volume
     if (outcome?.id === id) {
-      if (!outcome.ok) throw new VerbError('MUSTER_E_REFUSED', outcome.message, outcome.hint)
+      if (!outcome.ok) throw new CliError('MUSTER_E_REFUSED', outcome.message, outcome.hint)
       return { message: outcome.message, volume }
     }
     if (order?.id !== id) break
@@ -42,7 +42,7 @@ export async function followOrder(
     shown = { text: order.progress, at: heardAt }
     remark(`${claim}: ${order.progress}`)
   }
-  throw new VerbError(
+  throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `it is not known what became of ${claim}`,
     'the servers finish or undo it by themselves: see `muster volume list`',

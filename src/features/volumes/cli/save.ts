@@ -6,7 +6,7 @@ import {
   withJson,
   withSocket,
 } from '../../../cli/framework/context.ts'
-import { VerbError } from '../../../cli/framework/errors.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../backups/cli/backup-text.ts'
 import { accepted, followOrder } from './follow.ts'
@@ -40,7 +40,7 @@ async function save(claim: string, options: JsonOption & SocketOption, context: 
       ? message
       : `${message}: ${sizeText(backup.bytes)}, ${KIND_TEXT[backup.kind]}${paused}; on ${places.join(', ')}`
   if (problem !== undefined)
-    throw new VerbError('MUSTER_E_REFUSED', `${saved}; but ${problem.message}`, problem.hint, { volume })
+    throw new CliError('MUSTER_E_REFUSED', `${saved}; but ${problem.message}`, problem.hint, { volume })
   if (options.json) context.printJson({ ok: true, volume })
   else context.print(plain(saved))
 }

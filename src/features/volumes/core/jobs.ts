@@ -17,7 +17,7 @@ export function nextJob(volume: LocalVolume, site: Site): Job | null {
   // A time in the future, from a clock that was wrong, must not put anything off.
   const restedMs = Math.abs(site.now - (record?.triedAt ?? Number.NEGATIVE_INFINITY))
   if (awaitsRecovery(volume, site)) return site.isLeader && restedMs >= RECOVERY_RETRY_MS ? 'recover' : null
-  if (keeperOf(volume, site)?.id !== site.self) return null
+  if (backupServerOf(volume, site)?.id !== site.self) return null
   if (site.everyMs && policy.method !== null && isAlive(site, machine)) {
     const isKept = site.machines.some(({ id, isServer }) => isServer && id === record?.keeper)
     const restMs = isKept && record?.fault === null ? site.everyMs : Math.min(site.everyMs, RETRY_MS)
@@ -39,7 +39,7 @@ function jobOfOrder({ by, at, step }: Order, { self, machines, now }: Site): Job
  * machine, which spreads the backups as the volumes are spread. A tainted server comes after the others, and
  * that machine itself is the last resort.
  */
-export function keeperOf({ machine, record }: LocalVolume, { machines }: Site): Machine | null {
+export function backupServerOf({ machine, record }: LocalVolume, { machines }: Site): Machine | null {
   const servers = machines.filter(({ isServer, alive, isReady }) => isServer && alive && isReady)
   const elsewhere = servers.filter(({ name }) => name !== machine)
   const open = elsewhere.filter(({ isTainted }) => !isTainted)

@@ -4,10 +4,10 @@ import type { Inferred } from '../../../core/base/inferred.ts'
 import { problemsOf } from './problems.ts'
 import {
   claimSchema,
-  faultSchema,
   isAlive,
   type LocalVolume,
   outcomeSchema,
+  reasonSchema,
   recordSchema,
   type Site,
 } from './record.ts'
@@ -23,7 +23,7 @@ const listedSchema = z.object({
   backup: recordSchema.shape.backup,
   /** Where that backup is. */
   places: z.array(z.string()),
-  problems: z.array(faultSchema.extend({ message: z.string() })),
+  problems: z.array(reasonSchema.extend({ message: z.string() })),
   order: z.object({ id: z.string(), progress: z.string() }).nullable(),
   outcome: outcomeSchema.nullable(),
 })

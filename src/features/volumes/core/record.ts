@@ -7,8 +7,8 @@ import { copyKindSchema, foundSchema } from './snapshots.ts'
 /** `namespace/name`. It is safe as a relative path. */
 export const claimSchema = z.string().regex(/^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9.-]{0,252}$/)
 
-export const faultSchema = z.object({ message: z.string().max(2_048), hint: z.string().max(2_048) })
-export type Fault = Inferred<typeof faultSchema>
+export const reasonSchema = z.object({ message: z.string().max(2_048), hint: z.string().max(2_048) })
+export type Fault = Inferred<typeof reasonSchema>
 
 /** An object of Kubernetes, with all its fields. */
 export const wholeObjectSchema: z.ZodType<object> = z.looseObject({})
@@ -47,14 +47,14 @@ export type Saved = Inferred<typeof savedSchema>
 const copySchema = z.object({
   place: z.string(),
   /** Why it lacks the newest backup. */
-  fault: faultSchema.nullable(),
+  fault: reasonSchema.nullable(),
   /** When it was last thinned out and read back, and what was wrong then. */
   checkedAt: z.number().nullable(),
   damage: z.string().nullable(),
 })
 export type Copy = Inferred<typeof copySchema>
 
-export const outcomeSchema = faultSchema.extend({ id: z.string(), ok: z.boolean() })
+export const outcomeSchema = reasonSchema.extend({ id: z.string(), ok: z.boolean() })
 
 /** Times are in milliseconds since 1970. */
 export const recordSchema = z.object({
@@ -72,7 +72,7 @@ export const recordSchema = z.object({
   backup: savedSchema.extend({ at: z.number() }).nullable().default(null),
   copies: z.array(copySchema).default([]),
   triedAt: z.number().nullable().default(null),
-  fault: faultSchema.nullable().default(null),
+  fault: reasonSchema.nullable().default(null),
   order: orderSchema.nullable().default(null),
   /** Of the last order. */
   outcome: outcomeSchema.nullable().default(null),

@@ -14,7 +14,7 @@ import { peerIdOf } from '../../state/identity/peer-id.ts'
 import type { ErrorDocument } from '../answer-schemas.ts'
 import { allRoutes, type RouteOptions } from '../handlers.ts'
 import { httpServer } from '../http.ts'
-import type { AccessDenied, KeyHolder } from '../remote-access.ts'
+import type { AccessDenied, RemoteCaller } from '../remote-access.ts'
 import type { KeyCredentials } from './certificate.ts'
 
 export interface RemoteSettings {
@@ -59,18 +59,18 @@ const RECHECK_MS = 500
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const { port, listen, view, credentials, log } = options
   const { handshakeMs = HANDSHAKE_MS, firstRequestMs = FIRST_REQUEST_MS } = options
-  const roleOf = (id: NodeId): KeyHolder | null => {
+  const roleOf = (id: NodeId): RemoteCaller | null => {
     const planned = view.settings()
     if (planned === null) return null
     const { operators, readers = [] } = planned.settings
     if (operators.includes(id)) return 'operator'
     return readers.includes(id) ? 'reader' : null
   }
-  const httpServers: Readonly<Record<KeyHolder, HttpServer>> = {
+  const httpServers: Readonly<Record<RemoteCaller, HttpServer>> = {
     operator: httpServer(allRoutes(options, 'operator')),
     reader: httpServer(allRoutes(options, 'reader')),
   }
-  const clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: KeyHolder }>()
+  const clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: RemoteCaller }>()
   const admit = (socket: TLSSocket): void => {
     socket.on('error', () => undefined)
     const key = socket.getPeerX509Certificate()?.publicKey

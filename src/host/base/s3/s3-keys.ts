@@ -25,7 +25,7 @@ interface Profile {
 export const readKeys = (path: string): S3Keys => chosen(profilesOf(path), path).keys
 
 /** Warns about usable keys. */
-export function keysRemark(path: string): string | null {
+export function keysWarning(path: string): string | null {
   const all = profilesOf(path)
   const { name, keys } = chosen(all, path)
   const profiles = all.filter(({ values }) => keysOf(values) !== null)

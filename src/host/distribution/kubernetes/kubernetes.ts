@@ -30,7 +30,7 @@ import { readMachineNetwork } from './machine/machine-network.ts'
 import { localDrainer } from './nodes/drain.ts'
 import { type KubernetesPaths, PATH } from './paths.ts'
 import { removeBlankCniState } from './power-cut/torn-files.ts'
-import { beginFounding, finishFounding, isFoundingUnfinished } from './power-cut/unfinished-bootstrap.ts'
+import { beginBootstrap, finishBootstrap, isBootstrapUnfinished } from './power-cut/unfinished-bootstrap.ts'
 import { addressMissing, isHalfFounded, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
 import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
@@ -185,7 +185,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   isUnfinished({ action }: KubernetesOrder): boolean {
-    if (action === 'initialise') return isFoundingUnfinished(this.#paths)
+    if (action === 'initialise') return isBootstrapUnfinished(this.#paths)
     // etcd makes its database before its log. k0s takes the database for proof that it has joined, and its etcd
     // would then found a cluster of its own. Without a log, a member has never voted.
     return action === 'join' && this.readData().hasLog && !existsSync(join(this.#paths.etcd, 'member/wal'))
@@ -293,7 +293,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
-    if (isNew) await beginFounding(this.#paths)
+    if (isNew) await beginBootstrap(this.#paths)
     await makeDirectoryDurably(state)
     await noteStart(state, order, { ...started, ...ran, k3s: program.version })
     await this.#certificates.noteStart(order)
@@ -313,7 +313,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     // Once this machine reports a healthy member, the plan records it.
     if (!this.#isSynced && isHealthy(order, observed)) {
       if (order.action !== 'run') await this.#distro.sync()
-      await finishFounding(this.#paths)
+      await finishBootstrap(this.#paths)
       this.#isSynced = true
     }
     return observed

@@ -24,7 +24,7 @@ import {
 } from './files.ts'
 import { type ManifestGuard, startManifestGuard } from './guard.ts'
 
-export interface ManifestKeeperOptions {
+export interface ManifestReconcilerOptions {
   /** Whose manifests an earlier daemon may have left. */
   readonly expected: DistributionKind
   readonly dataDirectory: string | null
@@ -38,8 +38,8 @@ interface Fetch {
   hasEnded: boolean
 }
 
-export class ManifestKeeper {
-  readonly #options: ManifestKeeperOptions
+export class ManifestReconciler {
+  readonly #options: ManifestReconcilerOptions
   readonly #checksums = new ChecksumCache()
   /** By checksum and URL. */
   readonly #fetches = new Map<string, Fetch>()
@@ -51,7 +51,7 @@ export class ManifestKeeper {
   #guard: ManifestGuard | null = null
   #failure: HostProblem | null = null
 
-  constructor(options: ManifestKeeperOptions) {
+  constructor(options: ManifestReconcilerOptions) {
     this.#options = options
     const { expected: kind } = options
     this.#order = isKubernetes(kind) ? noManifests(kind) : null

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../../core/base/ids.ts'
 import { startRequest, viaPeer } from '../p2p/streams/request-response.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
-import { INQUIRY, InquiryError, type InquiryQuestion, replySchema } from './protocol.ts'
+import { INQUIRY, type InquiryQuestion, PeerCallError, replySchema } from './protocol.ts'
 
 export interface NamedMember {
   readonly id: NodeId
@@ -36,7 +36,7 @@ export async function askMember(
       }
     } catch (error) {
       if (signal.aborted) return
-      throw error instanceof InquiryError ? error : brokeOff(name)
+      throw error instanceof PeerCallError ? error : brokeOff(name)
     } finally {
       signal.removeEventListener('abort', end)
       end()
@@ -45,24 +45,24 @@ export async function askMember(
   return items()
 }
 
-const isOlder = (name: string): InquiryError =>
-  new InquiryError(
+const isOlder = (name: string): PeerCallError =>
+  new PeerCallError(
     'MUSTER_E_OLDER',
     `${name} runs an older muster, which cannot answer this`,
     `update muster on ${name}, or run the command there`,
   )
 
-export const isSilent = (name: string): InquiryError =>
-  new InquiryError(
+export const isSilent = (name: string): PeerCallError =>
+  new PeerCallError(
     'MUSTER_E_SILENT',
     `${name} does not answer`,
     `\`muster status\` shows whether it is alive; or run the command on ${name}`,
   )
 
-const brokeOff = (name: string): InquiryError =>
-  new InquiryError('MUSTER_E_BROKE_OFF', `${name} stopped in the middle of its answer`, 'try again')
+const brokeOff = (name: string): PeerCallError =>
+  new PeerCallError('MUSTER_E_BROKE_OFF', `${name} stopped in the middle of its answer`, 'try again')
 
-const refusedBy = (name: string, reply: { code: string; message: string; hint: string }): InquiryError =>
+const refusedBy = (name: string, reply: { code: string; message: string; hint: string }): PeerCallError =>
   reply.code === 'MUSTER_E_OLDER'
     ? isOlder(name)
-    : new InquiryError(reply.code, `${name}: ${reply.message}`, reply.hint)
+    : new PeerCallError(reply.code, `${name}: ${reply.message}`, reply.hint)

@@ -2,7 +2,7 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import { connectSoon, type MemberNetwork } from '../p2p/connections/connect-soon.ts'
 import { askMember, isSilent } from './client.ts'
-import { INQUIRY, InquiryError, type InquiryQuestion } from './protocol.ts'
+import { INQUIRY, type InquiryQuestion, PeerCallError } from './protocol.ts'
 import { type InquiryServerOptions, serveInquiries } from './server.ts'
 
 export interface InquiryRouterOptions extends InquiryServerOptions {
@@ -24,7 +24,7 @@ export function startInquiryRouter(options: InquiryRouterOptions): InquiryRouter
   return {
     async ask(node, question, signal) {
       const { self, nodes } = status()
-      const meant = node === null ? self : meantBy(node, nodes)
+      const meant = node === null ? self : nodeNamed(node, nodes)
       if (meant.id === self.id) return answer(question, signal)
       const id = meant.id as NodeId
       if (network === null || !(await connectSoon(network, id, signal))) throw isSilent(meant.name)
@@ -38,13 +38,13 @@ export function startInquiryRouter(options: InquiryRouterOptions): InquiryRouter
   }
 }
 
-/** @throws InquiryError unless the word names exactly one machine */
-export function meantBy(word: string, nodes: readonly StatusNode[]): StatusNode {
+/** @throws PeerCallError unless the word names exactly one machine */
+export function nodeNamed(word: string, nodes: readonly StatusNode[]): StatusNode {
   const named = nodes.filter(({ name }) => name === word)
   const found = named.length > 0 ? named : nodes.filter(({ id }) => id.startsWith(word))
   const [node] = found
   if (node !== undefined && found.length === 1) return node
-  throw new InquiryError(
+  throw new PeerCallError(
     'MUSTER_E_NO_NODE',
     node === undefined
       ? `no machine is called ${JSON.stringify(word)}`

@@ -117,9 +117,9 @@ export const replySchema = z.discriminatedUnion('k', [
     hint: z.string().max(1_024),
   }),
 ])
-export type InquiryReply = z.infer<typeof replySchema>
+export type PeerReply = z.infer<typeof replySchema>
 
-export const INQUIRY: RequestType<InquiryQuestion, InquiryReply> = {
+export const INQUIRY: RequestType<InquiryQuestion, PeerReply> = {
   protocol: PROTOCOL,
   codec: jsonCodec({ frameBytesMax: ANSWER_BYTES_MAX }),
   question: questionSchema,
@@ -128,8 +128,8 @@ export const INQUIRY: RequestType<InquiryQuestion, InquiryReply> = {
   answerMs: BEGIN_MS,
 }
 
-export class InquiryError extends HintedError {
-  override readonly name = 'InquiryError'
+export class PeerCallError extends HintedError {
+  override readonly name = 'PeerCallError'
 }
 
 /** @param from absent if this machine asks itself */

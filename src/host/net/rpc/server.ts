@@ -9,9 +9,9 @@ import { closedByPeer, TypedStream } from '../p2p/streams/typed-stream.ts'
 import {
   type AnswerInquiry,
   INQUIRY,
-  InquiryError,
   type InquiryQuestion,
-  type InquiryReply,
+  PeerCallError,
+  type PeerReply,
   QUESTION_BYTES_MAX,
   questionSchema,
 } from './protocol.ts'
@@ -78,7 +78,7 @@ export function serveInquiries({
     log('warn', event, { peer, ...fields })
   }
 
-  const reply = async (asked: TypedStream, word: InquiryReply): Promise<void> => {
+  const reply = async (asked: TypedStream, word: PeerReply): Promise<void> => {
     const waitMs = bytes.spend(JSON.stringify(word).length, performance.now())
     if (waitMs > 0) await new Promise((resolve) => setTimeout(resolve, waitMs))
     await asked.send(word)
@@ -117,7 +117,7 @@ export function serveInquiries({
       await converse(from, asked, ending)
       await ended(stream)
     } catch (error) {
-      if (!(error instanceof InquiryError) && !ending.signal.aborted)
+      if (!(error instanceof PeerCallError) && !ending.signal.aborted)
         complain(from, 'inquiry.failed', { message: errorText(error) })
       await refuse(asked, error)
     } finally {
@@ -149,14 +149,14 @@ async function questionIn(asked: TypedStream): Promise<InquiryQuestion> {
     await asked.receive(z.unknown(), AbortSignal.timeout(QUESTION_MS)),
   )
   if (question.success) return question.data
-  throw new InquiryError(
+  throw new PeerCallError(
     'MUSTER_E_OLDER',
     'its muster is older, and cannot answer this',
     'update muster there, or run the command on that machine',
   )
 }
 
-const BUSY = new InquiryError(
+const BUSY = new PeerCallError(
   'MUSTER_E_BUSY',
   'it is already answering too many requests',
   'try again in a minute, and follow fewer logs at a time',
@@ -164,7 +164,7 @@ const BUSY = new InquiryError(
 
 async function refuse(asked: TypedStream, error: unknown): Promise<void> {
   const { code, message, hint } = refusalOf(error)
-  await asked.send({ k: 'error', code, message, hint } satisfies InquiryReply).catch(() => undefined)
+  await asked.send({ k: 'error', code, message, hint } satisfies PeerReply).catch(() => undefined)
   await ended(asked.stream)
 }
 
@@ -173,7 +173,7 @@ const ended = async (stream: Stream): Promise<void> => {
   if (stream.remoteWriteStatus !== 'closed') await closedByPeer(stream, CLOSE_MS)
 }
 
-const refusalOf = (error: unknown): Pick<InquiryError, 'code' | 'message' | 'hint'> =>
-  error instanceof InquiryError
+const refusalOf = (error: unknown): Pick<PeerCallError, 'code' | 'message' | 'hint'> =>
+  error instanceof PeerCallError
     ? error
     : { code: 'MUSTER_E_INQUIRY', message: 'it failed to answer', hint: 'the log there says why' }

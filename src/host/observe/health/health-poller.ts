@@ -4,11 +4,11 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import { isSilentMember } from '../../../core/status/apps/workloads.ts'
+import { isUnreachableMember } from '../../../core/status/apps/workloads.ts'
 import {
   type AppHealth,
-  type AppRemarks,
-  appRemarksSchema,
+  type AppWarnings,
+  appWarningsSchema,
   type ClusterHealth,
   riskSchema,
 } from '../../../core/status/health.ts'
@@ -72,9 +72,9 @@ export const appsAsked = (brief: boolean): Asked<AppHealth> => ({
   itemsMax: APPS_MAX,
   answerMs: APPS_MS,
 })
-const REMARKS: Asked<AppRemarks> = {
+const REMARKS: Asked<AppWarnings> = {
   question: { about: 'app-remarks' },
-  item: appRemarksSchema,
+  item: appWarningsSchema,
   itemsMax: 1,
   answerMs: APPS_MS,
 }
@@ -87,7 +87,7 @@ export const MACHINE: Asked<MachineHealthReport> = {
 
 const silentIn = ({ nodes }: StatusDocument): string =>
   nodes
-    .filter(isSilentMember)
+    .filter(isUnreachableMember)
     .map(({ id }) => id)
     .join()
 

@@ -6,24 +6,24 @@ import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
-import { isSilentMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
-import type { AppHealth, AppRemarks } from '../../../core/status/health.ts'
+import { isUnreachableMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
+import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
 import type { Backups } from '../../../features/backups/backups.ts'
 import { readLonghornVolumes } from '../../../features/longhorn/longhorn-volumes.ts'
 import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
 import type { Requests } from '../../distribution/kubernetes/objects.ts'
-import { InquiryError } from '../../net/rpc/protocol.ts'
+import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
 import { readVolumes, readWorkloads } from './read-workloads.ts'
 
-/** All but `machine` throw an InquiryError if this is no working Kubernetes server. */
+/** All but `machine` throw an PeerCallError if this is no working Kubernetes server. */
 export interface LocalHealth {
   machine(): Promise<MachineHealthReport>
   /** @param isBrief only apps that are down need a reason */
   apps(isBrief: boolean): Promise<readonly AppHealth[]>
-  remarks(): Promise<AppRemarks>
+  remarks(): Promise<AppWarnings>
   volumes(): Promise<readonly Volume[]>
 }
 
@@ -68,7 +68,7 @@ export function localHealth({
   return {
     machine: async () => ({ ...(await machineHealth(directory)), backup: backups.newest() }),
     async apps(isBrief) {
-      const isQuiet = isBrief && !own.status().nodes.some(isSilentMember)
+      const isQuiet = isBrief && !own.status().nodes.some(isUnreachableMember)
       const read = await (isQuiet ? withApi(own, (api) => readWorkloads(api, true)) : readAll())
       return judgeApps(indexOf(read), Date.now()).slice(0, APPS_MAX)
     },
@@ -106,5 +106,5 @@ async function withApi<T>(own: LocalControlPlane, read: (api: Requests) => Promi
   })
 }
 
-const noKubernetes = (message: string): InquiryError =>
-  new InquiryError('MUSTER_E_NO_KUBERNETES', message.slice(0, 1_000), 'ask a server that is ready')
+const noKubernetes = (message: string): PeerCallError =>
+  new PeerCallError('MUSTER_E_NO_KUBERNETES', message.slice(0, 1_000), 'ask a server that is ready')

@@ -138,7 +138,7 @@ export const podSchema: z.ZodType<AppPod> = z
     isOver: status.phase === 'Succeeded' || status.phase === 'Failed',
     isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
     hasRestarted: status.containerStatuses.some(({ restartCount }) => (restartCount ?? 0) > 0),
-    fault: podFault(status),
+    fault: podError(status),
     images: [...spec.initContainers, ...spec.containers],
     pullSecrets: spec.imagePullSecrets.flatMap(({ name }) => name ?? []),
     claims: spec.volumes.flatMap(({ persistentVolumeClaim }) => persistentVolumeClaim?.claimName ?? []),
@@ -155,17 +155,17 @@ function workloadKeyOf(namespace: string, owners: readonly z.infer<typeof ownerS
   return kind === 'StatefulSet' || kind === 'DaemonSet' ? keyOf({ kind, namespace, name }) : null
 }
 
-function podFault(status: z.infer<typeof podStatusSchema>): string | null {
+function podError(status: z.infer<typeof podStatusSchema>): string | null {
   const unplaced = conditionOf(status.conditions, 'PodScheduled', 'False')
   if (unplaced !== undefined) return `no machine can run it: ${unplaced.message ?? 'no reason given'}`
   const containers = [...status.initContainerStatuses, ...status.containerStatuses]
-  const [stuck] = containers.flatMap((container) => containerFault(container) ?? [])
+  const [stuck] = containers.flatMap((container) => containerError(container) ?? [])
   return stuck ?? (status.reason == null ? null : [status.reason, status.message ?? []].flat().join(': '))
 }
 
 const STARTING = ['ContainerCreating', 'PodInitializing']
 
-function containerFault({ image, state, lastState }: z.infer<typeof containerSchema>): string | null {
+function containerError({ image, state, lastState }: z.infer<typeof containerSchema>): string | null {
   // The kubelet reports this after a boot, until it has created the pod's sandbox again.
   if (state.terminated?.reason === 'Unknown') return 'it has not started since its machine booted'
   const { reason, message } = state.waiting ?? {}

@@ -110,11 +110,11 @@ export function startPreflight(options: PreflightOptions): Preflight {
     take([...own.filter((problem) => !isOfRanges(problem)), ...found])
     tell()
   }
-  const beforeFounding = (): readonly HostProblem[] => (isFounded() ? [] : own)
+  const beforeBootstrap = (): readonly HostProblem[] => (isFounded() ? [] : own)
 
   const reportFor = (peer: NodeId): NeighbourReport => {
     const { self, cluster } = status()
-    const problems = beforeFounding().map(({ code, message, hint }) => ({
+    const problems = beforeBootstrap().map(({ code, message, hint }) => ({
       code: code.slice(0, 40),
       message: message.slice(0, 400),
       hint: hint.slice(0, 400),
@@ -195,7 +195,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
   take(first.problems)
   return {
     problems: () => [
-      ...beforeFounding(),
+      ...beforeBootstrap(),
       ...later,
       ...neighbours.problems(performance.now(), meshPort, interfaceName),
     ],

@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { arch, availableParallelism, freemem, release, totalmem, uptime } from 'node:os'
 import * as z from 'zod'
-import type { Notice } from '../../../core/status/cluster-events.ts'
+import type { ClusterEvent } from '../../../core/status/cluster-events.ts'
 import type { HistoryEntry, StatusDocument } from '../../../core/status/status.ts'
 import type { Journal, JournalQuery } from '../journal/journal.ts'
 import type { LogLine } from '../journal/log-line.ts'
@@ -28,7 +28,7 @@ export interface SupportFilesOptions {
   readonly version: string
   readonly status: StatusDocument | null
   readonly history: readonly HistoryEntry[]
-  readonly events: readonly Notice[]
+  readonly events: readonly ClusterEvent[]
   readonly paths: () => object
   readonly checks: () => Promise<readonly CheckResult[]>
   readonly settings: () => Readonly<Record<string, string>>

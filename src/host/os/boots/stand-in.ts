@@ -10,9 +10,9 @@ import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
 
 /** Written by config/debian/initramfs-tools/scripts/recovery. Kairos' own recovery has neither. */
 const PARTITIONS = 'run/slots/partitions'
-const FAULT_IN_RECOVERY = 'run/slots/boot-fault'
+const ERROR_IN_RECOVERY = 'run/slots/boot-fault'
 /** The message, with this in it, fits into what other machines are told. */
-const FAULT_MAX = 120
+const REASON_MAX = 120
 
 const CAUSES: Readonly<Record<FallCause, string>> = {
   boots: 'did not come up three times in a row',
@@ -33,7 +33,7 @@ export function readStandIn(root: string): StandIn | null {
   if (slot !== 'passive' && slot !== 'recovery') return null
   const { assessment, fault } = layoutOf(KAIROS_PATHS)
   const fell = fallOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
-  const said = printable(read(slot === 'passive' ? fault : FAULT_IN_RECOVERY).toString())
+  const said = printable(read(slot === 'passive' ? fault : ERROR_IN_RECOVERY).toString())
   const why =
     fell === undefined ? null : `${CAUSES[fell]}${said === '' || fell !== 'boots' ? '' : ` (${said})`}`
   if (slot === 'passive') return why === null ? null : inPassive(why)
@@ -46,7 +46,7 @@ const printable = (text: string): string =>
   text
     .replace(/[^ -~]+/g, ' ')
     .trim()
-    .slice(0, FAULT_MAX)
+    .slice(0, REASON_MAX)
 
 const inPassive = (why: string): StandIn => ({
   code: 'boot.passive',
@@ -75,11 +75,11 @@ function inRecovery(why: string | null, partitions: readonly Partition[]): Stand
   return {
     code: 'boot.recovery',
     message: `this machine is in recovery${why === null ? '' : `, because its system ${why}`}; ${disk}`,
-    hint: cureOf(why !== null, partitions),
+    hint: hintOf(why !== null, partitions),
   }
 }
 
-function cureOf(hasFallen: boolean, partitions: readonly Partition[]): string {
+function hintOf(hasFallen: boolean, partitions: readonly Partition[]): string {
   const anew = 'replace the disk, and install the machine again'
   if (partitions.some(({ state }) => state === 'missing'))
     return `log in, and look for errors of the disk in \`dmesg\`; then \`reboot\`, or ${anew}`

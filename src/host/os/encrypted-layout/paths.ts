@@ -7,7 +7,7 @@ const ENCRYPTED_FOLDER = 'encrypted'
 /** Of the open partition, in /dev/mapper. */
 export const MAPPED_NAME = 'muster-data'
 /** TCP for tang, and UDP to find it. */
-export const KEEPER_PORT = 7945
+export const UNLOCK_SERVER_PORT = 7945
 
 export function diskPlaces(root: string) {
   const run = join(root, 'run/muster-disk')

@@ -16,7 +16,7 @@ export interface FoundEngine {
 
 export interface SearchOptions {
   readonly signal: AbortSignal
-  onFault(fault: SlotError): void
+  onError(fault: SlotError): void
   readonly againMs?: number
 }
 
@@ -25,7 +25,7 @@ const AGAIN_MS = 10_000
 export async function searchEngine(
   machine: EngineContext,
   settings: SlotsSettings,
-  { signal, onFault, againMs = AGAIN_MS }: SearchOptions,
+  { signal, onError, againMs = AGAIN_MS }: SearchOptions,
 ): Promise<FoundEngine | null> {
   let told: string | null = null
   while (!signal.aborted) {
@@ -33,8 +33,8 @@ export async function searchEngine(
       const kind = await detectSlots(machine, settings)
       return kind === 'none' ? null : { engine: await engineOf(kind, machine, settings), kind }
     } catch (error) {
-      const fault = faultIn(error)
-      if (fault.message !== told) onFault(fault)
+      const fault = errorIn(error)
+      if (fault.message !== told) onError(fault)
       told = fault.message
     }
     await sleep(againMs, undefined, { signal }).catch(() => undefined)
@@ -42,7 +42,7 @@ export async function searchEngine(
   return null
 }
 
-export function faultIn(error: unknown): SlotError {
+export function errorIn(error: unknown): SlotError {
   if (error instanceof SlotError) return error
   const message = errorText(error)
   return new SlotError('MUSTER_E_SLOT_IO', message, 'see the log', { cause: error })

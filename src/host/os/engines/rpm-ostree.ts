@@ -117,7 +117,7 @@ export class RpmOstreeTool implements SlotTool {
    * has neither drivers nor the option to bypass them.
    */
   async #deploy(words: readonly [string, ...string[]], ...options: readonly string[]): Promise<void> {
-    const verb = verbFor(words[0])
+    const verb = subcommandFor(words[0])
     const knowsDrivers = (await this.#run(verb, '--help')).includes(BYPASS)
     await this.#run(verb, ...(knowsDrivers ? [BYPASS] : []), ...options, ...words)
   }
@@ -133,7 +133,7 @@ const wordsFor = (ref: string, digest: string): readonly [string, ...string[]] =
   /^[\w.-]+:/.test(ref) && !ref.startsWith('ostree-') && /^[0-9a-f]{64}$/.test(digest) ? [ref, digest] : [ref]
 
 /** Transports and REMOTE:BRANCH need `rebase`; versions and commits `deploy`. */
-const verbFor = (ref: string): string => (ref.includes(':') ? 'rebase' : 'deploy')
+const subcommandFor = (ref: string): string => (ref.includes(':') ? 'rebase' : 'deploy')
 
 /** Staged deployments are written at shutdown: if one is gone, it never was the default. */
 export async function deploymentWhy(

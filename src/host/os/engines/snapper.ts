@@ -30,7 +30,7 @@ const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
 /** Indexes of zypper's last refresh, which all snapshots share. */
 const OFFERED = '/var/cache/zypp/raw'
 /** These install the repositories' newest packages. */
-const VERBS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
+const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
 const sumOf = (parts: readonly string[]): string =>
   createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 12)
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
@@ -83,7 +83,7 @@ export class SnapperTool implements SlotTool {
         'give one of them',
       )
     }
-    const verb = VERBS.has(ref) ? [ref] : ['apply-oci', '--image', ref]
+    const verb = COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref]
     await runOrThrow(this.#shell, 'transactional-update', ['--non-interactive', ...verb], {
       timeoutMs: STAGE_MS,
     })
@@ -97,7 +97,7 @@ export class SnapperTool implements SlotTool {
   }
 
   async origin({ ref }: StageTarget): Promise<ImageOrigin | null> {
-    if (ref === null || !VERBS.has(ref)) return null
+    if (ref === null || !COMMANDS.has(ref)) return null
     const { exitCode, stdout } = await this.#shell.run('zypper', ['--xmlout', 'repos', '--show-enabled-only'])
     if (exitCode !== 0) return null
     const asked = Array.from(stdout.matchAll(REPOSITORY), ([, alias = '', url = '']) => ({ alias, url }))

@@ -5,7 +5,7 @@ import { type CommandAnswer, no, yes } from '../../../core/plan/commands.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts'
 
-export interface ErrandDrain {
+export interface GuardedCommandDrain {
   /** For a command from the plan. @throws DrainError */
   drain(over: AbortSignal): Promise<void>
   /** For a command typed here, which asks again while the answer says `later`. */
@@ -13,12 +13,12 @@ export interface ErrandDrain {
   stop(): Promise<void>
 }
 
-export interface ErrandDrainOptions {
+export interface GuardedCommandDrainOptions {
   /** A file that says to the next daemon that this one has drained. */
   readonly mark: string
   readonly drainer: NodeDrainer
   /** The act under which this machine runs a command; null if there is none. */
-  heldAct(): number | null
+  heldLock(): number | null
   readonly pollMs?: number
 }
 
@@ -29,12 +29,12 @@ const IDLE_MS = 3_600_000
 
 const DRAINING = no('this machine is being drained', 'ask again', true)
 
-export function startErrandDrain({
+export function startGuardedCommandDrain({
   mark,
   drainer,
-  heldAct,
+  heldLock,
   pollMs = POLL_MS,
-}: ErrandDrainOptions): ErrandDrain {
+}: GuardedCommandDrainOptions): GuardedCommandDrain {
   let typed: { readonly attempt: number; readonly over: AbortController; answer: CommandAnswer } | null = null
   /** A drain that has not ended would cordon again. */
   let running: Promise<unknown> = Promise.resolve()
@@ -42,12 +42,12 @@ export function startErrandDrain({
   const loop = new ControllerLoop({
     async reconcile() {
       if (!existsSync(mark)) return IDLE_MS
-      const held = heldAct()
+      const held = heldLock()
       if (held !== typed?.attempt) typed?.over.abort()
       if (held !== null) return pollMs
       await running
       await drainer.uncordon()
-      if (heldAct() === null) rmSync(mark, { force: true })
+      if (heldLock() === null) rmSync(mark, { force: true })
       return pollMs
     },
     onError: () => RETRY_MS,
@@ -64,7 +64,7 @@ export function startErrandDrain({
   return {
     drain,
     ask(attempt) {
-      if (heldAct() !== attempt) return no(`this node does not hold act ${attempt}`, 'ask for another one')
+      if (heldLock() !== attempt) return no(`this node does not hold act ${attempt}`, 'ask for another one')
       if (typed?.attempt === attempt) return typed.answer
       typed?.over.abort()
       const own = { attempt, over: new AbortController(), answer: DRAINING }

@@ -9,7 +9,7 @@ const LINE_MAX = 4_096
 const LINES_MAX = 1_000
 
 /** `run` comes first. A machine that has run no command sends nothing. */
-export const errandOutputSchema = z.discriminatedUnion('kind', [
+export const guardedCommandOutputSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('run'),
     /** Null if an older release ran it. */
@@ -23,15 +23,15 @@ export const errandOutputSchema = z.discriminatedUnion('kind', [
   }),
   z.object({ kind: z.literal('line'), text: z.string().max(LINE_MAX) }),
 ])
-export type ErrandOutput = z.infer<typeof errandOutputSchema>
+export type GuardedCommandOutput = z.infer<typeof guardedCommandOutputSchema>
 
-export const errandDirectory = (stateDirectory: string): string => join(stateDirectory, 'errand')
+export const guardedCommandDirectory = (stateDirectory: string): string => join(stateDirectory, 'errand')
 
 /** @param withoutSecrets gets the lines in their order */
-export async function readErrandOutput(
+export async function readGuardedCommandOutput(
   directory: string,
   withoutSecrets: (line: string) => string,
-): Promise<ErrandOutput[]> {
+): Promise<GuardedCommandOutput[]> {
   const name = (await readdir(directory).catch(() => [])).find((each) => /^\d+\.log$/.test(each))
   const file = name === undefined ? null : await stat(join(directory, name)).catch(() => null)
   if (name === undefined || file === null) return []

@@ -8,27 +8,27 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
-import { type ErrandOrder, shownCommand } from '../../../core/plan/command-rollout.ts'
+import { type GuardedCommandOrder, shownCommand } from '../../../core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../../core/plan/commands.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
-import type { ErrandBegin } from '../../state/core-driver.ts'
+import type { GuardedCommandBegin } from '../../state/core-driver.ts'
 import type { HealthChecks } from '../rollout-step/health-checks.ts'
 import { type GatedProcess, startGatedProcess } from './gated-process.ts'
 import { isProcessAlive } from './process-identity.ts'
 import { isShuttingDown } from './watch.ts'
 
-export interface ErrandRunner {
-  apply(order: ErrandOrder | null): void
+export interface GuardedCommandRunner {
+  apply(order: GuardedCommandOrder | null): void
   /** Only a command that waits to start is stopped. */
   stop(): void
 }
 
-export interface ErrandRunnerOptions {
+export interface GuardedCommandRunnerOptions {
   readonly directory: string
   readonly env: Readonly<Record<string, string | undefined>>
   /** Only certain keys' signatures are accepted, and nobody signs commands. */
   readonly takesSignedOnly: boolean
-  begin(errand: ErrandBegin): Promise<CommandAnswer>
+  begin(errand: GuardedCommandBegin): Promise<CommandAnswer>
   onVerdict(attempt: number, fault: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
@@ -54,7 +54,7 @@ code=$?
 echo "$code" >"$0.new" && mv "$0.new" "$0"
 exit "$code"`
 
-export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
+export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions): GuardedCommandRunner {
   const { directory, pollMs = POLL_MS, patienceMs = PATIENCE_MS, isGoingDown = isShuttingDown } = options
   const stopped = new AbortController()
   let turn: { readonly attempt: number; readonly over: AbortController } | null = null
@@ -64,13 +64,13 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
   const pause = (ms: number, signal: AbortSignal): Promise<void> =>
     sleep(ms, undefined, { signal }).catch(() => undefined)
 
-  const run = async (order: ErrandOrder, over: AbortSignal): Promise<void> => {
+  const run = async (order: GuardedCommandOrder, over: AbortSignal): Promise<void> => {
     const process = order.process ?? (await begin(order, over))
     if (process !== null) await follow(order, process)
   }
 
   const begin = async (
-    { attempt, words, reboots, drains }: ErrandOrder,
+    { attempt, words, reboots, drains }: GuardedCommandOrder,
     over: AbortSignal,
   ): Promise<string | null> => {
     if (options.takesSignedOnly) {
@@ -114,7 +114,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     }
   }
 
-  const follow = async (order: ErrandOrder, process: string): Promise<void> => {
+  const follow = async (order: GuardedCommandOrder, process: string): Promise<void> => {
     const { attempt } = order
     const log = new OutputLog(pathOf(attempt, 'log'))
     while (!stopped.signal.aborted) {
@@ -122,7 +122,7 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
       const isGone = !isProcessAlive(process)
       const code = codeOf(attempt)
       if (code !== null || (isGone && !(await isGoingDown()))) {
-        const fault = faultOf(order, code, log) ?? (await failedCheckAfter())
+        const fault = errorOf(order, code, log) ?? (await failedCheckAfter())
         if (!stopped.signal.aborted) options.onVerdict(attempt, fault)
         return
       }
@@ -154,8 +154,8 @@ export function startErrandRunner(options: ErrandRunnerOptions): ErrandRunner {
     }
   }
 
-  const faultOf = (
-    { hasBooted, reboots }: ErrandOrder,
+  const errorOf = (
+    { hasBooted, reboots }: GuardedCommandOrder,
     code: number | null,
     log: OutputLog,
   ): string | null => {

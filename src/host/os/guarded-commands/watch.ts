@@ -8,13 +8,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '../../base/run-program.ts'
 import { isProcessAlive } from './process-identity.ts'
 
-export interface ErrandWatch {
+export interface GuardedCommandWatch {
   watch(process: string): void
   ended(process: string, code: number): void
   stop(): void
 }
 
-export interface ErrandWatchOptions {
+export interface GuardedCommandWatchOptions {
   readonly onOver: (process: string, code: number | null) => void
   readonly root?: string
   readonly pollMs?: number
@@ -24,7 +24,7 @@ export interface ErrandWatchOptions {
 const POLL_MS = 500
 const ASK_MS = 5_000
 
-export function startErrandWatch(options: ErrandWatchOptions): ErrandWatch {
+export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): GuardedCommandWatch {
   const { onOver, root = '/', pollMs = POLL_MS, isGoingDown = () => isShuttingDown(root) } = options
   const stopped = new AbortController()
   const codes = new Map<string, number>()

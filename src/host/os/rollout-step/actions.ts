@@ -9,7 +9,7 @@ import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '.
 import { armedIn, drainedFor, inSlot, isLeftArmed, stagedIn } from './facts.ts'
 import { RebootRequest } from './reboot.ts'
 import { RecoveryRenewal } from './recovery.ts'
-import { isOnTrial, type OffTrial, type Turn, type TurnRecord, withdrawn } from './rollout-step.ts'
+import { isOnTrial, type OffTrial, type RolloutStepRecord, type Turn, withdrawn } from './rollout-step.ts'
 
 export interface CarriedConfig {
   /** @throws SlotError if what this file brings must not get into a slot */
@@ -20,14 +20,14 @@ export interface CarriedConfig {
   undo(): void
 }
 
-export interface TurnStepsOptions {
+export interface RolloutStepActionsOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
   /** Whether pods cannot start or be reached on the running system. */
   readonly isBroken?: (() => boolean) | undefined
   reboot(): Promise<void>
   /** Null if muster would judge the staged image, or nobody can tell. */
-  stagedImageFault(): Promise<SlotError | null>
+  stagedImageError(): Promise<SlotError | null>
   /** The cloud-config that the running image may have brought. */
   readonly carried?: CarriedConfig | undefined
   readonly log: WriteLog
@@ -39,13 +39,13 @@ export interface StepContext {
   fetch(target: OsRelease): Promise<StageTarget>
 }
 
-export class TurnSteps {
-  readonly #options: TurnStepsOptions
-  readonly #record: TurnRecord
+export class RolloutStepActions {
+  readonly #options: RolloutStepActionsOptions
+  readonly #record: RolloutStepRecord
   readonly #recovery: RecoveryRenewal
   readonly #goingDown: RebootRequest
 
-  constructor(options: TurnStepsOptions, record: TurnRecord) {
+  constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord) {
     this.#options = options
     this.#record = record
     this.#recovery = new RecoveryRenewal(options)
@@ -117,7 +117,7 @@ export class TurnSteps {
 
   /** As early as the system allows. */
   async #stage(number: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
-    const { engine, log, stagedImageFault } = this.#options
+    const { engine, log, stagedImageError } = this.#options
     const { stageArms } = engine.declares
     const status = await engine.status()
     if (stagedIn(status, this.#record.image, stageArms) === number || isImageOf(target, status.booted.digest))
@@ -127,7 +127,7 @@ export class TurnSteps {
     if (stageArms) await engine.prefetch?.(image)
     else {
       await engine.stage(image)
-      const unjudged = await stagedImageFault()
+      const unjudged = await stagedImageError()
       if (unjudged !== null) throw unjudged
     }
     await this.#record.note({ image: { number, digest: image.digest } })
@@ -158,7 +158,7 @@ export class TurnSteps {
 
   /** @returns false if the target runs already */
   async #stageInTurn(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
-    const { engine, stagedImageFault } = this.#options
+    const { engine, stagedImageError } = this.#options
     const { trial, bootId } = await engine.status()
     if (trial?.attempt === attempt) return true
     const image = await fetch(target)
@@ -168,7 +168,7 @@ export class TurnSteps {
       await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
       return false
     }
-    const unjudged = await stagedImageFault()
+    const unjudged = await stagedImageError()
     if (unjudged !== null) {
       await engine.unstage?.()
       await this.#refuse(attempt, unjudged.message)

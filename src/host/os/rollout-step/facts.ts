@@ -1,7 +1,7 @@
 /** Derives the core's facts from the slots' status and the turn. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
-import type { Turn, TurnMemory } from './rollout-step.ts'
+import type { RolloutStepMemory, Turn } from './rollout-step.ts'
 
 export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageTarget | null {
   const here = slots.find(
@@ -14,7 +14,7 @@ export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageT
 /** A failed trial takes its image along. */
 export function stagedIn(
   { staged, trial }: SlotStatus,
-  image: TurnMemory['image'],
+  image: RolloutStepMemory['image'],
   stageArms: boolean,
 ): number | null {
   if (image === null || stageArms) return image?.number ?? null

@@ -37,7 +37,7 @@ export function startHealthChecks({
     let found: string | null = null
     for (const command of commands) {
       // Such as for lack of memory.
-      found = await faultOf(command, timeoutMs, env, stopped.signal).catch(
+      found = await errorOf(command, timeoutMs, env, stopped.signal).catch(
         (error: unknown) => `${shortened(command)} does not run: ${String(error)}`,
       )
       if (found !== null || stopped.signal.aborted) break
@@ -60,7 +60,7 @@ export function startHealthChecks({
   }
 }
 
-async function faultOf(
+async function errorOf(
   command: string,
   timeoutMs: number,
   env: HealthChecksOptions['env'],

@@ -9,7 +9,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
-import type { Turn, TurnMemory } from './rollout-step.ts'
+import type { RolloutStepMemory, Turn } from './rollout-step.ts'
 
 const attemptSchema = z.number().int()
 const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string().nullable() })
@@ -42,7 +42,7 @@ const ROLLOUT = 'rollout.json'
 const SECOND_TRY = 'second-try'
 
 /** Every step checks the slots anyway. */
-export async function readTurn(directory: string): Promise<TurnMemory> {
+export async function readRolloutStep(directory: string): Promise<RolloutStepMemory> {
   const rollout = await readAs(rolloutSchema, join(directory, ROLLOUT))
   const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
   const retried =
@@ -63,7 +63,7 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
  * After a power cut in between, the turn may be retried. In the other order its earlier reboot would count as
  * the second trial's.
  */
-export async function writeTurn(directory: string, known: TurnMemory): Promise<void> {
+export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
   const tried = secondTryOf(known)
   if (tried !== null) await writeDurably(join(directory, SECOND_TRY), JSON.stringify(tried))
@@ -72,7 +72,7 @@ export async function writeTurn(directory: string, known: TurnMemory): Promise<v
 type Done = Omit<Rollout, 'staged' | 'isEmpty'>
 const NONE: Done = { emptied: null, rebooted: null, givenUp: null, refused: null, takenBack: null }
 
-const rolloutOf = ({ turn, image, isEmpty }: TurnMemory): Rollout => ({
+const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
   ...NONE,
@@ -111,7 +111,7 @@ function doneFor(turn: Turn): Partial<Done> {
 }
 
 /** Null: the file stays as it is. */
-function secondTryOf({ turn, retried }: TurnMemory): SecondTry | null {
+function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
   if (turn.kind === 'again') return { digest: turn.digest, ran: turn.attempt, again: turn.attempt }
   if (turn.kind !== 'trial' || turn.isCounted) return null
   const { digest, attempt: ran } = turn

@@ -11,15 +11,15 @@
  * A double line is a boot; a power cut also takes `ready` to `trial`. `staging` exists only where staging
  * arms. A rollback has no trial: ready ─▶ down ═▶ up. The next turn may start from any state without a trial.
  *
- * The slots know what boots and runs, even if muster did not see it, so {@link TurnRecord.look} believes
- * them. All else goes through {@link TurnRecord.move}, and a move that is not in {@link Before} does not
+ * The slots know what boots and runs, even if muster did not see it, so {@link RolloutStepRecord.look} believes
+ * them. All else goes through {@link RolloutStepRecord.move}, and a move that is not in {@link Before} does not
  * compile.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Fallback, SlotStatus } from '../slot-engine.ts'
-import { readTurn, writeTurn } from './record-file.ts'
+import { readRolloutStep, writeRolloutStep } from './record-file.ts'
 
 interface Attempted {
   /** Over all turns of a machine. */
@@ -77,7 +77,7 @@ interface Before {
 }
 type Reached = Extract<Turn, { readonly kind: keyof Before }>
 
-export interface TurnMemory {
+export interface RolloutStepMemory {
   readonly turn: Turn
   /** Staged last, with its rollout. */
   readonly image: { readonly number: number; readonly digest: string } | null
@@ -93,26 +93,26 @@ export interface TurnMemory {
  */
 const LASTING: ReadonlySet<Turn['kind']> = new Set(['staging', 'ready', 'down', 'again', 'refused'])
 
-export class TurnRecord {
+export class RolloutStepRecord {
   readonly #directory: string
   readonly #log: WriteLog
-  #known: TurnMemory
+  #known: RolloutStepMemory
 
-  private constructor(directory: string, known: TurnMemory, log: WriteLog) {
+  private constructor(directory: string, known: RolloutStepMemory, log: WriteLog) {
     this.#directory = directory
     this.#known = known
     this.#log = log
   }
 
-  static async open(directory: string, log: WriteLog): Promise<TurnRecord> {
-    return new TurnRecord(directory, await readTurn(directory), log)
+  static async open(directory: string, log: WriteLog): Promise<RolloutStepRecord> {
+    return new RolloutStepRecord(directory, await readRolloutStep(directory), log)
   }
 
   get turn(): Turn {
     return this.#known.turn
   }
 
-  get image(): TurnMemory['image'] {
+  get image(): RolloutStepMemory['image'] {
     return this.#known.image
   }
 
@@ -120,7 +120,7 @@ export class TurnRecord {
     return this.#known.isEmpty
   }
 
-  async note(changes: Partial<Pick<TurnMemory, 'image' | 'isEmpty'>>): Promise<void> {
+  async note(changes: Partial<Pick<RolloutStepMemory, 'image' | 'isEmpty'>>): Promise<void> {
     await this.#keep({ ...this.#known, ...changes })
   }
 
@@ -160,8 +160,8 @@ export class TurnRecord {
     })
   }
 
-  async #keep(known: TurnMemory): Promise<void> {
-    await writeTurn(this.#directory, known)
+  async #keep(known: RolloutStepMemory): Promise<void> {
+    await writeRolloutStep(this.#directory, known)
     this.#known = known
   }
 }

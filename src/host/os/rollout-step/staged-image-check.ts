@@ -123,7 +123,7 @@ export interface StagedImageCheckOptions {
 }
 
 /** Null if muster would judge the trial, or the image cannot be inspected. */
-export async function stagedImageFault(
+export async function stagedImageError(
   engine: Pick<SlotEngine, 'stagedRoot'>,
   { shell, point, level = FIRST_LEVEL, log }: StagedImageCheckOptions,
 ): Promise<SlotError | null> {
@@ -171,8 +171,8 @@ const faultsIn = (text: string, level: number): ReadonlyMap<Fault, string> =>
     text.split('\n').flatMap((line): readonly (readonly [Fault, string])[] => {
       const [word = '', ...said] = line.trim().split(/\s+/)
       if (word === 'version') return levelIn(said.join(' ')) < level ? [['older', String(level)]] : []
-      if (word === 'config') return faultsOf(said.join(' '))
-      return isFault(word) ? [[word, said.join(' ').slice(0, SAID_MAX)]] : []
+      if (word === 'config') return errorsOf(said.join(' '))
+      return isError(word) ? [[word, said.join(' ').slice(0, SAID_MAX)]] : []
     }),
   )
 
@@ -180,7 +180,7 @@ const faultsIn = (text: string, level: number): ReadonlyMap<Fault, string> =>
 const levelIn = (text: string): number =>
   levelOf(z.object({ level: z.number() }).safeParse(jsonOrNull(text)).data)
 
-const isFault = (word: string): word is Fault => Object.hasOwn(WORDS, word)
+const isError = (word: string): word is Fault => Object.hasOwn(WORDS, word)
 
 const checkSchema = z.object({
   faults: z
@@ -189,7 +189,7 @@ const checkSchema = z.object({
 })
 
 /** Output of `muster config check --json`, which has the same wording in all releases. */
-function faultsOf(text: string): readonly (readonly [Fault, string])[] {
+function errorsOf(text: string): readonly (readonly [Fault, string])[] {
   // If the output is not understood, muster's own start shows what is wrong.
   const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
   const unknown = faults.find(({ message }) => message === 'unknown key')

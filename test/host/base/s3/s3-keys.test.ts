@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { keysRemark, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
+import { keysWarning, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
 import { temporary } from '../../../features/backups/fixtures.ts'
 
 function file(text: string | Buffer): string {
@@ -63,7 +63,7 @@ describe('the keys of a bucket are taken as people and AWS’ tools write them:'
   ])('%s', (_, text, keys) => {
     const path = file(text)
     expect(readKeys(path)).toEqual(keys)
-    expect(keysRemark(path)).toBeNull()
+    expect(keysWarning(path)).toBeNull()
   })
 })
 
@@ -77,7 +77,7 @@ describe('of keys that cannot be used a person hears the cause:', () => {
   ])('%j', (text, cause) => {
     const path = file(text)
     expect(() => readKeys(path)).toThrow(cause)
-    expect(() => keysRemark(path)).toThrow(cause)
+    expect(() => keysWarning(path)).toThrow(cause)
   })
 
   it('that the file is missing, or no file', () => {
@@ -88,6 +88,6 @@ describe('of keys that cannot be used a person hears the cause:', () => {
 
 it('a person hears which of several profiles counts, and of a token that is missing', () => {
   const several = file(`[work]\n${plain}[home]\n${plain}`)
-  expect(keysRemark(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
-  expect(keysRemark(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)
+  expect(keysWarning(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
+  expect(keysWarning(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)
 })

@@ -13,7 +13,7 @@ import {
   manifestPath,
 } from '../../../../src/host/distribution/manifests/files.ts'
 import { startManifestGuard } from '../../../../src/host/distribution/manifests/guard.ts'
-import { ManifestKeeper } from '../../../../src/host/distribution/manifests/manifest-reconciler.ts'
+import { ManifestReconciler } from '../../../../src/host/distribution/manifests/manifest-reconciler.ts'
 import { type Content, startContent } from '../../../../src/host/downloads/content.ts'
 
 function disk(kind: KubernetesKind) {
@@ -49,7 +49,7 @@ async function server(
     ...{ bytesPerSecond: null, origin: { caFile: null, env: {} } },
   })
   const logged: string[] = []
-  const keeper = new ManifestKeeper({
+  const keeper = new ManifestReconciler({
     log: (_, event) => logged.push(event),
     expected: kind,
     dataDirectory: made.root,
@@ -93,7 +93,12 @@ describe('a keeper that finds its app on the disk, and no other text in the stor
       find: vi.fn<Content['find']>(async () => null),
       ensure: vi.fn<Content['ensure']>(() => new Promise(() => undefined)),
     }
-    const keeper = new ManifestKeeper({ log: () => undefined, expected: 'k0s', dataDirectory: root, content })
+    const keeper = new ManifestReconciler({
+      log: () => undefined,
+      expected: 'k0s',
+      dataDirectory: root,
+      content,
+    })
     onTestFinished(() => keeper.stop())
     const order = (planned: ManifestsOrder['planned'], due = planned.map(({ name }) => name)): void =>
       keeper.apply({ kind: 'k0s', planned, isWanted: true, due, until: millis(performance.now() + 600_000) })
@@ -297,13 +302,23 @@ test('a machine without Kubernetes touches no file', async () => {
   const { content } = await server('k3s')
   const { root, write, seen } = disk('k0s')
   write('shop', ONE)
-  const keeper = new ManifestKeeper({ log: () => undefined, expected: 'etcd', dataDirectory: root, content })
+  const keeper = new ManifestReconciler({
+    log: () => undefined,
+    expected: 'etcd',
+    dataDirectory: root,
+    content,
+  })
   await keeper.stop()
   expect([seen('shop'), keeper.problems()]).toEqual([ONE, []])
 })
 
 test('a machine without Kubernetes stops although its kind has no directory for manifests', async () => {
   const { content } = await server('k3s')
-  const keeper = new ManifestKeeper({ log: () => undefined, expected: 'none', dataDirectory: null, content })
+  const keeper = new ManifestReconciler({
+    log: () => undefined,
+    expected: 'none',
+    dataDirectory: null,
+    content,
+  })
   await expect(keeper.stop()).resolves.toBeUndefined()
 })

@@ -1,12 +1,12 @@
 import { expect, it } from 'vitest'
-import { InquiryError, type InquiryQuestion } from '../../../../src/host/net/rpc/protocol.ts'
+import { type InquiryQuestion, PeerCallError } from '../../../../src/host/net/rpc/protocol.ts'
 import { startHealthPoller } from '../../../../src/host/observe/health/health-poller.ts'
 import { node, readyStatus } from '../../api/fixtures.ts'
 import { STOCK } from './fixtures.ts'
 
 const MACHINE = { load: 0.2, memory: 0.5, disks: [], backup: null }
 const older = () =>
-  new InquiryError('MUSTER_E_OLDER', 'it does not know this question', 'update muster there')
+  new PeerCallError('MUSTER_E_OLDER', 'it does not know this question', 'update muster there')
 
 /** Machines without an answer run an older release. */
 function cluster(answers: Readonly<Record<string, Partial<Record<InquiryQuestion['about'], unknown[]>>>>) {

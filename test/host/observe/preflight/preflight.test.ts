@@ -3,7 +3,7 @@ import { networkInterfaces } from 'node:os'
 import { expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { type ClusterSettings, MEMBERSHIP_DEFAULTS } from '../../../../src/core/base/settings.ts'
-import { blocksFounding } from '../../../../src/core/bootstrap/refusal.ts'
+import { blocksBootstrap } from '../../../../src/core/bootstrap/refusal.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { startPreflight } from '../../../../src/host/observe/preflight/preflight.ts'
 import { eventually } from '../../../eventually.ts'
@@ -51,7 +51,7 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
     log: () => undefined,
     routes: () => routes,
   })
-  const holds = (): boolean | undefined => told.at(-1)?.some(blocksFounding)
+  const holds = (): boolean | undefined => told.at(-1)?.some(blocksBootstrap)
   return { preflight, told, holds, getNetwork: () => (routes = 'one') }
 }
 

@@ -5,21 +5,21 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
-import { BootcDouble, RpmOstreeDouble } from './deployments.ts'
-import { by, type Double, type ToolDouble } from './fake.ts'
-import { KairosAgentDouble } from './fakes.ts'
+import { BootcFake, RpmOstreeFake } from './deployments.ts'
+import { by, type Double, type ToolFake } from './fake.ts'
+import { KairosAgentFake } from './fakes.ts'
 
 const LAYOUT = '/var/cache/muster/os-'
 
 it.each<[string, () => Double, string]>([
-  ['bootc', () => new BootcDouble(), `bootc switch --retain --transport oci ${LAYOUT}`],
-  ['rpm-ostree', () => new RpmOstreeDouble(), `ostree-unverified-image:oci:${LAYOUT}`],
-  ['kairos-agent', () => new KairosAgentDouble(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
+  ['bootc', () => new BootcFake(), `bootc switch --retain --transport oci ${LAYOUT}`],
+  ['rpm-ostree', () => new RpmOstreeFake(), `ostree-unverified-image:oci:${LAYOUT}`],
+  ['kairos-agent', () => new KairosAgentFake(), 'kairos-agent upgrade --source ocifile:/content/os:v2'],
 ])('%s boots it', async (_, make, told) => {
   const machine = make()
   try {
     // Unpacking is tested separately below.
-    const programs: Record<string, ToolDouble> = machine.programs
+    const programs: Record<string, ToolFake> = machine.programs
     programs.sh = () => 'ustar'
     programs.rm = () => ''
     const target = by(null, 'v2', '/content/os:v2')

@@ -1,11 +1,11 @@
 /** They reboot into an image as soon as it is staged, outside any turn. */
 import { expect, it } from 'vitest'
-import { BootcDouble } from './deployments.ts'
-import { FlatcarDouble } from './flatcar-fake.ts'
+import { BootcFake } from './deployments.ts'
+import { FlatcarFake } from './flatcar-fake.ts'
 
 it.each([
-  ['locksmithd.service', () => new FlatcarDouble()],
-  ['bootc-fetch-apply-updates.timer', () => new BootcDouble()],
+  ['locksmithd.service', () => new FlatcarFake()],
+  ['bootc-fetch-apply-updates.timer', () => new BootcFake()],
 ])('nothing is staged beside %s, and that is said before anybody’s turn', async (unit, make) => {
   const machine = make()
   try {

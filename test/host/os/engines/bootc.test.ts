@@ -1,10 +1,10 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { SlotEngine } from '../../../../src/host/os/slot-engine.ts'
-import { BootcDouble } from './deployments.ts'
+import { BootcFake } from './deployments.ts'
 import { named } from './fake.ts'
 
 it('an image that was only downloaded is not what boots next', async () => {
-  const machine = new BootcDouble()
+  const machine = new BootcFake()
   try {
     machine.fetched = named('v3')
     const engine = await machine.engine()
@@ -18,11 +18,11 @@ it('an image that was only downloaded is not what boots next', async () => {
 })
 
 describe.each(['ostree', 'composefs'] as const)('with %s, after somebody has queued a rollback', (by) => {
-  let machine: BootcDouble
+  let machine: BootcFake
   let engine: SlotEngine
 
   beforeEach(async () => {
-    machine = new BootcDouble(by)
+    machine = new BootcFake(by)
     engine = await machine.engine()
     await engine.stage(machine.target('v2'))
     await engine.arm({ attempt: 1, digest: machine.target('v2').digest })

@@ -7,7 +7,7 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, isActive, named, type ToolDouble } from './fake.ts'
+import { by, Double, failedWith, isActive, named, type ToolFake } from './fake.ts'
 
 /** All three have a list of deployments, the default first. */
 abstract class Deployments extends Double {
@@ -55,11 +55,11 @@ abstract class Deployments extends Double {
   }
 }
 
-export class OstreeDouble extends Deployments {
+export class OstreeFake extends Deployments {
   protected override hasGreenboot = false
   /** The head of every branch; null for its name. */
   moved: string | null = null
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     ostree: ([verb, ...args]) => {
       if (verb === 'pull') return ''
       if (verb === 'rev-parse') {
@@ -90,9 +90,9 @@ export class OstreeDouble extends Deployments {
   }
 }
 
-export class RpmOstreeDouble extends Deployments {
+export class RpmOstreeFake extends Deployments {
   readonly #command: readonly [string, ...string[]]
-  readonly programs: Readonly<Record<string, ToolDouble>>
+  readonly programs: Readonly<Record<string, ToolFake>>
 
   constructor(command: readonly [string, ...string[]] = ['rpm-ostree']) {
     super()
@@ -104,7 +104,7 @@ export class RpmOstreeDouble extends Deployments {
     }
   }
 
-  #run([verb, ...args]: readonly string[]): string | ReturnType<ToolDouble> {
+  #run([verb, ...args]: readonly string[]): string | ReturnType<ToolFake> {
     // As on Fedora CoreOS, where Zincati drives updates. Atomic Host is older than drivers.
     const hasDriver = this.#command.length === 1
     const ref = args.at(-1) ?? ''
@@ -152,7 +152,7 @@ export class RpmOstreeDouble extends Deployments {
   }
 }
 
-export class BootcDouble extends Deployments {
+export class BootcFake extends Deployments {
   readonly #by: 'ostree' | 'composefs'
   /** bootc's own images enable this timer. */
   isImpatient = false
@@ -167,7 +167,7 @@ export class BootcDouble extends Deployments {
     if (by === 'ostree') this.files.set('/run/ostree-booted', '')
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     ostree: (args) => {
       if (this.#by !== 'ostree') return failedWith('error: loading sysroot: no such file')
       if (args.join(' ') !== 'admin undeploy 0') return failedWith('unknown')

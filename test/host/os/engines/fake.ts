@@ -10,11 +10,11 @@ import { SCRATCH } from '../scratch.ts'
 import type { TestMachine, Version } from '../slot-engine.ts'
 
 /** A string means exit code 0. */
-export type ToolDouble = (args: readonly string[]) => string | Partial<ProgramResult>
+export type ToolFake = (args: readonly string[]) => string | Partial<ProgramResult>
 
 /** `systemctl is-active` prints one word per unit. */
 export const isActive =
-  (active: () => readonly string[]): ToolDouble =>
+  (active: () => readonly string[]): ToolFake =>
   ([, ...units]) =>
     units.map((unit) => `${active().includes(unit) ? 'active' : 'inactive'}\n`).join('')
 
@@ -27,7 +27,7 @@ export abstract class Double implements TestMachine {
   readonly called: string[] = []
   #boots = 1
 
-  abstract readonly programs: Readonly<Record<string, ToolDouble>>
+  abstract readonly programs: Readonly<Record<string, ToolFake>>
   abstract target(version: Version): StageTarget
   /** @returns the running version */
   protected abstract start(): string

@@ -14,10 +14,10 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, named, type ToolDouble } from './fake.ts'
+import { by, Double, failedWith, named, type ToolFake } from './fake.ts'
 import { PlayedSnapshots, type Snapshots } from './snapshots.ts'
 
-export class RaucDouble extends Double {
+export class RaucFake extends Double {
   readonly #slots = [
     { name: 'rootfs.0', bootname: 'A', version: 'v1', status: 'good', installed: '2026-01-01T00:00:00Z' },
     { name: 'rootfs.1', bootname: 'B', version: 'v0', status: 'good', installed: '2025-01-01T00:00:00Z' },
@@ -33,7 +33,7 @@ export class RaucDouble extends Double {
     this.files.set('/etc/rauc/system.conf', isArming ? '[system]\n' : '[system]\nactivate-installed=false\n')
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     rauc: ([verb, ...args]) => {
       if (verb === 'install') return this.#install(args.at(-1) ?? '')
       if (args.at(-2) === 'mark-active') return this.#mark(args.at(-1) ?? '')
@@ -108,7 +108,7 @@ export class RaucDouble extends Double {
   }
 }
 
-export class SnapperDouble extends Double {
+export class SnapperFake extends Double {
   readonly #snapshots: Snapshots
   /** By snapshot number. */
   readonly #versions = new Map([[1, 'v1']])
@@ -136,7 +136,7 @@ export class SnapperDouble extends Double {
     this.files.set('/var/cache/zypp/raw/own/repodata/repomd.xml', 'the index of its own')
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     snapper: (args) => this.#snapshots.snapper(args),
     'transactional-update': (args) => {
       if (args[0] === 'rollback')
@@ -195,7 +195,7 @@ export class SnapperDouble extends Double {
     return SnapperTool.start(shell, this.arch)
   }
 
-  #rollback(number: number): ReturnType<ToolDouble> {
+  #rollback(number: number): ReturnType<ToolFake> {
     const said = this.#snapshots.snapper(['rollback', String(number)])
     const isDone = typeof said === 'string' || said.exitCode === 0
     if (isDone) this.#chosen = number
@@ -203,7 +203,7 @@ export class SnapperDouble extends Double {
   }
 }
 
-export class SnapDouble extends Double {
+export class SnapFake extends Double {
   /** The last one is enabled. */
   #revisions = [1]
   /** The default revision. */
@@ -227,7 +227,7 @@ export class SnapDouble extends Double {
     this.#hasLinks = hasLinks
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     snap: ([verb, ...args]) => {
       if (this.isGoingDown)
         return failedWith(`error: cannot ${verb}: cannot communicate with server: timeout`)
@@ -320,7 +320,7 @@ export class SnapDouble extends Double {
 const fileOf = (revision: number | null): string => (revision === null ? '' : `pc-kernel_${revision}.snap`)
 const VERSIONS: readonly string[] = ['', 'v1', 'v2', 'v3', 'dies']
 
-export class KairosAgentDouble extends Double {
+export class KairosAgentFake extends Double {
   /** Cloud-config by path. */
   readonly config: Record<string, string> = {}
   #active = 'v1'
@@ -329,7 +329,7 @@ export class KairosAgentDouble extends Double {
   #saved = 'cos'
   #next: string | null = null
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     'kairos-agent': ([verb, ...args]) => {
       switch (verb) {
         case 'state':
@@ -403,8 +403,8 @@ abstract class Chosen extends Double {
   }
 }
 
-export class RosDouble extends Chosen {
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+export class RosFake extends Chosen {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     ros: ([, verb, , image = '', ...flags]) => {
       if (verb === 'version') return `${this.running}\n`
       if (!flags.includes('--force') || !flags.includes('--no-reboot')) return failedWith('Continue [y/N]')
@@ -421,9 +421,9 @@ export class RosDouble extends Chosen {
   }
 }
 
-export class K3osDouble extends Chosen {
+export class K3osFake extends Chosen {
   isFull = false
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     k3os: () => `k3os version ${this.running}\n`,
     k3s: ([, verb, ...args]) => {
       if (verb === 'containers') return failedWith('not found')
@@ -454,7 +454,7 @@ export class K3osDouble extends Chosen {
   }
 }
 
-export class TalosDouble extends Double {
+export class TalosFake extends Double {
   readonly #release: string
   #running = 'v1'
   #previous = 'v0'
@@ -468,7 +468,7 @@ export class TalosDouble extends Double {
     this.#release = release
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     talosctl: ([, , verb, ...args]) => {
       if (verb === 'upgrade') {
         const isOld = /^v1\.(\d|1[0-2])\./.test(this.#release)

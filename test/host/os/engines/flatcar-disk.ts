@@ -7,12 +7,12 @@ import { mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { failedWith, type ToolDouble } from './fake.ts'
+import { failedWith, type ToolFake } from './fake.ts'
 
 export interface Disk {
   /** The kernel's name for it. */
   readonly device: string
-  readonly cgpt: ToolDouble
+  readonly cgpt: ToolFake
   remove(): void
 }
 
@@ -43,7 +43,7 @@ export class PlayedDisk implements Disk {
     this.device = device
   }
 
-  readonly cgpt: ToolDouble = ([verb = '', ...args]) => {
+  readonly cgpt: ToolFake = ([verb = '', ...args]) => {
     const option = (short: string) => ({ type: 'string', short }) as const
     const { values, positionals } = parseArgs({
       args: [...args],
@@ -123,9 +123,9 @@ const startOf = (number: number): number => number * SECTORS
 export class RealDisk implements Disk {
   readonly #directory = mkdtempSync(join(tmpdir(), 'muster-flatcar-'))
   readonly device: string
-  readonly cgpt: ToolDouble
+  readonly cgpt: ToolFake
 
-  constructor(cgpt: ToolDouble) {
+  constructor(cgpt: ToolFake) {
     this.cgpt = cgpt
     const image = join(this.#directory, 'disk.img')
     writeFileSync(image, '')

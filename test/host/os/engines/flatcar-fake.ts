@@ -8,12 +8,12 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, isActive, type ToolDouble } from './fake.ts'
+import { by, Double, failedWith, isActive, type ToolFake } from './fake.ts'
 import { type Disk, PARTITIONS, PlayedDisk, partitionOn } from './flatcar-disk.ts'
 
 type Label = (typeof PARTITIONS)[number]['label']
 
-export class FlatcarDouble extends Double {
+export class FlatcarFake extends Double {
   readonly #disk: Disk
   readonly #versions = new Map<Label, string>([['USR-A', 'v1']])
   #booted: Label = 'USR-A'
@@ -33,7 +33,7 @@ export class FlatcarDouble extends Double {
     this.files.set('/proc/1/comm', 'systemd\n')
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     rootdev: () => `${this.#device(this.#booted)}\n`,
     systemctl: isActive(() => (this.isImpatient ? ['locksmithd.service'] : [])),
     readlink: ([, path = '']) => `${this.#resolved(path)}\n`,

@@ -4,7 +4,7 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
 import { type Disk, PlayedDisk, partitionOn, RealDisk } from './flatcar-disk.ts'
-import { FlatcarDouble } from './flatcar-fake.ts'
+import { FlatcarFake } from './flatcar-fake.ts'
 import { realProgram } from './real.ts'
 
 const cgpt = realProgram('CGPT_BIN')
@@ -17,17 +17,17 @@ const disks: readonly (readonly [string, () => Disk])[] = [
 if (cgpt === null) leaveOut('on the real cgpt', 'CGPT_BIN')
 
 describe.each(disks)('on %s', (name, make) => {
-  const made: FlatcarDouble[] = []
+  const made: FlatcarFake[] = []
   afterEach(async () => {
     for (const machine of made.splice(0)) await machine.remove()
   })
-  const start = (disk = make()): FlatcarDouble => {
-    const machine = new FlatcarDouble(disk)
+  const start = (disk = make()): FlatcarFake => {
+    const machine = new FlatcarFake(disk)
     made.push(machine)
     return machine
   }
 
-  slotContract({ name: `Flatcar on ${name}`, death: 'died', machine: async () => new FlatcarDouble(make()) })
+  slotContract({ name: `Flatcar on ${name}`, death: 'died', machine: async () => new FlatcarFake(make()) })
 
   it('the partition that a new machine has never used is empty, not bad', async () => {
     const { slots, next } = await (await start().engine()).status()

@@ -6,19 +6,19 @@ import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
 import { leaveOut } from '../../../left-out.ts'
-import type { ToolDouble } from './fake.ts'
-import { KairosAgentDouble } from './fakes.ts'
+import type { ToolFake } from './fake.ts'
+import { KairosAgentFake } from './fakes.ts'
 import { programAt } from './real.ts'
 
 interface Agent {
-  readonly run: ToolDouble
+  readonly run: ToolFake
   /** `upgrade.reboot: true` in the cloud-config. */
   letReboot(): void
   remove(): unknown
 }
 
 function playedAgent(): Agent {
-  const machine = new KairosAgentDouble()
+  const machine = new KairosAgentFake()
   const run = machine.programs['kairos-agent']
   if (run === undefined) throw new Error('it has no agent')
   return {

@@ -8,12 +8,12 @@ import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
-import { by, Double, failedWith, type ToolDouble } from './fake.ts'
+import { by, Double, failedWith, type ToolFake } from './fake.ts'
 
 const ROLES = ['active', 'passive', 'recovery']
 const ENTRY_OF: Readonly<Record<string, string>> = { cos: 'active', fallback: 'passive' }
 
-export class KairosUkiDouble extends Double {
+export class KairosUkiFake extends Double {
   /** Cloud-config by path. */
   readonly config: Record<string, string> = {}
   /** Versions of the images. */
@@ -34,7 +34,7 @@ export class KairosUkiDouble extends Double {
     this.files.set('/proc/cmdline', 'console=tty1 rd.immucore.uki')
   }
 
-  readonly programs: Readonly<Record<string, ToolDouble>> = {
+  readonly programs: Readonly<Record<string, ToolFake>> = {
     'kairos-agent': ([verb, ...args]) => {
       switch (verb) {
         case 'state':

@@ -4,20 +4,20 @@
  */
 import { spawnSync } from 'node:child_process'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
-import type { ToolDouble } from './fake.ts'
+import type { ToolFake } from './fake.ts'
 
 /** Null if the variable is not set. */
-export function realProgram(variable: string): ToolDouble | null {
+export function realProgram(variable: string): ToolFake | null {
   const path = fileIn(process.env, variable)
   return path === null ? null : programAt(path)
 }
 
 /** Null if it is missing. */
-export const installedProgram = (name: string): ToolDouble | null =>
+export const installedProgram = (name: string): ToolFake | null =>
   spawnSync('sh', ['-c', `command -v ${name}`]).status === 0 ? programAt(name) : null
 
 export const programAt =
-  (path: string): ToolDouble =>
+  (path: string): ToolFake =>
   (args) => {
     const { status, stdout, stderr, error } = spawnSync(path, args, { encoding: 'utf8' })
     if (error !== undefined) throw error

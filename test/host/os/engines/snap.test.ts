@@ -7,13 +7,13 @@ import { constants } from 'node:fs'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import { leaveOut } from '../../../left-out.ts'
-import { SnapDouble } from './fakes.ts'
+import { SnapFake } from './fakes.ts'
 import { snapFacts } from './snap-facts.ts'
 import { realSnap } from './snap-real.ts'
 
 /** The last refresh was rolled back, and the next one waits for its reboot. */
 async function played(): Promise<Shell> {
-  const machine = new SnapDouble(true)
+  const machine = new SnapFake(true)
   await machine.shell.run('snap', ['refresh', '--revision=4', 'pc-kernel'])
   await machine.boot()
   await machine.shell.run('snap', ['refresh', '--revision=2', 'pc-kernel'])

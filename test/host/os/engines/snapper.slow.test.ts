@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
-import { SnapperDouble } from './fakes.ts'
+import { SnapperFake } from './fakes.ts'
 import { installedProgram, realProgram } from './real.ts'
 import { PlayedSnapshots, RealSnapshots, type Snapshots } from './snapshots.ts'
 
@@ -24,11 +24,11 @@ describe.each(kinds)('on %s', (name, make) => {
   slotContract({
     name: `transactional-update with health-checker, on ${name}`,
     death: 'died',
-    machine: async () => new SnapperDouble(make()),
+    machine: async () => new SnapperFake(make()),
   })
 
   it('an image that dies: the snapshot that runs again is named by its number', async () => {
-    const machine = new SnapperDouble(make())
+    const machine = new SnapperFake(make())
     try {
       const target = machine.target('dies')
       await (await machine.engine()).stage(target)
@@ -42,7 +42,7 @@ describe.each(kinds)('on %s', (name, make) => {
   })
 
   it('health-checker does not take a machine back to what muster has given up', async () => {
-    const machine = new SnapperDouble(make())
+    const machine = new SnapperFake(make())
     try {
       const target = machine.target('v2')
       await (await machine.engine()).stage(target)

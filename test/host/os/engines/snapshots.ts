@@ -6,10 +6,10 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { failedWith, type ToolDouble } from './fake.ts'
+import { failedWith, type ToolFake } from './fake.ts'
 
 export interface Snapshots {
-  readonly snapper: ToolDouble
+  readonly snapper: ToolFake
   /** Of the running system, as the new default (transactional-update: tukit). @returns its number */
   add(): number
   /** @returns the running snapshot's number */
@@ -22,7 +22,7 @@ export class PlayedSnapshots implements Snapshots {
   #active = 1
   #default = 1
 
-  readonly snapper: ToolDouble = (args) => {
+  readonly snapper: ToolFake = (args) => {
     const number = Number(args.at(-1))
     if (args.includes('rollback')) {
       if (number === this.#default) return failedWith('Active snapshot is already default snapshot.\n')
@@ -71,9 +71,9 @@ export class RealSnapshots implements Snapshots {
   readonly #directory = mkdtempSync(join(tmpdir(), 'muster-snapper-'))
   readonly #image = join(this.#directory, 'disk.img')
   readonly #root = join(this.#directory, 'root')
-  readonly #snapper: ToolDouble
+  readonly #snapper: ToolFake
 
-  constructor(snapper: ToolDouble) {
+  constructor(snapper: ToolFake) {
     this.#snapper = snapper
     mkdirSync(this.#root)
     writeFileSync(this.#image, '')
@@ -100,7 +100,7 @@ export class RealSnapshots implements Snapshots {
     this.#mount()
   }
 
-  readonly snapper: ToolDouble = (args) => this.#snapper(['--no-dbus', '--root', this.#root, ...args])
+  readonly snapper: ToolFake = (args) => this.#snapper(['--no-dbus', '--root', this.#root, ...args])
 
   add(): number {
     const said = this.snapper(['create', '--read-write', '--print-number'])

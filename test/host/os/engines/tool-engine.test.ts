@@ -1,11 +1,11 @@
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { Shell } from '../../../../src/host/os/shell.ts'
-import { RaucDouble } from './fakes.ts'
+import { RaucFake } from './fakes.ts'
 
-let machine: RaucDouble
+let machine: RaucFake
 beforeEach(() => {
-  machine = new RaucDouble(false)
+  machine = new RaucFake(false)
 })
 afterEach(() => machine.remove())
 
@@ -18,7 +18,7 @@ function cutBefore(word: string): void {
   }
   Object.assign(machine.shell, { run: cut })
 }
-const { digest } = new RaucDouble(false).target('v2')
+const { digest } = new RaucFake(false).target('v2')
 
 it('cut before the tool set the next boot: never armed, and the same can be had again', async () => {
   await (await machine.engine()).stage(machine.target('v2'))

@@ -3,14 +3,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { DrainError, type NodeDrainer } from '../../../../src/host/distribution/node-drainer.ts'
-import { startErrandDrain } from '../../../../src/host/os/guarded-commands/drain.ts'
+import { startGuardedCommandDrain } from '../../../../src/host/os/guarded-commands/drain.ts'
 
 function machine(drain: NodeDrainer['drain'] = async () => true) {
   const directory = mkdtempSync(join(tmpdir(), 'muster-errand-drain-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const node = { act: 7 as number | null, isCordoned: false, looks: 0 }
   const start = () => {
-    const part = startErrandDrain({
+    const part = startGuardedCommandDrain({
       mark: join(directory, 'emptied'),
       drainer: {
         drain: (signal) => {
@@ -21,7 +21,7 @@ function machine(drain: NodeDrainer['drain'] = async () => true) {
           node.isCordoned = false
         },
       },
-      heldAct: () => {
+      heldLock: () => {
         node.looks += 1
         return node.act
       },

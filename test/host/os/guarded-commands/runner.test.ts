@@ -2,12 +2,12 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import type { ErrandOrder } from '../../../../src/core/plan/command-rollout.ts'
+import type { GuardedCommandOrder } from '../../../../src/core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../../../../src/core/plan/commands.ts'
 import {
-  type ErrandRunner,
-  type ErrandRunnerOptions,
-  startErrandRunner,
+  type GuardedCommandRunner,
+  type GuardedCommandRunnerOptions,
+  startGuardedCommandRunner,
 } from '../../../../src/host/os/guarded-commands/runner.ts'
 import { startHealthChecks } from '../../../../src/host/os/rollout-step/health-checks.ts'
 import { eventually } from '../../../eventually.ts'
@@ -16,7 +16,7 @@ const YES: CommandAnswer = { ok: true, message: 'go', hint: null, later: false }
 const NOT_YET: CommandAnswer = { ok: false, message: 'not yet', hint: null, later: true }
 
 let directory = ''
-let parts: ErrandRunner[] = []
+let parts: GuardedCommandRunner[] = []
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'muster-errand-order-'))
   parts = []
@@ -27,7 +27,7 @@ afterEach(() => {
 })
 
 const note = (name = 'note'): string => join(directory, name)
-const order = (text: string, changes: Partial<ErrandOrder> = {}): ErrandOrder => ({
+const order = (text: string, changes: Partial<GuardedCommandOrder> = {}): GuardedCommandOrder => ({
   attempt: 7,
   words: ['/bin/sh', '-c', text],
   reboots: false,
@@ -38,10 +38,10 @@ const order = (text: string, changes: Partial<ErrandOrder> = {}): ErrandOrder =>
 })
 
 /** As a daemon does. Records its reports. */
-function start(options: Partial<ErrandRunnerOptions> = {}) {
+function start(options: Partial<GuardedCommandRunnerOptions> = {}) {
   const verdicts: (readonly [number, string | null])[] = []
   const asked: string[] = []
-  const part = startErrandRunner({
+  const part = startGuardedCommandRunner({
     directory: join(directory, 'errand'),
     env: { PATH: process.env.PATH },
     takesSignedOnly: false,

@@ -5,15 +5,15 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { isProcessAlive, processIdentity } from '../../../../src/host/os/guarded-commands/process-identity.ts'
 import {
-  type ErrandWatch,
+  type GuardedCommandWatch,
   isShuttingDown,
-  startErrandWatch,
+  startGuardedCommandWatch,
 } from '../../../../src/host/os/guarded-commands/watch.ts'
 import { bootId } from '../../../../src/host/state/identity/fingerprint.ts'
 import { eventually } from '../../../eventually.ts'
 
 let root = ''
-let watch: ErrandWatch | null = null
+let watch: GuardedCommandWatch | null = null
 const over: [string, number | null][] = []
 beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), 'muster-errand-'))
@@ -34,8 +34,8 @@ function runs(pid: number, ticks: number, state = 'S'): void {
 }
 const ends = (pid: number): void => rmSync(join(root, `proc/${pid}`), { recursive: true })
 
-function watching(isGoingDown?: () => Promise<boolean>): ErrandWatch {
-  watch = startErrandWatch({
+function watching(isGoingDown?: () => Promise<boolean>): GuardedCommandWatch {
+  watch = startGuardedCommandWatch({
     root,
     pollMs: 5,
     onOver: (process, code) => over.push([process, code]),

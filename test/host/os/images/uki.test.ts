@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { namesInUki } from '../../../../src/host/os/images/uki.ts'
-import { stagedImageFault } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
+import { stagedImageError } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 
 let directory: string
@@ -70,7 +70,7 @@ it('is refused without muster, where this machine has it in the same place', {
       has: async (program: string) => here.includes(program),
     }
     const engine = { stagedRoot: async () => ({ path, tool: 'kairos-agent' }) }
-    return (await stagedImageFault(engine, { shell, point: join(directory, 'point'), log: () => undefined }))
+    return (await stagedImageError(engine, { shell, point: join(directory, 'point'), log: () => undefined }))
       ?.message
   }
   const both = ['/usr/bin/muster', '/usr/bin/agent-provider-muster']

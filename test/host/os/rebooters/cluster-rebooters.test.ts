@@ -7,7 +7,7 @@ import { findClusterRebooters } from '../../../../src/host/os/rebooters/cluster-
 import { watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { eventually } from '../../../eventually.ts'
-import { ApiServerDouble } from '../../../features/rollout-resource/api-server.ts'
+import { ApiServerFake } from '../../../features/rollout-resource/api-server.ts'
 import { readyStatus } from '../../api/fixtures.ts'
 
 interface Pod {
@@ -57,7 +57,7 @@ it('kured that reboots by muster is no other', async () => {
 })
 
 it('the server that leads names them in the same problem as what reboots itself, with the line that removes each', async () => {
-  await using api = await ApiServerDouble.start()
+  await using api = await ApiServerFake.start()
   const { spec } = DEFINITION
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }
   const plans = { ...DEFINITION, metadata: { name: 'plans.upgrade.cattle.io' } }

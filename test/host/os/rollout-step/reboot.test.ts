@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { rebootMachine } from '../../../../src/host/os/rollout-step/reboot.ts'
 import { failedWith } from '../engines/fake.ts'
-import { RaucDouble, TalosDouble } from '../engines/fakes.ts'
+import { RaucFake, TalosFake } from '../engines/fakes.ts'
 
 let root: string
 beforeEach(() => {
@@ -19,7 +19,7 @@ it.each([
   ['neither, such as RancherOS', 'run', 'reboot'],
 ])('with %s', async (_, sign, command) => {
   mkdirSync(join(root, sign), { recursive: true })
-  const machine = new RaucDouble(false)
+  const machine = new RaucFake(false)
   Object.assign(machine.programs, { systemctl: () => '', reboot: () => '' })
   await rebootMachine(await machine.engine(), machine.shell, root)
   expect(machine.called).toEqual([command])
@@ -33,7 +33,7 @@ it.each([
 })
 
 it('reboots Talos through talosctl', async () => {
-  const machine = new TalosDouble()
+  const machine = new TalosFake()
   const engine = await machine.engine()
   machine.called.length = 0
   await rebootMachine(engine, machine.shell, root)

@@ -56,13 +56,13 @@ afterEach(async () => {
 
 describe('an image without muster', () => {
   let why: string | null
-  const stagedImageFault = async () => (why === null ? null : new SlotError('MUSTER_E_SLOT_IMAGE', why, 'x'))
+  const stagedImageError = async () => (why === null ? null : new SlotError('MUSTER_E_SLOT_IMAGE', why, 'x'))
   beforeEach(() => {
     why = 'muster is not in it'
   })
 
   test('is named before anybody has a turn, and taken once what was wrong is mended', async () => {
-    await start({ stagedImageFault })
+    await start({ stagedImageError })
     slots.apply(order({ kind: 'stage' }))
     await told({ staged: null, problem: 'muster is not in it' })
     why = null
@@ -72,7 +72,7 @@ describe('an image without muster', () => {
   test('is taken back in the machine’s turn where staging arms, and the machine stays at work', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
     machine.unstage = async () => void machine.calls.push('unstage')
-    await start({ stagedImageFault })
+    await start({ stagedImageError })
     slots.apply(order({ kind: 'stage' }))
     await told({ staged: 1 })
     slots.apply(order({ kind: 'drain', attempt: 7 }))

@@ -6,17 +6,10 @@ import type { SlotKind } from '../../../../src/host/os/slot-settings.ts'
 import { fetchForSystem } from '../../../../src/host/os/sources/fetch-image.ts'
 import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/image-offer.ts'
 import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
-import { BootcDouble, OstreeDouble, RpmOstreeDouble } from '../engines/deployments.ts'
+import { BootcFake, OstreeFake, RpmOstreeFake } from '../engines/deployments.ts'
 import type { Double } from '../engines/fake.ts'
-import {
-  K3osDouble,
-  KairosAgentDouble,
-  RosDouble,
-  SnapDouble,
-  SnapperDouble,
-  TalosDouble,
-} from '../engines/fakes.ts'
-import { FlatcarDouble } from '../engines/flatcar-fake.ts'
+import { K3osFake, KairosAgentFake, RosFake, SnapFake, SnapperFake, TalosFake } from '../engines/fakes.ts'
+import { FlatcarFake } from '../engines/flatcar-fake.ts'
 import { newSigner } from '../images/signer.ts'
 
 const offer = (source: string, kind: SlotKind, more: Partial<OfferOptions> = {}) =>
@@ -40,32 +33,27 @@ const COMMIT = Buffer.from('v2').toString('hex').padEnd(64, '0')
 
 describe('the tool of', () => {
   it.each<[SlotKind, string, () => Double, string]>([
-    ['ostree', 'ref:debian:v2', () => new OstreeDouble(), 'ostree pull debian v2'],
-    [
-      'rpm-ostree',
-      'ref:fedora:v2',
-      () => new RpmOstreeDouble(),
-      'rpm-ostree rebase --bypass-driver fedora:v2',
-    ],
-    ['rpm-ostree', 'ref:41.2', () => new RpmOstreeDouble(), 'rpm-ostree deploy --bypass-driver 41.2'],
-    ['atomic', 'ref:v2', () => new RpmOstreeDouble(['atomic', 'host']), 'atomic host deploy v2'],
+    ['ostree', 'ref:debian:v2', () => new OstreeFake(), 'ostree pull debian v2'],
+    ['rpm-ostree', 'ref:fedora:v2', () => new RpmOstreeFake(), 'rpm-ostree rebase --bypass-driver fedora:v2'],
+    ['rpm-ostree', 'ref:41.2', () => new RpmOstreeFake(), 'rpm-ostree deploy --bypass-driver 41.2'],
+    ['atomic', 'ref:v2', () => new RpmOstreeFake(['atomic', 'host']), 'atomic host deploy v2'],
     [
       'flatcar',
       'ref:4081.2.0',
-      () => new FlatcarDouble(),
+      () => new FlatcarFake(),
       'flatcar-update --to-version 4081.2.0 --disable-afterwards',
     ],
     [
       'transactional-update',
       'ref:dup',
-      () => new SnapperDouble(),
+      () => new SnapperFake(),
       'transactional-update --non-interactive dup',
     ],
-    ['snap', 'ref:pc-kernel=2', () => new SnapDouble(true), 'snap refresh --revision=2 pc-kernel'],
+    ['snap', 'ref:pc-kernel=2', () => new SnapFake(true), 'snap refresh --revision=2 pc-kernel'],
     [
       'k3os',
       'ref:v0.21.5-k3s2r1',
-      () => new K3osDouble(),
+      () => new K3osFake(),
       'k3s ctr images pull docker.io/rancher/k3os:v0.21.5-k3s2r1',
     ],
   ])('%s is called for %s', async (kind, source, make, command) => {
@@ -83,20 +71,20 @@ describe('the tool of', () => {
 
   const pinned = `r.test/os@sha256:${SUM}`
   it.each<[SlotKind, () => Double, string]>([
-    ['bootc', () => new BootcDouble(), `bootc switch --retain ${pinned}`],
+    ['bootc', () => new BootcFake(), `bootc switch --retain ${pinned}`],
     [
       'rpm-ostree',
-      () => new RpmOstreeDouble(),
+      () => new RpmOstreeFake(),
       `rpm-ostree rebase --bypass-driver ostree-unverified-registry:${pinned}`,
     ],
     [
       'transactional-update',
-      () => new SnapperDouble(),
+      () => new SnapperFake(),
       `transactional-update --non-interactive apply-oci --image ${pinned}`,
     ],
-    ['kairos-agent', () => new KairosAgentDouble(), `kairos-agent upgrade --source oci:${pinned}`],
-    ['talos', () => new TalosDouble(), `r.test/os:v2@sha256:${SUM} --no-reboot`],
-    ['ros', () => new RosDouble(), `ros os upgrade --image r.test/os:v2@sha256:${SUM}`],
+    ['kairos-agent', () => new KairosAgentFake(), `kairos-agent upgrade --source oci:${pinned}`],
+    ['talos', () => new TalosFake(), `r.test/os:v2@sha256:${SUM} --no-reboot`],
+    ['ros', () => new RosFake(), `ros os upgrade --image r.test/os:v2@sha256:${SUM}`],
   ])('%s is called for a container, by its digest', async (kind, make, command) => {
     const machine = make()
     const image = { digest: SUM, arch: 'amd64', size: null, signature: null }
@@ -110,7 +98,7 @@ describe('the tool of', () => {
 })
 
 it('a branch of OSTree is for every machine what it was when the rollout began', async () => {
-  const machine = new OstreeDouble()
+  const machine = new OstreeFake()
   const pin = (words: string) => pinBranch(machine.shell, words)
   const target = osReleaseSchema.parse(await offer('ref:debian:v2', 'ostree', { pin }))
   expect(target.images).toMatchObject([{ digest: COMMIT, source: `ref:debian:v2@${COMMIT}` }])
@@ -124,7 +112,7 @@ it('a branch of OSTree is for every machine what it was when the rollout began',
 })
 
 it('a branch of rpm-ostree goes with its commit', async () => {
-  const machine = new RpmOstreeDouble()
+  const machine = new RpmOstreeFake()
   const pin = async (words: string) => `${words}@${COMMIT}`
   const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
   expect(target.images).toMatchObject([{ digest: COMMIT, source: 'ref:fedora:stable' }])
@@ -138,11 +126,8 @@ it('a branch of rpm-ostree goes with its commit', async () => {
 
 it('machines that get whatever is newest tell whether they got the same', async () => {
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
-  const originOn = async (
-    index: string,
-    changes: Partial<SnapperDouble> = {},
-  ): Promise<ImageOrigin | null> => {
-    const machine = Object.assign(new SnapperDouble(), changes)
+  const originOn = async (index: string, changes: Partial<SnapperFake> = {}): Promise<ImageOrigin | null> => {
+    const machine = Object.assign(new SnapperFake(), changes)
     machine.offer(index)
     const engine = await machine.engine()
     await engine.stage(await fetchForSystem(target, 'transactional-update', fetching))
@@ -164,7 +149,7 @@ it('machines that get whatever is newest tell whether they got the same', async 
 })
 
 it('MicroOS that has the newest already is through without a reboot', async () => {
-  const machine = new SnapperDouble()
+  const machine = new SnapperFake()
   const { programs } = machine
   Object.assign(programs, { 'transactional-update': () => 'zypper: nothing to update' })
   const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))

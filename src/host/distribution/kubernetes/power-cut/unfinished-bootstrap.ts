@@ -10,10 +10,10 @@ import type { KubernetesPaths } from '../paths.ts'
 
 const noteOf = ({ marker }: KubernetesPaths): string => join(dirname(marker), 'muster-founding')
 
-export const beginFounding = (paths: KubernetesPaths): Promise<void> => writeDurably(noteOf(paths), '')
+export const beginBootstrap = (paths: KubernetesPaths): Promise<void> => writeDurably(noteOf(paths), '')
 
-export const isFoundingUnfinished = (paths: KubernetesPaths): boolean => existsSync(noteOf(paths))
+export const isBootstrapUnfinished = (paths: KubernetesPaths): boolean => existsSync(noteOf(paths))
 
-export async function finishFounding(paths: KubernetesPaths): Promise<void> {
-  if (isFoundingUnfinished(paths)) await removeDurably(noteOf(paths))
+export async function finishBootstrap(paths: KubernetesPaths): Promise<void> {
+  if (isBootstrapUnfinished(paths)) await removeDurably(noteOf(paths))
 }

@@ -34,10 +34,10 @@ export function downloadFails(
 ): DatastoreError {
   const lack = problem.code === 'k3s.no-binary' ? 'k3s is not installed on this machine' : problem.message
   const message = `${lack}, and its download fails: ${fault.message}`
-  return new DatastoreError({ ...problem, message, hint: cureOf(fault, version, arch) })
+  return new DatastoreError({ ...problem, message, hint: hintOf(fault, version, arch) })
 }
 
-function cureOf({ code, hint, cause }: ContentError, version: string, arch: ReleaseArchitecture): string {
+function hintOf({ code, hint, cause }: ContentError, version: string, arch: ReleaseArchitecture): string {
   if (code === 'MUSTER_E_CONTENT_FILE' || code === 'MUSTER_E_CONTENT_SPACE') return hint
   const byHand = `put the binary ${K3S_FILES[arch]} of release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues by itself`
   if (code === 'MUSTER_E_CONTENT_NOBODY') return byHand

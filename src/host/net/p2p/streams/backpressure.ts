@@ -2,8 +2,8 @@
 import type { Stream } from '@libp2p/interface'
 
 /** It seems connected, but neither answers nor takes data. */
-export class SilentPeerError extends Error {
-  override readonly name = 'SilentPeerError'
+export class UnreachablePeerError extends Error {
+  override readonly name = 'UnreachablePeerError'
 }
 
 /**
@@ -28,7 +28,7 @@ export function drained(stream: Stream, stallMs: number): Promise<void> {
     }
     const onDrain = (): void => queueMicrotask(look)
     const onClose = (): void => end(new Error('stream closed'))
-    const timer = setTimeout(() => end(new SilentPeerError('the peer has stopped reading')), stallMs)
+    const timer = setTimeout(() => end(new UnreachablePeerError('the peer has stopped reading')), stallMs)
     stream.addEventListener('drain', onDrain)
     stream.addEventListener('close', onClose)
   })

@@ -13,7 +13,7 @@ import { type Connections, SUSPECT_MS } from '../connections/connections.ts'
 import { excusedMs, Liveness } from '../connections/liveness.ts'
 import { ConnectionProbes } from '../connections/probes.ts'
 import type { NetworkCallbacks } from '../network-callbacks.ts'
-import { SilentPeerError } from './backpressure.ts'
+import { UnreachablePeerError } from './backpressure.ts'
 import { FrameError, Frames, writeFrame } from './frames.ts'
 import { SendQueue } from './send-queue.ts'
 
@@ -132,7 +132,7 @@ export async function startMessages({
     open?.stream.close({ signal: AbortSignal.timeout(OPEN_TIMEOUT_MS) }).catch(() => undefined)
     const signal = AbortSignal.timeout(OPEN_TIMEOUT_MS)
     const stream = await connection.newStream(MESSAGE_PROTOCOLS, { signal }).catch((error: unknown) => {
-      throw signal.aborted ? new SilentPeerError('the peer does not answer on a new stream') : error
+      throw signal.aborted ? new UnreachablePeerError('the peer does not answer on a new stream') : error
     })
     channel.open = { stream, connection }
     return stream
@@ -172,7 +172,7 @@ export async function startMessages({
       ports.log('debug', 'network.send.failed', { peer, message: reason.message })
       channel.open?.stream.abort(reason)
       channel.open = null
-      if (reason instanceof SilentPeerError) {
+      if (reason instanceof UnreachablePeerError) {
         endSilent(peer, () => connections.abort(peer, reason))
       } else if (connection?.status === 'open') {
         // It takes no stream, so it would not take the next frame either.
@@ -200,7 +200,7 @@ export async function startMessages({
     const excused = excusedMs(late)
     liveness.excuse(excused)
     probes.excuse(excused)
-    const reason = new SilentPeerError('the peer does not answer')
+    const reason = new UnreachablePeerError('the peer does not answer')
     for (const peer of liveness.dead(now)) endSilent(peer, () => connections.abort(peer, reason))
     for (const connection of probes.dead(now)) {
       const peer = connection.remotePeer.toString()

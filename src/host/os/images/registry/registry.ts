@@ -189,7 +189,7 @@ async function received(
       total += bytes.length
       if (total > size) throw new RegistryError('it sends more bytes than the layer has', true)
       await file.writeFile(bytes).catch((error: unknown) => {
-        throw diskFault(path, error)
+        throw diskError(path, error)
       })
       // Only bytes that are in the file: the next request resumes after them.
       onBytes(bytes.length)
@@ -202,7 +202,7 @@ async function received(
   }
 }
 
-function diskFault(path: string, error: unknown): SlotError {
+function diskError(path: string, error: unknown): SlotError {
   const isFull = ['ENOSPC', 'EDQUOT'].includes(errorCode(error) ?? '')
   return new SlotError(
     isFull ? 'MUSTER_E_SLOT_SPACE' : 'MUSTER_E_SLOT_IO',
