@@ -1,5 +1,5 @@
 /**
- * The host's part in a command for all machines (`muster act run --all`). The command's words say what it
+ * The host's part in a command for all machines (`muster run --all`). The command's words say what it
  * does: how, for how many milliseconds, and whether it succeeds.
  */
 

@@ -1,5 +1,5 @@
 /**
- * A person who runs a guarded command on this machine (`muster act run -- CMD`), in the parts of the command
+ * A person who runs a guarded command on this machine (`muster run -- CMD`), in the parts of the command
  * and the host. Some people lose patience, or just disappear.
  */
 

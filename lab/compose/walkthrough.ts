@@ -159,7 +159,7 @@ class Scenario {
       toLeader,
       '/root/.config/muster/contexts.yaml',
     )
-    const page = clone.type('docker compose exec laptop muster page')
+    const page = clone.type('docker compose exec laptop muster dashboard')
     let printed = ''
     page.stdout.on('data', (chunk) => {
       printed += chunk

@@ -73,7 +73,7 @@ describe('an option before its verb', () => {
   it('of a command for the machines is told of the -- that is missing', async () => {
     const { code, stderr } = await run(['act', 'run', '--all', 'sh', '-c', 'true'])
     expect([code, stderr]).toEqual([2, expect.stringContaining("unknown option '-c'")])
-    expect(stderr).toContain('write -- before the command: `muster act run [options] -- <command...>`')
+    expect(stderr).toContain('write -- before the command: `muster run [options] -- <command...>`')
   })
 
   it('is told of where a file stands without it', async () => {

@@ -97,7 +97,7 @@ it.each([
   ['status --wiat ready', '--wiat'],
   ['node approve NODE --serve', '--serve'],
   ['node approve rack --server', null],
-  ['act run -- reboot --force', null],
+  ['run -- reboot --force', null],
   ['rollout …', null],
 ])('of `muster %s` it finds %j', async (mention, unknown) => {
   expect(await unknownIn(mention)).toBe(unknown)

@@ -41,7 +41,7 @@ const lockRun = (words: readonly string[], surroundings: CliRunOptions = {}, ...
 const script = (text: string): string[] => ['/bin/sh', '-c', text]
 const noted = (): string => readFileSync(join(directory, 'note'), 'utf8')
 
-describe('muster act run', () => {
+describe('muster run', () => {
   it('runs the command under an act, passes its exit code on, and waits until the act is given back', async () => {
     await giving()
     const ran = await lockRun(script(`printf '%s' "$0" > ${directory}/note; exit 7`))
@@ -270,7 +270,7 @@ describe('muster act run', () => {
   })
 })
 
-describe('muster act list', () => {
+describe('muster lock list', () => {
   it('says who asked for it, and that its holder is silent', async () => {
     await lab().start()
     const { daemon } = lab()
@@ -287,7 +287,7 @@ describe('muster act list', () => {
 
 it('has the weekly update of the manual as its example, word for word', async () => {
   const manual = readFileSync(join(import.meta.dirname, '../../docs/upgrades.md'), 'utf8')
-  const [, example = ''] = /```sh\n(muster act run --all [^`]+)\n```/.exec(manual) ?? []
+  const [, example = ''] = /```sh\n(muster run --all [^`]+)\n```/.exec(manual) ?? []
   expect(example).toMatch(/--with-new-pkgs.*--force-confold/)
   expect((await run(['act', 'run', '--help'])).stdout).toContain(example.replace(/^/gm, '  '))
 })

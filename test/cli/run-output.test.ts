@@ -18,7 +18,7 @@ function ranOn(machine: string, files: Readonly<Record<string, string>>): void {
   })
 }
 
-describe('muster act output', () => {
+describe('muster rollout output', () => {
   it('shows each machine’s output as harmless text, and which machine is silent', async () => {
     await lab().start()
     const log = 'Size  Used\n 28G  \x1b[31m3G\x07\n10 %\r100 %\r\nhunter2\n'

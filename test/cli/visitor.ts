@@ -1,4 +1,4 @@
-/** `muster page` for a test, and a visitor who keeps its cookie as a browser does. */
+/** `muster dashboard` for a test, and a visitor who keeps its cookie as a browser does. */
 import { eventually } from '../eventually.ts'
 import { type CliRunOptions, type CommandResult, run, Screen } from './run.ts'
 

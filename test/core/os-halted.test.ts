@@ -33,7 +33,7 @@ describe('an agent that stays down in its turn', () => {
     stage.switchOff(agent)
     stage.pass(LOST_MS)
     const server = leaderOf(stage)
-    const wayOut = `\`muster act break ${attempt}\``
+    const wayOut = `\`muster lock break ${attempt}\``
     const { problems, turns } = statusIn(stage, server)
     expect(problems.find(({ code }) => code === 'os.halted')?.hint).toContain(wayOut)
     expect(turns).toMatchObject([{ kind: 'reboot', node: agent.claim.name, attempt }])
@@ -80,7 +80,7 @@ describe.for(['pause', 'abort'] as const)('an agent that is lost after a personâ
     stage.pass(LOST_MS)
     for (const server of stage.actors.filter(({ isOn }) => isOn)) {
       const hints = statusIn(stage, server).problems.map(({ hint }) => hint)
-      expect(hints.join()).toContain(`\`muster act break ${attempt}\``)
+      expect(hints.join()).toContain(`\`muster lock break ${attempt}\``)
     }
   })
 })

@@ -62,10 +62,10 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster token rotate',
   ],
   'the story runs the weekly update in its place; test/lab/guarded-command.slow.test.ts has other commands': [
-    'muster act run --all --drain -- CMD',
+    'muster run --all --drain -- CMD',
   ],
   'it runs until Ctrl-C: test/lab/top.test.ts': ['muster top'],
-  'it runs until Ctrl-C: test/features/dashboard/cli.test.ts': ['muster page'],
+  'it runs until Ctrl-C: test/features/dashboard/cli.test.ts': ['muster dashboard'],
   'it runs until Ctrl-C: test/cli/status.test.ts': ['muster status --watch'],
   'test/lab/installed.slow.test.ts unpacks the tarball below other prefixes, and out of a bundle': [
     'mkdir -p /opt',

@@ -33,7 +33,7 @@ const reach = async (name: string, times = 1) => {
   }
 }
 
-describe('muster page in a browser', () => {
+describe('muster dashboard in a browser', () => {
   it('gives an order by keyboard, without a script, and leaves people’s text a text', async () => {
     await browser.withoutScripts()
     await browser.open(page.address())

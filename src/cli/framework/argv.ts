@@ -4,3 +4,27 @@ export function fromSubcommandOn(argv: readonly string[]): readonly string[] {
   if (first === '--cluster') return fromSubcommandOn(rest)
   return first?.startsWith('--cluster=') ? fromSubcommandOn(argv.slice(1)) : argv
 }
+
+/** Released command names that remain as aliases, each with its current name. The first match wins. */
+const ALIASES: readonly (readonly [former: readonly string[], current: readonly string[]])[] = [
+  [['act', 'run'], ['run']],
+  [
+    ['act', 'output'],
+    ['rollout', 'output'],
+  ],
+  [['act'], ['lock']],
+  [['page'], ['dashboard']],
+]
+
+/** Replaces an alias in a command line with the command's current name. */
+export function resolveAlias(argv: readonly string[]): readonly string[] {
+  let words = fromSubcommandOn(argv)
+  if (words[0] === 'help') words = words.slice(1)
+  const before = argv.slice(0, argv.length - words.length)
+  // --cluster may also stand between a command and its subcommand.
+  const rest = fromSubcommandOn(words.slice(1))
+  const between = words.slice(1, words.length - rest.length)
+  const path = [...words.slice(0, 1), ...rest]
+  const found = ALIASES.find(([former]) => former.every((word, index) => path[index] === word))
+  return found === undefined ? argv : [...before, ...found[1], ...between, ...path.slice(found[0].length)]
+}

@@ -1,4 +1,4 @@
-/** A command about the cluster, for its verb and its button of `muster page`. */
+/** A command about the cluster, for its verb and its button of `muster dashboard`. */
 
 import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'

@@ -1,6 +1,6 @@
 import { HintedError } from '../../core/base/hinted-error.ts'
 
-/** `notRun`: the command of `muster act run` did not start; as in `timeout`. */
+/** `notRun`: the command of `muster run` did not start; as in `timeout`. */
 export const EXIT = { fine: 0, failed: 1, usage: 2, noDaemon: 3, notRun: 125 } as const
 
 export class UsageError extends HintedError {

@@ -4,7 +4,7 @@ import { chooseCluster } from '../sites/choose-cluster.ts'
 import type { Io, Output } from '../terminal/io.ts'
 import { reflowed } from '../terminal/terminal.ts'
 import { versionText } from '../version.ts'
-import { fromSubcommandOn } from './argv.ts'
+import { fromSubcommandOn, resolveAlias } from './argv.ts'
 import { type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
 import { addHelp, misplacedOption, refuseUnknownSubcommands } from './unknown-commands.ts'
@@ -21,7 +21,7 @@ To update or remove muster, see docs/updating-muster.md and docs/installing.md, 
 share/doc/muster below /usr or /usr/local.
 
 From your own computer: \`muster context add\` a cluster, then \`muster --cluster NAME VERB\`. That works for all verbs
-but up, doctor, boot, disk, adopt, reset, image, bundle, and act run without --all: those act on the machine where you type them.
+but up, doctor, boot, disk, adopt, reset, image, bundle, and run without --all: those act on the machine where you type them.
 
 Environment: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SOCKET, MUSTER_CLUSTER, MUSTER_CONTEXTS, MUSTER_LOG,
 MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
@@ -52,11 +52,12 @@ function subcommandsNeededFor(argv: readonly string[], all: CommandLoaders): Com
 
 export async function runCli(
   verbs: CommandLoaders,
-  argv: readonly string[],
+  given: readonly string[],
   version: string,
   io: Io,
   connectTo: Connect,
 ): Promise<number> {
+  const argv = resolveAlias(given)
   let exitCode: number = EXIT.fine
   const context = contextOf(io, version, connectTo, (code) => {
     exitCode = code

@@ -45,7 +45,7 @@ export function misplacedOption(
     const line = ['muster', ...path, optionOf(verb, early)?.flags].join(' ')
     return new UsageError(`${early} is before its verb`, `write it after the verb: \`${line}\``)
   }
-  // `muster act run --all sh -c true`: -c would be an option of muster.
+  // `muster run --all sh -c true`: -c would be an option of muster.
   const usage = verb.usage()
   if (argv.includes('--') || !usage.includes(' -- ')) return null
   const message = error.message.replace(/^error: /, '')
@@ -65,7 +65,7 @@ const optionOf = (verb: Command, word: string): Option | undefined =>
   verb.options.find(({ long }) => long === word.split('=')[0])
 
 const SYNONYMS: ReadonlyMap<string, string> = new Map([
-  ...['start', 'run', 'init', 'join', 'install', 'bootstrap'].map((word) => [word, 'up'] as const),
+  ...['start', 'init', 'join', 'install', 'bootstrap'].map((word) => [word, 'up'] as const),
   ...['leave', 'uninstall', 'destroy'].map((word) => [word, 'reset'] as const),
   ['update', 'upgrade'],
   ['nodes', 'node list'],

@@ -22,6 +22,7 @@ import { CliError, UsageError } from '../framework/errors.ts'
 import { type WatchedPart, watch } from '../status/watch.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plainly } from '../terminal/plain.ts'
+import { addRunOutput } from './output.ts'
 import { DOWNTIME_HELP, OS_HELP, ROLLOUT_COMMANDS } from './rollout-commands.ts'
 import { rolloutText } from './rollout-text.ts'
 import { DEADLINE_HELP, MAX_UNAVAILABLE_HELP, outOfRange, parseWholeNumber, WINDOW_HELP } from './upgrade.ts'
@@ -84,6 +85,7 @@ export function addRollout(program: CliCommand, context: Context): CliCommand {
         context,
       )
     })
+  addRunOutput(rollout, context)
   return rollout
 }
 
@@ -160,7 +162,7 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the rollout is aborted',
-      '`muster act run --all` begins a new one',
+      '`muster run --all` begins a new one',
     )
   const flag = isOs ? ' --os' : ''
   const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`

@@ -19,7 +19,7 @@ const LOCAL_SUBCOMMANDS: Readonly<Record<string, 'always' | 'never'>> = {
   doctor: 'always',
   adopt: 'never',
   reset: 'never',
-  'act run': 'never',
+  run: 'never',
   'bundle load': 'never',
   'bundle fetch': 'never',
 }
@@ -33,7 +33,7 @@ export async function chooseCluster(
   const asksDaemon = verb.options.some(({ long }) => long === '--socket')
   const { socket } = verb.opts<SocketOption>()
   const { env } = context.io
-  // `muster act run --all` is about the cluster.
+  // `muster run --all` is about the cluster.
   const here = verb.getOptionValue('all') === true ? undefined : LOCAL_SUBCOMMANDS[path]
   if (named !== undefined && (!asksDaemon || here !== undefined)) {
     throw new UsageError(

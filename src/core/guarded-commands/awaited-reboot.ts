@@ -30,7 +30,7 @@ export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostPr
 }
 
 export const rebootHint = (name: string, attempt: number): string =>
-  `reboot ${name}; if it needs no reboot, run \`muster act break ${attempt}\``
+  `reboot ${name}; if it needs no reboot, run \`muster lock break ${attempt}\``
 
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
   if (id === state.id) return awaitedReboot(state, plan, now).length > 0

@@ -1,5 +1,5 @@
 /**
- * A guarded command (`muster act run`), on the node that holds its act. It begins once a majority permits it
+ * A guarded command (`muster run`), on the node that holds its act. It begins once a majority permits it
  * and that is on disk, and is over when its process is gone or the machine has rebooted. The act ends once
  * the node has been healthy for a while, or if nothing began and nobody wants it. Time ends nothing that
  * began (rule 6).
@@ -152,7 +152,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
   // asks again.
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
   if (asking !== null)
-    dismiss(step, no(unpermitted(state), 'wait, then try again; `muster act run` does so by itself', true))
+    dismiss(step, no(unpermitted(state), 'wait, then try again; `muster run` does so by itself', true))
   const isAbandoned = asking === null && wanted !== null && now - wanted.at >= GUARDED_COMMAND_ABANDONED_MS
   const isImpossible = asking === null && verdictOn(state, attempt) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null

@@ -1,4 +1,4 @@
-/** How far a guarded command is (`muster act run`). */
+/** How far a guarded command is (`muster run`). */
 
 import type { Millis } from '../base/ids.ts'
 import type { Event } from '../events.ts'

@@ -56,7 +56,7 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
   if (act !== null)
     return {
       ...waitError(holderText(state, plan, act, now)),
-      hint: `wait until it ends; if it never will, run \`muster act break ${act.attempt}\``,
+      hint: `wait until it ends; if it never will, run \`muster lock break ${act.attempt}\``,
     }
   const fault = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (fault !== null) return fault

@@ -140,7 +140,7 @@ function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
     problem(
       'act.long',
       `act ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has taken ${minutes} minutes, and everything else waits for it`,
-      `check ${nameOf(plan, act.node)}; if it will never finish, run \`muster act break ${act.attempt}\``,
+      `check ${nameOf(plan, act.node)}; if it will never finish, run \`muster lock break ${act.attempt}\``,
     ),
   ]
 }
@@ -175,7 +175,7 @@ const ghost = (
   )
 
 const ghostHint = (holder: string, attempt: number): string =>
-  `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster act break ${attempt}\``
+  `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
 
 /** By the leader's wall clock, but at least since this node saw the act: that clock may be ahead. */
 export function lockSince(state: NodeState, plan: Plan): number | null {

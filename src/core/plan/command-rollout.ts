@@ -1,4 +1,4 @@
-/** `muster act run --all` in the plan. Absent while there is none, as in stored plans. */
+/** `muster run --all` in the plan. Absent while there is none, as in stored plans. */
 
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../base/record.ts'

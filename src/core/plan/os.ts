@@ -179,7 +179,7 @@ export const isOsUnderWay = (plan: Plan): boolean => osRolloutSteps(plan).length
 
 export const osBreakText = (plan: Plan): string =>
   osRolloutSteps(plan)
-    .map(({ attempt }) => `\`muster act break ${attempt}\``)
+    .map(({ attempt }) => `\`muster lock break ${attempt}\``)
     .join(' and ')
 
 /** The format levels that muster is known to read in the slots that do not run. */

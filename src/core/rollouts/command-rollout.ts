@@ -1,5 +1,5 @@
 /**
- * `muster act run --all`: who is next. A machine that is off runs the command once it is back, and no other
+ * `muster run --all`: who is next. A machine that is off runs the command once it is back, and no other
  * waits for it.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Status and history for whoever reaches the open page, which every pod does. A command of `act run --all`
+ * Status and history for whoever reaches the open page, which every pod does. A command of `run --all`
  * may hold a password of any shape, so neither its words nor its output are there.
  */
 import { mapTexts } from '../base/redact.ts'

@@ -44,7 +44,7 @@ export type Html = ReturnType<typeof html>
 const HISTORY_SHOWN = 8
 const HISTORY_MAX = 200
 
-/** For a page that belongs to one person (`muster page`). */
+/** For a page that belongs to one person (`muster dashboard`). */
 export interface DashboardActions {
   ofCluster(status: StatusDocument): Html
   ofMachine(node: StatusNode, status: StatusDocument): Html
@@ -231,7 +231,7 @@ const counted = ({
   people,
   kubernetes,
 }: Apps): Html => html`<p>${upText(people)} up, and ${upText(kubernetes)} of Kubernetes’ own.
-<small><code>muster page</code> and <code>muster status</code> name them.</small></p>`
+<small><code>muster dashboard</code> and <code>muster status</code> name them.</small></p>`
 
 const upText = (apps: readonly AppHealth[]): string => `${apps.filter(isUp).length} of ${apps.length}`
 

@@ -147,7 +147,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         if ([act, ...turns].some((each) => each?.node === self.name))
           throw new NoResetError(
             'it is in the middle of another change',
-            'wait until `muster act list` does not show it',
+            'wait until `muster lock list` does not show it',
           )
         if (mark === null) return kind
         await keepCluster()

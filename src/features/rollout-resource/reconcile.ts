@@ -232,7 +232,7 @@ function busyText(action: WantedAction, seen: RolloutClusterState): string | nul
   const names = rollout.nodes.filter(({ state }) => state === 'changing').map(({ name }) => name)
   return names.length === 0
     ? null
-    : `waiting for ${names.join(', ')} to finish rollout ${rollout.number}; if a machine will never come back, end its turn with \`muster act break\``
+    : `waiting for ${names.join(', ')} to finish rollout ${rollout.number}; if a machine will never come back, end its turn with \`muster lock break\``
 }
 
 // --- status ------------------------------------------------------------------------------------------------

@@ -39,7 +39,7 @@ export const PERMISSIONS = {
     'no',
   ]),
   command: may('command the cluster', ['yes', 'signed', 'signed', 'no', 'no', 'no']),
-  others: may('read what `muster act run --all` printed on other machines, and prepare their factory reset', [
+  others: may('read what `muster run --all` printed on other machines, and prepare their factory reset', [
     'yes',
     'no',
     'yes',
@@ -76,7 +76,7 @@ export const PERMISSIONS = {
     'no',
     'yes',
   ]),
-  act: may('run a command there while the others can do without the machine (`muster act run`)', [
+  act: may('run a command there while the others can do without the machine (`muster run`)', [
     'yes',
     'signed',
     'no',

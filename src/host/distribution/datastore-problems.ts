@@ -238,7 +238,7 @@ export const backupMissing = (id: string, path: string): DatastoreError =>
   failure(
     'datastore.backup-missing',
     `the datastore must be restored from the backup ${id.slice(0, 12)}, but ${path} does not contain it`,
-    'end this restore with `muster act break N` (`muster act list` shows N): another server continues with its own data; then restore again',
+    'end this restore with `muster lock break N` (`muster lock list` shows N): another server continues with its own data; then restore again',
   )
 
 export const nothingToSave = (): DatastoreError =>

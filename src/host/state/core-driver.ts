@@ -81,7 +81,7 @@ export interface CoreHost {
   shortApps(): Promise<Lacking>
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
-  /** This machine's turn in `muster act run --all`; null when over. */
+  /** This machine's turn in `muster run --all`; null when over. */
   orderGuardedCommand(order: GuardedCommandOrder | null): void
   /** Reports when this process is gone. */
   watchGuardedCommand(process: string): void

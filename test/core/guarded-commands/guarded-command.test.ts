@@ -105,7 +105,7 @@ describe('a command under an act', () => {
     stage.pass(600_000)
     expect(lockIn(stage)).not.toBeNull()
     expect(statusIn(stage, leaderOf(stage)).problems).toContainEqual(
-      expect.objectContaining({ code: 'act.ghost', hint: expect.stringContaining('muster act break') }),
+      expect.objectContaining({ code: 'act.ghost', hint: expect.stringContaining('muster lock break') }),
     )
     stage.switchOn(a)
     stage.until(() => lockIn(stage) === null)
@@ -381,7 +381,7 @@ describe('a holder that is gone', () => {
     stage.pass(10_000)
     const ghost = statusIn(stage, leader).problems.find(({ code }) => code === 'act.ghost')
     expect(ghost?.message).toContain(a.claim.name)
-    expect(ghost?.hint).toContain(`muster act break ${lockIn(stage)?.attempt}`)
+    expect(ghost?.hint).toContain(`muster lock break ${lockIn(stage)?.attempt}`)
     expect(statusIn(stage, leader).act).toMatchObject({ kind: 'run', by: { who: 'kured', why: 'kernel' } })
     stage.switchOn(a)
     stage.pass(5_000)

@@ -233,7 +233,7 @@ describe('a command for all machines', () => {
     give(stage, leaderOf(stage), { verb: 'rollout', to: 'abort' })
     const hints = (actor: Actor): string[] => statusIn(stage, actor).problems.map(({ hint }) => hint)
     expect(statusIn(stage, one).problems.map(({ code }) => code)).toEqual(['act.no-reboot'])
-    expect(hints(leaderOf(stage))).toEqual([expect.stringContaining('muster act break')])
+    expect(hints(leaderOf(stage))).toEqual([expect.stringContaining('muster lock break')])
     stage.switchOff(one)
     stage.switchOn(one)
     stage.until(() => stage.actors.every((actor) => hints(actor).length === 0))

@@ -24,7 +24,7 @@ const open = async (...argv: string[]): Promise<Visitor> => {
   return visit(page.address())
 }
 
-describe('muster page', () => {
+describe('muster dashboard', () => {
   it('offers for each machine what can be done with it', async () => {
     const { read, home } = await open()
     lab().daemon.current = {
@@ -217,7 +217,7 @@ describe('muster page', () => {
   })
 })
 
-describe('the page of muster page is closed to', () => {
+describe('the page of muster dashboard is closed to', () => {
   it('whoever has no cookie, and to a second use of the address', async () => {
     await lab().start()
     const page = await serveDashboard(['--socket', lab().socket])
@@ -269,6 +269,6 @@ describe('the page of muster page is closed to', () => {
   })
 })
 
-it('muster page says that no daemon answers before anybody opens a browser', async () => {
+it('muster dashboard says that no daemon answers before anybody opens a browser', async () => {
   expect(await run(['page', '--socket', lab().socket])).toMatchObject({ code: 3, stdout: '' })
 })

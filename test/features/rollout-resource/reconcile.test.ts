@@ -377,7 +377,7 @@ describe('a resource whose rollout is held up', () => {
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
     stage.see(rolloutOf(4, { ...HALTED, nodes }))
     expect(orderedBy(stage, { state: 'RolledBack' })).toBeNull()
-    expect(stage.settle().status.message).toMatch(/^waiting for rack-2 .*`muster act break`$/)
+    expect(stage.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
 
   it('by its own `state` goes on when that is Running again', () => {

@@ -1,4 +1,4 @@
-/** `muster act run --all`: each machine holds the act in its turn (guarded-command.ts). */
+/** `muster run --all`: each machine holds the act in its turn (guarded-command.ts). */
 import type { NodeId } from '../../base/ids.ts'
 import type { GuardedCommandResult } from '../causes.ts'
 import { type CommandRollout, commandText, shownCommand } from '../command-rollout.ts'

@@ -224,7 +224,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
   const holder = act === null ? '' : (memberOf(plan, act.node)?.name ?? act.node)
   return refusal(
     `act ${act?.attempt} is under way: ${holder} has to ${lockWord(act?.kind ?? '')}`,
-    `wait until it ends; if it never will, run \`muster act break ${act?.attempt}\``,
+    `wait until it ends; if it never will, run \`muster lock break ${act?.attempt}\``,
     true,
   )
 }
@@ -379,7 +379,7 @@ function breakLock(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   const turn = breakRolloutStep(plan, attempt)
   if (turn !== null) return { changes: turn.changes, node: turn.node, name: 'act-broken' }
   if (act === null || act.attempt !== attempt)
-    return refusal(`act ${attempt} is not under way`, 'see `muster act list`')
+    return refusal(`act ${attempt} is not under way`, 'see `muster lock list`')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
   // Only this server has the snapshot, so it tries again. A backup is given up for another server's own data,
   // except with k0s: older releases compute it that way.

@@ -1,5 +1,5 @@
 /**
- * Errands are guarded commands (`muster act run`): a person's reboot or system update takes the same lock as
+ * Errands are guarded commands (`muster run`): a person's reboot or system update takes the same lock as
  * a rollout. Only the holder's signed result ends the act (rule 6).
  */
 
@@ -17,7 +17,7 @@ export interface GuardedCommandFault {
 
 export const waitError = (fault: string): GuardedCommandFault => ({
   fault,
-  hint: 'wait, then try again; `muster act run` does so by itself',
+  hint: 'wait, then try again; `muster run` does so by itself',
   later: true,
 })
 const never = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })

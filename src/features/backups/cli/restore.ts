@@ -32,7 +32,7 @@ interface Options extends CommandOptions {
 const HELP = `
 Run it on a server that is a member of the datastore. Everything that was written to it since the backup is lost. Volumes
 keep their present data, and are named before you are asked. Each server moves its former data aside, and \`muster status\`
-says where to. If restoring fails, \`muster act break\` lets another server go on with its data. The command ends once the
+says where to. If restoring fails, \`muster lock break\` lets another server go on with its data. The command ends once the
 restore has begun: \`muster status --wait ready\` waits for its end.
 
 The cluster's manifests become those of the backup. If a backup does not contain them, muster stops applying the present

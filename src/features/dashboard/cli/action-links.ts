@@ -26,7 +26,7 @@ export function actionLinks(base: string): DashboardActions {
     ofMachine: (node, status) =>
       html`<details id="change-${node.id}"><summary>change</summary>${row(forMachine(node, status))}</details>`,
     ofRollout: (rollout) => row(forRollout(rollout)),
-    ofAct: ({ attempt }) => row([['act break', 'end it', { number: String(attempt) }]]),
+    ofAct: ({ attempt }) => row([['lock break', 'end it', { number: String(attempt) }]]),
     ofHint: (hint) => row(inHint(hint)),
   }
 }

@@ -1,11 +1,11 @@
-/** The actions of `muster page`, which ask and check as their verbs do. */
+/** The actions of `muster dashboard`, which ask and check as their verbs do. */
 
 import { diffLines, effectLines, sendSettings } from '../../../cli/config/change-settings.ts'
 import { changesBetween } from '../../../cli/config/settings-diff.ts'
 import { type CommandOptions, confirmAndSend } from '../../../cli/framework/cluster-command.ts'
 import { type CommandSpec, departureEffects, warningOf } from '../../../cli/framework/command-spec.ts'
 import type { Context } from '../../../cli/framework/context.ts'
-import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock/lock.ts'
+import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
@@ -185,7 +185,7 @@ export const DASHBOARD_ACTIONS: ReadonlyMap<string, DashboardAction> = new Map([
     path,
     path === 'rollout rollback' ? rollback(action) : action,
   ]),
-  ['act break', lockBreak],
+  ['lock break', lockBreak],
   ['snapshot save', snapshotSave],
   ['upgrade', upgrade],
 ])

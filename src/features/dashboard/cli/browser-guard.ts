@@ -1,5 +1,5 @@
 /**
- * Only the browser that opened the printed address may use `muster page`.
+ * Only the browser that opened the printed address may use `muster dashboard`.
  *
  * - The address has a secret that works once, for a cookie (SameSite=Strict).
  * - Browsers send cookies to every port of a host. A random path keeps this one from other users' programs.
@@ -58,7 +58,10 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   })
   routes.use(async (context, next) => {
     if (isSame(getCookie(context, COOKIE) ?? '', session)) return await next()
-    return context.html(refuse('Not open', 'Open the address that `muster page` shows in its terminal.'), 403)
+    return context.html(
+      refuse('Not open', 'Open the address that `muster dashboard` shows in its terminal.'),
+      403,
+    )
   })
   routes.use(csrf())
   routes.post('*', bodyLimit({ maxSize: BODY_MAX }), async (context, next) => {

@@ -1,5 +1,5 @@
 /**
- * One cluster in `muster page`. Results have addresses of their own, so that reloading one does not repeat
+ * One cluster in `muster dashboard`. Results have addresses of their own, so that reloading one does not repeat
  * the action.
  *
  *     GET  BASE/                  the cluster

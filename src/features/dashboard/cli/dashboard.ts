@@ -33,12 +33,12 @@ and takes a reason for the history. (The page that every member serves on port 7
 If \`muster context list\` has several clusters and you name none, the first page lists them all. On a member it shows the
 member's own cluster, unless \`muster context use\` chose another.
 
-To use it from another machine, forward the port: ssh -t -L 8080:127.0.0.1:8080 HOST muster page --port 8080
+To use it from another machine, forward the port: ssh -t -L 8080:127.0.0.1:8080 HOST muster dashboard --port 8080
 
 Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
 export function addDashboard(program: Command, context: Context): void {
-  withSocket(program.command('page'))
+  withSocket(program.command('dashboard'))
     .summary('open the cluster in your browser, with buttons for actions')
     .description(
       'Serves a page for your browser that shows the cluster and has buttons for actions, until Ctrl-C.',

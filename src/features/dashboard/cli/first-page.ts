@@ -1,4 +1,4 @@
-/** Does `muster page` begin with the list of clusters? */
+/** Does `muster dashboard` begin with the list of clusters? */
 import type { DaemonClient } from '../../../host/api/client.ts'
 
 /** @param current of `muster context use` */

@@ -96,7 +96,7 @@ export const questionSchema = z.discriminatedUnion('about', [
   z.object({ about: z.literal('store'), ...artefactSchema.pick({ name: true, sha256: true }).shape }),
   /** One item says that this machine has all of a file that a person is about to send. */
   z.object({ about: z.literal('file'), ...artefactSchema.pick({ sha256: true }).shape }),
-  /** What the last command of `muster act run --all` printed. Only servers may ask. */
+  /** What the last command of `muster run --all` printed. Only servers may ask. */
   z.object({ about: z.literal('errand-output') }),
   /** The outline of this machine's cloud-config. Only servers may ask. */
   z.object({ about: z.literal('machine-file') }),

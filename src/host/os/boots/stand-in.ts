@@ -51,7 +51,7 @@ const printable = (text: string): string =>
 const inPassive = (why: string): StandIn => ({
   code: 'boot.passive',
   message: `this machine runs its previous system, because the current one ${why}`,
-  hint: '`muster upgrade` with the same or a newer image writes the system anew; `muster act run --drain -- reboot` on this machine tries it once more as it is',
+  hint: '`muster upgrade` with the same or a newer image writes the system anew; `muster run --drain -- reboot` on this machine tries it once more as it is',
 })
 
 interface Partition {

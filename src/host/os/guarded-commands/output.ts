@@ -1,4 +1,4 @@
-/** What the last command of `muster act run --all` printed on this machine. runner.ts writes the files. */
+/** What the last command of `muster run --all` printed on this machine. runner.ts writes the files. */
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'

@@ -1,5 +1,5 @@
 /**
- * Runs the plan's command in this machine's turn (`muster act run --all`). It outlives the daemon, which it
+ * Runs the plan's command in this machine's turn (`muster run --all`). It outlives the daemon, which it
  * may be updating, so output and exit code go to files, `ATTEMPT.log` and `ATTEMPT.code`. Without a code, a
  * power cut interrupted it.
  */

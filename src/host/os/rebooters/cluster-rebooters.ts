@@ -25,7 +25,7 @@ const BY_IMAGE: Readonly<Record<string, string>> = {
   'flatcar-linux-update-operator': 'reboots machines as soon as an update of Flatcar is written',
 }
 /** kured is fine if it reboots through this. */
-const BY_MUSTER = /\bmuster act run\b/
+const BY_MUSTER = /\bmuster run\b/
 
 const groupsSchema = z.object({ groups: z.array(z.object({ name: z.string() })) })
 const daemonSetsSchema = z.object({

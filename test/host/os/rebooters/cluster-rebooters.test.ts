@@ -52,7 +52,7 @@ it('kured and Flatcar’s operator are known by their images, whatever they are 
 })
 
 it('kured that reboots by muster is no other', async () => {
-  const command = ['/usr/bin/kured', '--reboot-command=muster act run -- systemctl reboot']
+  const command = ['/usr/bin/kured', '--reboot-command=muster run -- systemctl reboot']
   expect(await foundIn([], daemonSet('kured', { image: 'kured', command }))).toEqual([])
 })
 

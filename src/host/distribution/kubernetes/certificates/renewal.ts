@@ -1,7 +1,7 @@
 /**
  * Restarts k3s or k0s before its certificates expire, which would end an unattended cluster.
  *
- * A server waits for its turn, like `muster act run`. An agent need not: its pods run on. Certificates that are
+ * A server waits for its turn, like `muster run`. An agent need not: its pods run on. Certificates that are
  * invalid already are the business of void-watch.ts.
  */
 import { X509Certificate } from 'node:crypto'

@@ -59,4 +59,4 @@ export const podsCutOff = (service: string): HostProblem => ({
 })
 
 const againInTurns = (service: string): string =>
-  `restart it on one machine after another: \`muster act run -- systemctl restart ${service}\`, or reboot`
+  `restart it on one machine after another: \`muster run -- systemctl restart ${service}\`, or reboot`

@@ -55,7 +55,7 @@ describe('certificates that end while k3s runs on', () => {
     expect(await askedAfter(318)).toBeUndefined()
     isObeyed = false
     expect(await askedAfter(325)).toMatch(
-      / act run --socket \/run\/muster\.sock .*its certificates expire soon -- systemctl restart k3s$/,
+      / run --socket \/run\/muster\.sock .*its certificates expire soon -- systemctl restart k3s$/,
     )
     expect(await askedAfter(326)).not.toContain('--accept-downtime')
     expect(await askedAfter(340)).toContain(' --accept-downtime -- systemctl restart k3s')

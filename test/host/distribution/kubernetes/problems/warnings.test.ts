@@ -61,7 +61,7 @@ describe('certificates that the program made at its start', () => {
       {
         code: 'k3s.certificates',
         message: expect.stringContaining(' expire on '),
-        hint: expect.stringContaining('muster act run -- systemctl restart k3s`'),
+        hint: expect.stringContaining('muster run -- systemctl restart k3s`'),
       },
     ])
     expect(await told(400)).toMatchObject([{ message: expect.stringContaining(' expired on ') }])

@@ -1,26 +1,24 @@
 import type { Command as CliCommand } from 'commander'
-import type { Command } from '../../core/plan/commands.ts'
-import { lockWord } from '../../core/plan/plan.ts'
-import type { StatusDocument, StatusLock } from '../../core/status/status.ts'
-import { durationText } from '../../host/api/status-text.ts'
+import type { Command } from '../core/plan/commands.ts'
+import { lockWord } from '../core/plan/plan.ts'
+import type { StatusDocument, StatusLock } from '../core/status/status.ts'
+import { durationText } from '../host/api/status-text.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
   confirmSendPrint,
   withCommandOptions,
   withYesOption,
-} from '../framework/cluster-command.ts'
+} from './framework/cluster-command.ts'
 import {
   type Context,
   type JsonOption,
   type SocketOption,
   withJson,
   withSocket,
-} from '../framework/context.ts'
-import { CliError, UsageError } from '../framework/errors.ts'
-import { plain } from '../terminal/plain.ts'
-import { addRunOutput } from './output.ts'
-import { addRun } from './run.ts'
+} from './framework/context.ts'
+import { CliError, UsageError } from './framework/errors.ts'
+import { plain } from './terminal/plain.ts'
 
 export const LOCK_BREAK_DESCRIPTION =
   'Ends the act, whatever its holder is doing. First make sure that the holder is off or healthy: the next act may start at once.'
@@ -33,11 +31,11 @@ Exit codes: 0 fine, 1 it failed, 2 wrong usage, 3 no daemon answers.`
 
 export function addLock(program: CliCommand, context: Context): CliCommand {
   const act = program
-    .command('act')
+    .command('lock')
     .usage('<verb> [options]')
     .commandsGroup('Verbs:')
     .helpCommand(false)
-    .summary('show or end the step that may take a server down, or run a command as one')
+    .summary('show or break the disruption lock')
     .description('Acts are steps that could take a server down. Only one runs at a time.')
   withSocket(withJson(act.command('list')))
     .summary('show the current act')
@@ -46,12 +44,10 @@ export function addLock(program: CliCommand, context: Context): CliCommand {
     )
     .addHelpText('after', LIST_HELP)
     .action((options: JsonOption & SocketOption) => list(options, context))
-  addRun(act, context)
-  addRunOutput(act, context)
   withYesOption(withCommandOptions(act.command('break')))
     .summary('end an act whose holder does not come back')
     .description(LOCK_BREAK_DESCRIPTION)
-    .argument('[number]', 'its number in `muster act list` (default: the current act)')
+    .argument('[number]', 'its number in `muster lock list` (default: the current act)')
     .addHelpText('after', COMMAND_HELP)
     .action((number: string | undefined, options: CommandOptions) => breakLock(number, options, context))
   return act
@@ -91,7 +87,7 @@ export function lockBreakCommand(
   if (number !== undefined && !/^\d{1,15}$/.test(number)) {
     throw new UsageError(
       `${JSON.stringify(number)} is not the number of an act`,
-      '`muster act list` shows the numbers',
+      '`muster lock list` shows the numbers',
     )
   }
   const acts = locksOf(status)
@@ -106,7 +102,7 @@ export function lockBreakCommand(
   if (number === undefined && others.length > 0)
     throw new UsageError(
       'several acts are under way',
-      'give the number of the one to end: `muster act list` shows them',
+      'give the number of the one to end: `muster lock list` shows them',
     )
   const attempt = number === undefined ? first.attempt : Number(number)
   const act = acts.find((one) => one.attempt === attempt) ?? first

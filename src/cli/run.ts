@@ -1,27 +1,27 @@
 /**
- * `muster act run -- CMD`, for a person or a program such as kured. The daemon decides; this asks until a
+ * `muster run -- CMD`, for a person or a program such as kured. The daemon decides; this asks until a
  * majority permits the command, and stays until the node is healthy.
  */
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
-import { guardedCommandSchema } from '../../core/plan/command-rollout.ts'
-import type { CommandAnswer } from '../../core/plan/commands.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
-import type { DaemonClient } from '../../host/api/client.ts'
-import { durationText } from '../../host/api/status-text.ts'
-import { type GatedProcess, startGatedProcess } from '../../host/os/guarded-commands/gated-process.ts'
+import { guardedCommandSchema } from '../core/plan/command-rollout.ts'
+import type { CommandAnswer } from '../core/plan/commands.ts'
+import type { StatusDocument } from '../core/status/status.ts'
+import type { DaemonClient } from '../host/api/client.ts'
+import { durationText } from '../host/api/status-text.ts'
+import { type GatedProcess, startGatedProcess } from '../host/os/guarded-commands/gated-process.ts'
 import {
   type CommandOptions,
   confirmSendPrint,
   sendCommand,
   withCommandOptions,
   withYesOption,
-} from '../framework/cluster-command.ts'
-import type { Context } from '../framework/context.ts'
-import { CliError, EXIT, UsageError } from '../framework/errors.ts'
-import { isDaemonAway } from '../status/daemon-away.ts'
-import { parseDuration } from '../terminal/duration.ts'
+} from './framework/cluster-command.ts'
+import type { Context } from './framework/context.ts'
+import { CliError, EXIT, UsageError } from './framework/errors.ts'
+import { isDaemonAway } from './status/daemon-away.ts'
+import { parseDuration } from './terminal/duration.ts'
 
 interface Options extends CommandOptions {
   readonly timeout: string
@@ -44,14 +44,14 @@ const HELP = `
 The command waits until no other server is down or about to go down, and a majority of the servers confirms that they are
 healthy without this node. Then it runs. Nothing else that could take a server down starts until this node is healthy
 again: mesh, Kubernetes, and the checks of os.health. That also holds after a reboot, for as long as it takes. If the
-machine will not come back, run \`muster act break\`. Clusters with one or two servers need --accept-downtime.
+machine will not come back, run \`muster lock break\`. Clusters with one or two servers need --accept-downtime.
 
 After \`reboot\`, \`systemctl reboot\`, \`shutdown -r\` and the like, or with --reboots, the machine has to boot first.
 Ctrl-C before the command starts leaves nothing behind. On an agent, you need an operator's --key.
 
 With --all every machine runs it, one after another: servers first, each while the others are a healthy majority, the
 leader last; then agents. Start it on any server, or elsewhere with an operator's --key. It continues by itself, and
-\`muster rollout status\` shows how far it is, and \`muster act output\` what the command printed. Between two machines it
+\`muster rollout status\` shows how far it is, and \`muster rollout output\` what the command printed. Between two machines it
 waits until the apps have their replicas again. If the command fails, or a machine is not healthy within --timeout, the
 rollout halts: \`muster rollout resume\` runs the command there again, and \`muster rollout abort\` ends the rollout. The
 command runs as root, without input. All machines store it, and so does the history: put no secrets into it.
@@ -61,16 +61,16 @@ started, 2 wrong usage, 3 no daemon answers. With --json {"act", "exitCode", "re
 stderr. With --all: 0 accepted, 1 refused; {"ok": true, "message"}.
 
 Examples:
-  muster act run -- systemctl reboot          for kured: --reboot-command="muster act run -- systemctl reboot"
-  muster act run --timeout 2h --why "new firmware" -- ./update-firmware
-  muster act run --drain -- reboot
-  muster act run --all --drain --timeout 2h --why "weekly updates" -- sh -c '
+  muster run -- systemctl reboot          for kured: --reboot-command="muster run -- systemctl reboot"
+  muster run --timeout 2h --why "new firmware" -- ./update-firmware
+  muster run --drain -- reboot
+  muster run --all --drain --timeout 2h --why "weekly updates" -- sh -c '
     apt-get update &&
     apt-get -y --with-new-pkgs -o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=600 upgrade &&
     { [ ! -e /run/reboot-required ] || reboot; }'`
 
-export function addRun(act: CliCommand, context: Context): void {
-  withYesOption(withCommandOptions(act.command('run')))
+export function addRun(program: CliCommand, context: Context): void {
+  withYesOption(withCommandOptions(program.command('run')))
     .summary('run a command that may take this node down, or any command on all machines')
     .description('Runs a command that may take this node down, while no other server is down.')
     .usage('[options] -- <command...>')
@@ -102,7 +102,7 @@ async function runAll(words: string[], options: Options, context: Context): Prom
   if (errand.success) {
     await confirmSendPrint({ verb: 'run-all', ...errand.data }, null, options, context)
     const cluster = context.cluster() === null ? '' : ` --cluster ${context.cluster()}`
-    if (!options.json) context.remark(`\`muster${cluster} act output\` shows what it printed.`)
+    if (!options.json) context.remark(`\`muster${cluster} rollout output\` shows what it printed.`)
     return
   }
   const [issue] = errand.error.issues
@@ -269,7 +269,7 @@ function notInTime({ timeoutMs, said }: LockRequest): CliError {
   return new CliError(
     'MUSTER_E_NOT_RUN',
     `the command did not start within ${durationText(timeoutMs)}${said === '' ? '' : `: ${said}`}`,
-    'allow more time with --timeout; `muster act list` and `muster status` show what it waited for',
+    'allow more time with --timeout; `muster lock list` and `muster status` show what it waited for',
   )
 }
 

@@ -23,14 +23,14 @@ Exit codes: 0 fine, 1 a machine did not answer, 2 wrong usage, 3 no daemon answe
 answer also "error".
 
 Example:
-  muster act run --all -- df -h /usr/local
-  muster act output`
+  muster run --all -- df -h /usr/local
+  muster rollout output`
 
-export function addRunOutput(act: CliCommand, context: Context): void {
-  withSocket(withJson(act.command('output')))
-    .summary('show what the last command of `act run --all` printed on each machine')
+export function addRunOutput(rollout: CliCommand, context: Context): void {
+  withSocket(withJson(rollout.command('output')))
+    .summary('show what the last command of `run --all` printed on each machine')
     .description(
-      'Shows what the last command of `muster act run --all` printed on each machine, and its exit code.',
+      'Shows what the last command of `muster run --all` printed on each machine, and its exit code.',
     )
     .argument('[machine...]', 'names or IDs (default: all)')
     .addHelpText('after', HELP)
