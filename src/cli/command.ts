@@ -1,5 +1,7 @@
 /** The command `muster` with all its verbs: thin clients of the daemon, except `up`, which is the daemon. */
+
 import type { Command } from 'commander'
+import { CLI_FEATURES } from '../features/cli.ts'
 import { connectTo } from '../host/api/client.ts'
 import { contextOf } from './framework/context.ts'
 import { type CommandLoaders, programOf, runCli } from './framework/program.ts'
@@ -10,11 +12,9 @@ const COMMANDS: CommandLoaders = {
   up: async () => (await import('./up.ts')).addUp,
   status: async () => (await import('./status/status.ts')).addStatus,
   top: async () => (await import('./top/top.ts')).addTop,
-  dashboard: async () => (await import('../features/dashboard/cli/dashboard.ts')).addDashboard,
   doctor: async () => (await import('./doctor.ts')).addDoctor,
   token: async () => (await import('./token/token.ts')).addToken,
   config: async () => (await import('./config/config.ts')).addConfig,
-  app: async () => (await import('../features/apps/cli/app.ts')).addApp,
   node: async () => (await import('./node/node.ts')).addNode,
   run: async () => (await import('./run.ts')).addRun,
   lock: async () => (await import('./lock.ts')).addLock,
@@ -25,24 +25,18 @@ const COMMANDS: CommandLoaders = {
   k0s: async () => (await import('./k3s.ts')).addK0s,
   image: async () => (await import('./image/image.ts')).addImage,
   'user-data': async () => (await import('./user-data.ts')).addUserData,
-  bundle: async () => (await import('../features/bundles/cli/bundle.ts')).addBundle,
-  snapshot: async () => (await import('../features/backups/cli/snapshot.ts')).addSnapshot,
-  volume: async () => (await import('../features/volumes/cli/volume.ts')).addVolume,
   operator: async () => (await import('./operator/operator.ts')).addOperator,
   kubeconfig: async () => (await import('./kubeconfig.ts')).addKubeconfig,
   context: async () => (await import('./sites/context.ts')).addContext,
   sites: async () => (await import('./sites/sites.ts')).addSites,
   history: async () => (await import('./history.ts')).addHistory,
   logs: async () => (await import('./logs.ts')).addLogs,
-  events: async () => (await import('../features/alerts/cli/events.ts')).addEvents,
   rendezvous: async () => (await import('./rendezvous.ts')).addRendezvous,
   support: async () => (await import('./support.ts')).addSupport,
   boot: async () => (await import('./boot.ts')).addBoot,
-  disk: async () => (await import('../features/disk-encryption/cli/disk.ts')).addDisk,
   adopt: async () => (await import('./adopt.ts')).addAdopt,
   reset: async () => (await import('./reset.ts')).addReset,
   recover: async () => (await import('./recover.ts')).addRecover,
-  shutdown: async () => (await import('../features/shutdown/cli/shutdown.ts')).addShutdown,
   version: async () => (await import('./version.ts')).addVersion,
   'kairos-provider': async () => (await import('./kairos-provider.ts')).addKairosProvider,
   'cloud-config': async () => (await import('./cloud-config.ts')).addCloudConfig,
@@ -51,11 +45,11 @@ const COMMANDS: CommandLoaders = {
 }
 
 export const runCommand = (argv: readonly string[], version: string, io: Io = processIo()): Promise<number> =>
-  runCli(COMMANDS, argv, version, io, connectTo)
+  runCli(COMMANDS, argv, version, io, connectTo, CLI_FEATURES)
 
 /** For completion scripts and manual pages. */
 export const wholeCommand = (version: string, io: Io): Promise<Command> =>
   programOf(
-    contextOf(io, version, connectTo, () => undefined),
+    contextOf(io, version, connectTo, () => undefined, CLI_FEATURES),
     COMMANDS,
   )

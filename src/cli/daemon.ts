@@ -7,7 +7,7 @@ const EXIT_MS = 200
 
 export async function runCommand(argv: readonly string[], version: string): Promise<number> {
   const verbs = { up: async () => (await import('./up.ts')).addUp }
-  const code = await runCli(verbs, argv, version, processIo(), asksNobody)
+  const code = await runCli(verbs, argv, version, processIo(), asksNobody, [])
   // A child or a socket that is left would keep the process, and systemd would call it running. What is
   // meant to outlive the daemon, such as k3s or a command of `run --all`, is detached and goes on.
   setTimeout(() => process.exit(code), EXIT_MS).unref()

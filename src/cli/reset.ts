@@ -7,7 +7,6 @@ import { DEFAULTS } from '../config/merging/schema.ts'
 import { ConfigError, readConfig } from '../config.ts'
 import { departureLines } from '../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../core/status/status.ts'
-import { offerMove } from '../features/volumes/cli/offer-move.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
@@ -30,6 +29,7 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
+import { beforeDeparture } from './framework/feature.ts'
 import { confirm, requireTerminalOrYes } from './terminal/confirm.ts'
 import { plain } from './terminal/plain.ts'
 
@@ -129,7 +129,7 @@ async function resetByDaemon(
   context: Context,
 ): Promise<string> {
   const { self, cluster } = status
-  if (!yes && self.role === 'server') await offerMove(client, self.name, context)
+  if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
   // A server stays a member until it is removed.
   for (const line of await diskLines(client, self.role === 'agent' ? [self.id] : [])) context.remark(line)
   // A machine that waits to join may have the name of a member.

@@ -1,16 +1,19 @@
 /**
  * How a node is put together. Parts report to the core and carry out its decisions; nothing is decided here.
  *
- *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ API ─▶ network
+ *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
+
 import { type ConfigInputs, isKairos, readConfig } from '../config.ts'
+import { startFeatures } from '../features/daemon.ts'
 import { createLog, logOptions } from './base/log/log.ts'
-import { openApi } from './daemon/api.ts'
+import { openApi, viewOf } from './daemon/api.ts'
 import { type DaemonOptions, openContext } from './daemon/context.ts'
-import { startBackupPart, startCore } from './daemon/core.ts'
+import { runFirstChecks, startCore } from './daemon/core.ts'
 import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './daemon/ending.ts'
 import { openNetwork } from './daemon/network.ts'
 import {
+  startControllers,
   startDatastore,
   startFailoverPart,
   startFileParts,
@@ -18,8 +21,9 @@ import {
   startServingPart,
   startSystemParts,
 } from './daemon/parts.ts'
+import { startPeerCalls } from './daemon/peer-calls.ts'
+import { runFeatures } from './daemon/run-features.ts'
 import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
-import { startServices } from './daemon/services.ts'
 import { handleSignals } from './daemon/signals.ts'
 import { createMetrics } from './observe/metrics/metrics.ts'
 import { growPersistent } from './os/kairos/grow-persistent.ts'
@@ -45,19 +49,22 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
   const { opened, keep, log, identity } = base
   try {
     const mesh = startMeshParts(base)
+    const checks = await runFirstChecks(base)
     const files = await startFileParts(base)
+    // Nothing is awaited from here until the features run, so no part can act before their vetoes are in place.
     const distribution = startDatastore(base, files)
     const serving = startServingPart(base, distribution)
     const system = startSystemParts(base, files, distribution, serving)
-    const backups = startBackupPart(base, distribution, files.content)
     const failover = startFailoverPart(base, distribution)
-    const ordered = { ...mesh, ...files, ...system, distribution, backups, failover }
+    const ordered = { ...mesh, ...files, ...system, distribution, failover }
 
-    const core = await startCore(base, ordered)
-    const served = { ...ordered, driver: core.driver }
-    const services = startServices(base, served)
+    const core = startCore(base, ordered, checks)
+    const parts = { ...ordered, driver: core.driver }
+    startControllers(base, parts)
+    const view = viewOf(base, parts, startPeerCalls(base, parts).ask)
+    runFeatures(base, parts, view, startFeatures)
 
-    const api = await openApi(base, { ...served, ...services })
+    const api = await openApi(base, view)
     try {
       // Without its state a node only reports what is wrong.
       if (base.damaged === null) await openNetwork(base, mesh, core)

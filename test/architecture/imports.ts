@@ -19,7 +19,7 @@ const orOfHost = (others: RegExp, files: readonly string[]): RegExp =>
 
 export const ROOMS: Readonly<Record<string, Room>> = {
   core: {
-    is: /^src\/core\//,
+    is: /^src\/(features\/[\w-]+\/)?core\//,
     from: NONE,
     packages: /^(zod|@ipld\/dag-cbor|multiformats\/.*|@noble\/hashes\/.*)$/,
   },
@@ -36,12 +36,9 @@ export const ROOMS: Readonly<Record<string, Room>> = {
   config: {
     is: /^src\/config(\/|\.ts$)/,
     from: orOfHost(/^src\/(core|host\/base)\//, [
-      'disks/places',
-      'distribution/backups/s3-address',
-      'distribution/backups/s3-keys',
+      'os/encrypted-layout/.*',
       'net/p2p/addresses/addresses',
       'net/p2p/errors',
-      'observe/notices/webhook-payload',
       'os/images/minisign',
       'os/images/registry/reference',
       'os/kairos/cloud-config',
@@ -58,21 +55,15 @@ export const ROOMS: Readonly<Record<string, Room>> = {
       'api/answer-schemas',
       'api/client',
       'api/http',
-      'api/page/assets',
-      'api/page/content-security-policy',
-      'api/page/render-page',
       'api/remote/certificate',
       'api/remote/https-client',
       'api/status-text',
       'daemon',
-      'disks/opening',
-      'disks/places',
-      'disks/recovery-key',
+      'os/encrypted-layout/.*',
       'distribution/kubernetes/program/inspect',
       'downloads/blocks/blocks',
       'downloads/fetch-text',
-      'observe/apps/app-report',
-      'observe/inquiry/offline-support',
+      'observe/support/offline-support',
       'observe/journal/log-line',
       'observe/left-running',
       'observe/preflight/checks',
@@ -80,17 +71,22 @@ export const ROOMS: Readonly<Record<string, Room>> = {
       'observe/preflight/kubernetes-program',
       'observe/preflight/listen-addresses',
       'os/boots/stand-in',
-      'os/bundles/manifest',
-      'os/bundles/read',
       'os/engines/kairos/engine',
       'os/engines/kairos/installed',
-      'os/errands/errand-output',
-      'os/errands/gated-process',
+      'os/guarded-commands/output',
+      'os/guarded-commands/gated-process',
       'os/sources/upload-requests',
-      'os/turn/failed-start',
+      'os/rollout-step/failed-start',
       'state/identity/peer-id',
       'state/reset',
     ]),
+    packages: ANY,
+  },
+  featureCli: { is: /^src\/features\/([\w-]+\/cli\/|cli\.ts$)/, from: /^src\//, packages: ANY },
+  // The daemon loads this code, so it must not pull in the CLI.
+  feature: {
+    is: /^src\/features\/(?![\w-]+\/cli\/)/,
+    from: /^src\/(core|host|config|tools)\b/,
     packages: ANY,
   },
   main: { is: /^src\/main\.ts$/, from: /^src\/|^package\.json$/, packages: ANY },
@@ -118,15 +114,15 @@ const FLOORS: readonly (readonly string[])[] = [
   ['gossip'],
   ['consensus'],
   ['membership'],
-  ['founding'],
+  ['bootstrap'],
   ['locks', 'serving'],
   ['datastore'],
   ['os'],
-  ['errands'],
+  ['guarded-commands'],
   ['rollouts', 'shared-address', 'failover'],
-  ['eras'],
+  ['generations'],
   ['status'],
-  ['shutdown', 'placement', 'volumes', 'disks'],
+  ['shutdown'],
 ]
 
 /** @returns null for what is not of the core; -1 for a folder without a floor */
@@ -165,12 +161,9 @@ const LAYERS = [
   'net',
   'downloads',
   'distribution',
-  'disks',
   'os',
   'observe',
   'serving',
-  'volumes',
-  'shutdown',
   'api',
   'daemon',
 ]
@@ -179,6 +172,30 @@ const LAYERS = [
 function layerOf(path: string): number | null {
   const folder = /^src\/host\/([\w-]+)/.exec(path)?.[1]
   return folder === undefined ? null : LAYERS.indexOf(folder)
+}
+
+/** The only imports from the base into src/features: each entry point runs one list. */
+const FEATURE_LISTS: Readonly<Record<string, string>> = {
+  'src/host/daemon.ts': 'src/features/daemon.ts',
+  'src/cli/command.ts': 'src/features/cli.ts',
+}
+
+/** The features that a feature may import. */
+const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
+  alerts: ['shutdown'],
+  dashboard: ['backups', 'volumes'],
+  placement: ['shutdown'],
+  shutdown: ['backups', 'factory-reset'],
+  volumes: ['backups'],
+}
+
+const featureOf = (path: string): string | undefined => /^src\/features\/([\w-]+)\//.exec(path)?.[1]
+
+function crossesFeatureBoundary(path: string, target: string): boolean {
+  if (!path.startsWith('src/') || !target.startsWith('src/features/')) return false
+  const own = featureOf(path)
+  if (own === undefined) return !path.startsWith('src/features/')
+  return ![own, ...(DEPENDENCIES[own] ?? [])].includes(featureOf(target) ?? '')
 }
 
 export function importErrors(source: SourceFile): RuleViolation[] {
@@ -191,8 +208,10 @@ export function importErrors(source: SourceFile): RuleViolation[] {
   const check = (specifier: string, offset: number): void => {
     const isFile = specifier.startsWith('.')
     const target = isFile ? posix.join(posix.dirname(source.path), specifier) : specifier
+    if (FEATURE_LISTS[source.path] === target) return
     const isAllowed = isFile ? room.is.test(target) || room.from.test(target) : room.packages.test(target)
-    if (!isAllowed) faults.push(violationAt(source, offset, `${name} must not import ${target}`))
+    if (!isAllowed || crossesFeatureBoundary(source.path, target))
+      faults.push(violationAt(source, offset, `${name} must not import ${target}`))
     else if (layer !== null && (layerOf(target) ?? 0) > layer)
       faults.push(violationAt(source, offset, `it must not import ${target}, which is a layer above it`))
   }

@@ -48,6 +48,21 @@ describe('an import against the arrows is found', () => {
     ['src/host/net/planted.ts', "import type { A } from '../os/a.ts'", 'which is a layer above it'],
     ['src/host/base/planted.ts', "export const a = import('../state/a.ts')", 'which is a layer above it'],
     ['src/host/planted/planted.ts', 'export const a = 1', 'none of the host’s layers'],
+    [
+      'src/host/daemon.ts',
+      "import '../features/apps/feature.ts'",
+      'daemon must not import src/features/apps/feature.ts',
+    ],
+    [
+      'src/core/planted.ts',
+      "import '../features/volumes/core/jobs.ts'",
+      'core must not import src/features/volumes/core/jobs.ts',
+    ],
+    [
+      'src/features/apps/planted.ts',
+      "import '../volumes/api.ts'",
+      'feature must not import src/features/volumes/api.ts',
+    ],
     ['src/host/daemon.ts', "import '../tools/pxe/serve.ts'", 'daemon must not import src/tools/pxe/serve.ts'],
     ['src/planted/planted.ts', 'export const a = 1', 'in no room'],
   ] as const)('%s: %s', ([path, text, message]) => {

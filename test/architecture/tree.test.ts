@@ -13,7 +13,7 @@ const ROOT = join(import.meta.dirname, '../..')
 
 describe('the tree', () => {
   const sources = readSources(ROOT, ['src', 'test', 'sim', 'lab', 'scripts'])
-  const core = sources.filter(({ path }) => path.startsWith('src/core/'))
+  const core = sources.filter(({ path }) => ROOMS.core?.is.test(path))
 
   it('is seen whole: every room has files, and their imports and names are read', () => {
     for (const [name, { is }] of Object.entries(ROOMS))

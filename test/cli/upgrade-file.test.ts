@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { offeredImage, uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
+import { uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
 import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
 import { type Content, startContent } from '../../src/host/downloads/content.ts'
@@ -112,7 +112,7 @@ beforeEach(async () => {
   onPiece = async () => undefined
   await startDaemon()
   member = await startMember()
-  member.daemon.image = (wanted) => offeredImage(slots, wanted, new AbortController().signal)
+  member.daemon.image = (wanted) => withRefusal(slots.offer(wanted, new AbortController().signal))
   member.daemon.uploads = {
     upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
     async uploadPiece({ body, ...piece }) {

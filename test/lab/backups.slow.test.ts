@@ -1,11 +1,13 @@
 /** The tests build on each other. */
+
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { S3_CREDENTIALS, S3_REGION } from '../../lab/s3/bucket.ts'
-import type { AnswerOf } from '../../src/host/api/routes.ts'
+import type { BACKUP_ROUTES } from '../../src/features/backups/api.ts'
+import type { PartOf } from '../../src/host/api/route.ts'
 import {
   type Cluster,
   createCluster,
@@ -63,8 +65,8 @@ describe('a cluster with an S3 address', () => {
     expect(done.exitCode, `${done.stdout}${done.stderr}`).toBe(0)
     return done.stdout
   }
-  const listed = async (): Promise<AnswerOf<'backups'>> =>
-    JSON.parse(await ask('list', '--json')) as AnswerOf<'backups'>
+  const listed = async (): Promise<PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>> =>
+    JSON.parse(await ask('list', '--json')) as PartOf<typeof BACKUP_ROUTES.backups, 'answer', 'output'>
 
   it('has a backup by its schedule, which one server makes for all', {
     timeout: 2 * PATIENCE_MS,

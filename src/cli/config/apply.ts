@@ -6,10 +6,10 @@ import { settingsWhere } from '../../core/base/setting-keys.ts'
 import { type ClusterSettings, writtenKeys } from '../../core/base/settings.ts'
 import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { addressCapacity } from '../../core/plan/mesh-addresses.ts'
-import { manifestWarnings } from '../../features/apps/cli/manifest-warnings.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { settingsWarnings } from '../framework/feature.ts'
 import { type FileToken, foreignCluster } from '../framework/foreign-token.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { ask, declined, isYes, requireTerminalOrYes } from '../terminal/confirm.ts'
@@ -99,7 +99,9 @@ async function apply(files: readonly string[], options: ApplyOptions, context: C
   }
   const effects = await effectLines(current, wanted, options, context)
   const ifKept = await effectLines(current, kept, options, context)
-  const deletions = (await manifestWarnings(current, wanted, manifests, context.connect(options))).map(plain)
+  const deletions = (
+    await settingsWarnings(context, current, wanted, manifests, context.connect(options))
+  ).map(plain)
   requireTerminalOrYes(context.io)
   const answer = await ask(
     [

@@ -1,4 +1,5 @@
 /** Changes the cluster's settings: shows the difference, asks, sends. */
+
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
 import { FIXED_KEYS } from '../../config/cluster/cluster-edits.ts'
@@ -8,7 +9,6 @@ import type { ClusterSettings } from '../../core/base/settings.ts'
 import { needsRollout } from '../../core/kubernetes/settings.ts'
 import { DOWNGRADE_FLAG } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
-import { manifestWarnings } from '../../features/apps/cli/manifest-warnings.ts'
 import {
   type CommandOptions,
   confirmAndSend,
@@ -22,6 +22,7 @@ import {
 } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { settingsWarnings } from '../framework/feature.ts'
 import { refuseLockout } from '../operator/allowed-keys.ts'
 import { confirm, requireTerminalOrYes } from '../terminal/confirm.ts'
 import { plain } from '../terminal/plain.ts'
@@ -91,7 +92,9 @@ export async function changeSettings(
   refuseFixedKeys(changes)
   refuseLockout(current.operators, wanted.operators, context)
   const effects = await effectLines(current, wanted, options, context)
-  const deletions = (await manifestWarnings(current, wanted, manifests, context.connect(options))).map(plain)
+  const deletions = (
+    await settingsWarnings(context, current, wanted, manifests, context.connect(options))
+  ).map(plain)
   const lines = diffLines(changes, about)
   if (options.dryRun === true) {
     if (options.json !== true) context.print([...lines, ...deletions, ...(remark ? [remark] : [])].join('\n'))

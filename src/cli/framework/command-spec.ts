@@ -4,7 +4,6 @@ import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
 import { type Departure, departureLines } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { offerMove } from '../../features/volumes/cli/offer-move.ts'
 import { diskLines } from './affected-disks.ts'
 import { nullIfUnanswered, refuseLastReplicas, volumeLines, warnOfVolumes } from './affected-volumes.ts'
 import {
@@ -16,6 +15,7 @@ import {
   withYesOption,
 } from './cluster-command.ts'
 import type { Context, SocketOption } from './context.ts'
+import { beforeDeparture } from './feature.ts'
 import { sendWhenPossible } from './send-when-possible.ts'
 
 export interface CommandSpec {
@@ -68,7 +68,7 @@ export async function departureEffects(
   if (status === null || machine === undefined || others.length > 0) return []
   // A machine that is revoked is not to be trusted, and must go at once.
   const mayWait = departure !== 'revoke'
-  if (offersMove && mayWait) await offerMove(client, machine.name, context)
+  if (offersMove && mayWait) await beforeDeparture(client, machine.name, context)
   const lines = await volumeLines(client, status, (volumes) => {
     if (mayWait) refuseLastReplicas(volumes, machine.name, status)
     return departureLines(volumes, machine.name, departure)

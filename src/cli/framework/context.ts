@@ -1,4 +1,5 @@
 /** What every verb gets. */
+
 import type { Command } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type OperatorKey, readOperatorKey } from '../operator/operator-key.ts'
@@ -6,9 +7,11 @@ import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'
 import { jsonText, plain } from '../terminal/plain.ts'
 import { type Terminal, terminalOf } from '../terminal/terminal.ts'
+import type { CliFeature } from './feature.ts'
 
 export interface Context {
   readonly io: Io
+  readonly features: readonly CliFeature[]
   /** Of the release, as in the names of its packages: 0.2.0. */
   readonly version: string
   /** With the commit, where that is known: 0.2.0+1a2b3c4d. */
@@ -45,10 +48,17 @@ const DEFAULT_SOCKET = '/run/muster.sock'
 
 export type Connect = (socket: string) => DaemonClient
 
-export function contextOf(io: Io, build: string, connectTo: Connect, end: Context['end']): Context {
+export function contextOf(
+  io: Io,
+  build: string,
+  connectTo: Connect,
+  end: Context['end'],
+  features: readonly CliFeature[],
+): Context {
   let chosen: RemoteCluster | null = null
   return {
     io,
+    features,
     version: build.replace(/\+.*/, ''),
     build,
     end,

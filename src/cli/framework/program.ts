@@ -1,4 +1,5 @@
 /** The program `muster`: loads a verb, runs it, reports errors. */
+
 import { Command, CommanderError } from 'commander'
 import { chooseCluster } from '../sites/choose-cluster.ts'
 import type { Io, Output } from '../terminal/io.ts'
@@ -7,6 +8,7 @@ import { versionText } from '../version.ts'
 import { fromSubcommandOn, resolveAlias } from './argv.ts'
 import { type Connect, type Context, contextOf } from './context.ts'
 import { EXIT } from './errors.ts'
+import type { CliFeature } from './feature.ts'
 import { addHelp, misplacedOption, refuseUnknownSubcommands } from './unknown-commands.ts'
 
 const HELP = `
@@ -43,11 +45,15 @@ type CommandAdder = (program: Command, context: Context) => unknown
 export type CommandLoaders = Readonly<Record<string, () => Promise<CommandAdder>>>
 
 /** Loading all takes most of a second on a slow core. */
-function subcommandsNeededFor(argv: readonly string[], all: CommandLoaders): CommandLoaders {
+function loadersNeededFor(
+  argv: readonly string[],
+  lists: readonly CommandLoaders[],
+): [string, CommandLoaders[string]][] {
   const [first = ''] = fromSubcommandOn(argv)
-  const verb = all[first]
-  if (first !== 'completion' && Object.hasOwn(all, first) && verb !== undefined) return { [first]: verb }
-  return ['--version', '-V'].includes(first) ? {} : all
+  const all = lists.flatMap((list) => Object.entries(list))
+  const named = all.filter(([name]) => name === first)
+  if (first !== 'completion' && named.length > 0) return named
+  return ['--version', '-V'].includes(first) ? [] : all
 }
 
 export async function runCli(
@@ -56,13 +62,20 @@ export async function runCli(
   version: string,
   io: Io,
   connectTo: Connect,
+  features: readonly CliFeature[],
 ): Promise<number> {
   const argv = resolveAlias(given)
   let exitCode: number = EXIT.fine
-  const context = contextOf(io, version, connectTo, (code) => {
-    exitCode = code
-  })
-  const program = await programOf(context, subcommandsNeededFor(argv, verbs))
+  const context = contextOf(
+    io,
+    version,
+    connectTo,
+    (code) => {
+      exitCode = code
+    },
+    features,
+  )
+  const program = await programOf(context, verbs, argv)
   try {
     await program.parseAsync([...argv], { from: 'user' })
     return exitCode
@@ -80,7 +93,11 @@ export async function runCli(
   }
 }
 
-export async function programOf(context: Context, verbs: CommandLoaders): Promise<Command> {
+export async function programOf(
+  context: Context,
+  verbs: CommandLoaders,
+  argv: readonly string[] = [],
+): Promise<Command> {
   const { stdout, stderr } = context.io
   const program = new Command('muster')
     .usage('<verb> [options]')
@@ -105,7 +122,11 @@ export async function programOf(context: Context, verbs: CommandLoaders): Promis
       getOutHasColors: () => false,
       getErrHasColors: () => false,
     })
-  for (const load of Object.values(verbs)) (await load())(program, context)
+  for (const [name, load] of loadersNeededFor(argv, [
+    verbs,
+    ...context.features.map(({ commands }) => commands),
+  ]))
+    (await load())(program.commands.find((each) => each.name() === name) ?? program, context)
   addHelp(program)
   for (const group of [program, ...program.commands.filter(({ commands }) => commands.length > 0)])
     refuseUnknownSubcommands(group)

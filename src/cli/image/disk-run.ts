@@ -1,4 +1,5 @@
 /** What `muster image build` and `make` share: their options, making the disk, and what they say about it. */
+
 import { basename, dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { errorLine } from '../../config/config-error.ts'
@@ -7,7 +8,6 @@ import { SYSTEM_ARCHITECTURES, type SystemArchitecture } from '../../config/imag
 import { MANIFEST_BYTES_MAX } from '../../config/manifest/read-manifest.ts'
 import type { NodeConfig } from '../../config.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
-import { sizeText } from '../../features/backups/cli/backup-text.ts'
 import { encryptionFiles } from '../../host/os/encrypted-layout/paths.ts'
 import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
 import { PROCESSORS } from '../../tools/system/architectures.ts'
@@ -15,6 +15,7 @@ import { type Context, type JsonOption, withJson } from '../framework/context.ts
 import { EXIT, UsageError } from '../framework/errors.ts'
 import { giveTo, personOf } from '../sites/person.ts'
 import { plain } from '../terminal/plain.ts'
+import { sizeText } from '../terminal/size.ts'
 
 export interface DiskOptions extends JsonOption {
   readonly output?: string

@@ -1,11 +1,11 @@
 import { resolve } from 'node:path'
 import type { Command } from 'commander'
 import { shellWord } from '../../core/base/shell-quoted.ts'
-import { sizeText } from '../../features/backups/cli/backup-text.ts'
 import { makeStick } from '../../tools/pxe/stick.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
+import { sizeText } from '../terminal/size.ts'
 import { addWipeTarget, WIPE_HELP } from './wipe-option.ts'
 
 interface Options extends JsonOption {

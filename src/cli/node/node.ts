@@ -1,5 +1,4 @@
 import type { Command as CliCommand } from 'commander'
-import { addNodeReset } from '../../features/factory-reset/cli/node-reset.ts'
 import { addClusterCommand } from '../framework/command-spec.ts'
 import type { Context } from '../framework/context.ts'
 import { addNodeList } from './list.ts'
@@ -15,6 +14,5 @@ export function addNode(program: CliCommand, context: Context): CliCommand {
     .description('The machines of the cluster, and their roles.')
   addNodeList(node, context)
   for (const [verb, offer] of Object.entries(NODE_COMMANDS)) addClusterCommand(node, verb, offer, context)
-  addNodeReset(node, context)
   return node
 }

@@ -62,7 +62,7 @@ async function output(
 }
 
 /** The others are asked all the same. */
-const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|INQUIRY|NOT_SERVER)$/
+const OF_ONE_MACHINE = /^MUSTER_E_(SILENT|OLDER|BROKE_OFF|BUSY|PEER_CALLS|NOT_SERVER)$/
 
 async function outputOf(name: string, client: DaemonClient): Promise<MachineOutput> {
   let run: Run | null = null

@@ -1,4 +1,5 @@
 /** Renders `muster top`, from data, choices and the screen's size to lines. */
+
 import { percent } from '../../core/status/health.ts'
 import {
   countDone,
@@ -6,7 +7,6 @@ import {
   type StatusNode,
   type StatusRollout,
 } from '../../core/status/status.ts'
-import { sizeText } from '../../features/backups/cli/backup-text.ts'
 import { bySeverity, durationText, pathText, stageText } from '../../host/api/status-text.ts'
 import {
   clusterWords,
@@ -19,6 +19,7 @@ import {
   selfWords,
 } from '../status/status-text.ts'
 import { timeText } from '../status/watch.ts'
+import { sizeText } from '../terminal/size.ts'
 import { table } from '../terminal/table.ts'
 import { type Terminal, truncated, wrapped } from '../terminal/terminal.ts'
 import { chosenOf, KEY_HELP, type ScrollRange, type TopState } from './keys.ts'

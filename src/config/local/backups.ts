@@ -1,9 +1,10 @@
 /** The keys under `muster.backups:`. The plan knows no schedule, so that releases can be mixed. */
+
 import { statSync } from 'node:fs'
 import ipaddr from 'ipaddr.js'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import type { BackupSchedule } from '../../features/backups/core/schedule.ts'
+import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
 import type { ConfigIssue } from '../config-error.ts'

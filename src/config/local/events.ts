@@ -1,11 +1,13 @@
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
-import { EVENT_FORMATS, type EventFormat } from '../../features/alerts/webhook-payload.ts'
 import type { ConfigIssue } from '../config-error.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { checked, oneOf, text } from '../reading/values.ts'
+
+export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
+export type EventFormat = (typeof EVENT_FORMATS)[number]
 
 export interface EventSettings {
   /** Whoever knows the URL can post there, as with chat services. */

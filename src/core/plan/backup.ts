@@ -98,3 +98,9 @@ export function beginFromBackup(
     },
   }
 }
+
+export interface BackupSchedule {
+  readonly everyMs: number
+  /** Time of day of the first one, UTC. */
+  readonly atMs: number
+}

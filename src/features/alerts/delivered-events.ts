@@ -1,7 +1,7 @@
 /** Asks other members which events the webhook already has, or it would get each from everybody. */
 import * as z from 'zod'
 import type { StatusDocument } from '../../core/status/status.ts'
-import type { InquiryRouter } from '../../host/net/rpc/peers.ts'
+import type { Peers } from '../../host/net/rpc/peers.ts'
 
 /** Usually the leader or one of these has sent it. */
 const ASKED_MAX = 6
@@ -9,7 +9,7 @@ const ANSWER_MS = 5_000
 const idSchema = z.string().max(256)
 
 export async function deliveredByOthers(
-  { ask }: Pick<InquiryRouter, 'ask'>,
+  { ask }: Pick<Peers, 'ask'>,
   { self, nodes, cluster }: StatusDocument,
   ids: readonly string[],
   ending: AbortSignal,

@@ -1,8 +1,6 @@
 /** Formats an event for each kind of receiver. Text cannot inject headers, links or mentions. */
+import type { EventFormat } from '../../config/local/events.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
-
-export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
-export type EventFormat = (typeof EVENT_FORMATS)[number]
 
 /** Its fields are released. */
 export interface EventDocument {

@@ -5,12 +5,14 @@
  *     muster-event-id: <id>
  *     muster-signature: t=<seconds since 1970>,v1=<HMAC-SHA256 of "<t>.<body>" by the key, in hexadecimal>
  */
+
 import { createHmac } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
+import type { EventFormat } from '../../config/local/events.ts'
 import type { Secret } from '../../core/base/secret.ts'
 import { asError } from '../../host/base/as-error.ts'
 import { type OriginOptions, reasonOf, requestTo } from '../../host/downloads/origin.ts'
-import { type EventDocument, type EventFormat, webhookPayload } from './webhook-payload.ts'
+import { type EventDocument, webhookPayload } from './webhook-payload.ts'
 
 const ANSWER_MS = 15_000
 const ANSWER_SHOWN = 200

@@ -17,7 +17,7 @@ import {
   withOwnApi,
 } from '../../host/distribution/control-plane.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
-import type { InquiryRouter } from '../../host/net/rpc/peers.ts'
+import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import { PeerCallError } from '../../host/net/rpc/protocol.ts'
 import {
   ALL_APPS,
@@ -37,7 +37,7 @@ import { type PlannedManifest, ReadBack, type ReadBackOptions } from './read-bac
 
 export interface AppsOptions extends LocalControlPlane, Omit<ReadBackOptions, 'now'> {
   manifests(): readonly PlannedManifest[]
-  readonly ask: InquiryRouter['ask']
+  readonly ask: AskPeer
   withoutSecrets(text: string): string
   readonly log: WriteLog
 }

@@ -1,13 +1,37 @@
-/** Backups as the API shows them. */
+/** Handles the API routes for datastore backups. */
 
-import type { BackupDocument } from '../../host/api/answer-schemas.ts'
-import type { PartOf } from '../../host/api/routes.ts'
+import { isAbsolute } from 'node:path'
+import { parseToken } from '../../core/base/token.ts'
+import { FILES_OF_MACHINE } from '../../host/api/remote-access.ts'
+import type { PartOf } from '../../host/api/route.ts'
+import type { BoundRoute } from '../../host/api/routing.ts'
+import { bindRoutes } from '../../host/api/routing.ts'
+import type { BackupDocument } from './api.ts'
+import { BACKUP_ROUTES } from './api.ts'
+import type { Backups } from './backups.ts'
 import { type RestorableBackup, refusalOf, type SavedBackup } from './backups.ts'
 import type { ListedBackup } from './list-backups.ts'
 
+export const backupRoutes = (backups: Pick<Backups, 'list' | 'save' | 'open'>): BoundRoute[] =>
+  bindRoutes(BACKUP_ROUTES, {
+    async backups() {
+      const { backups: found, silent } = await backups.list()
+      return { apiVersion: 'muster/v1' as const, backups: found.map(backupDocumentOf), silent }
+    },
+    saveBackup: ({ name }) => backupAnswer(() => backups.save(name)),
+    openBackup: ({ from, token }, _, isLocal) =>
+      !isLocal && isAbsolute(from)
+        ? { ok: false, message: FILES_OF_MACHINE.message, hint: FILES_OF_MACHINE.hint }
+        : backupAnswer(async () => ({
+            ...(await backups.open(from, token === null ? null : parseToken(token))),
+            places: [],
+            missing: [],
+          })),
+  })
+
 const timeOf = (at: number | null): string | null => (at === null ? null : new Date(at).toISOString())
 
-export function backupDocumentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
+function backupDocumentOf({ id, about, bytes, places }: ListedBackup): BackupDocument {
   const { name, at, kind, version, cluster, network, node, status, isScheduled: scheduled } = about
   return {
     id,
@@ -26,9 +50,9 @@ export function backupDocumentOf({ id, about, bytes, places }: ListedBackup): Ba
   }
 }
 
-export async function backupAnswer(
+async function backupAnswer(
   work: () => Promise<SavedBackup & Partial<RestorableBackup>>,
-): Promise<PartOf<'saveBackup', 'answer', 'input'>> {
+): Promise<PartOf<typeof BACKUP_ROUTES.saveBackup, 'answer', 'input'>> {
   try {
     const { missing, takeover, ...backup } = await work()
     return { ok: true, backup: backupDocumentOf(backup), missing, ...(takeover && { takeover }) }

@@ -6,12 +6,14 @@
  *     <state>/backups/open/<id>/       opened for a restore (distribution/opened-backup.ts)
  *     <state>/backups/work/            temporary
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { type Token, TokenError } from '../../core/base/token.ts'
 import type { KubernetesSettings, Manifest } from '../../core/kubernetes/settings.ts'
+import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { pollEvery } from '../../host/base/shared-timer.ts'
 import { DatastoreError } from '../../host/distribution/datastore-problems.ts'
 import type { Distribution } from '../../host/distribution/distribution.ts'
@@ -23,7 +25,6 @@ import type { Streams } from '../../host/net/p2p/streams/streams.ts'
 import { BackupError } from './backup-errors.ts'
 import type { CheckedBackup } from './backup-file.ts'
 import { BackupPlaces } from './backup-places.ts'
-import type { BackupSchedule } from './core/schedule.ts'
 import { DefaultSchedule } from './default-schedule.ts'
 import type { BackupListing, ListedBackup } from './list-backups.ts'
 import { holdOpened, openForRestore } from './open-for-restore.ts'

@@ -2,12 +2,13 @@
  * Whether the cluster makes daily backups by default, as only newer ones do. Servers note it beside their
  * backups, and new ones ask the others: older members would refuse it in genesis or plan.
  */
+
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { makeDirectoryDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import type { BackupSchedule } from './core/schedule.ts'
 
 /** Like `every: 24h`: all servers agree on the time. */
 export const DAILY: BackupSchedule = { everyMs: 86_400_000, atMs: 0 }

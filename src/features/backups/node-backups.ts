@@ -1,60 +1,8 @@
-/** Connects backups with a node's configuration, status and plan. */
-import { join } from 'node:path'
-import { digest, nodeId } from '../../core/base/ids.ts'
-import type { Secret } from '../../core/base/secret.ts'
-import type { ClusterSettings } from '../../core/base/settings.ts'
+/** Checks and completes a restore command before it goes to the leader. */
 import type { Manifest } from '../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../core/plan/backup.ts'
 import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
-import type { GenerationRoot } from '../../core/plan/plan.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
-import {
-  type BackupCluster,
-  type BackupOptions,
-  type BackupSettings,
-  type Backups,
-  startBackups,
-} from './backups.ts'
-
-interface Configured {
-  readonly stateDirectory: string
-  readonly backups: BackupSettings
-  readonly contentRate: number | null
-  readonly origin: {
-    readonly caFile: string | null
-    readonly proxies: Secret<Readonly<Record<string, string>>>
-  }
-}
-
-interface Node
-  extends Pick<BackupOptions, 'log' | 'count' | 'distribution' | 'content' | 'tokens' | 'isNew'> {
-  status(): StatusDocument
-  settings(): { readonly settings: ClusterSettings } | null
-  era(): GenerationRoot | null
-}
-
-export function startNodeBackups(config: Configured, { status, settings, era, ...node }: Node): Backups {
-  const seen = (): BackupCluster | null => {
-    // A slow machine looks for due backups before its core has begun.
-    const cluster = settings() === null ? null : clusterSeen(status())
-    return (
-      cluster && {
-        ...cluster,
-        kubernetes: settings()?.settings.k3s ?? null,
-        isOwnDatastore: settings()?.settings.k3s?.external !== true,
-        isFounder: era()?.first.plan.members.some(({ id }) => id === cluster.self.id) === true,
-      }
-    )
-  }
-  return startBackups({
-    ...node,
-    directory: join(config.stateDirectory, 'backups'),
-    settings: config.backups,
-    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
-    bytesPerSecond: config.contentRate,
-    cluster: seen,
-  })
-}
+import type { Backups } from './backups.ts'
 
 interface Restoring {
   readonly self: { readonly id: string; readonly name: string } | undefined
@@ -92,29 +40,4 @@ export async function prepareRestore(
     'the cluster’s manifests are not those of the backup, and would delete restored objects',
     'update muster on the machine where you sign, or run `muster snapshot restore` on the server without --key',
   )
-}
-
-const isKept = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
-
-function clusterSeen({
-  self,
-  cluster,
-  nodes,
-  distribution,
-  act,
-}: StatusDocument): Omit<BackupCluster, 'kubernetes' | 'isOwnDatastore' | 'isFounder'> | null {
-  const { kind } = distribution
-  if (cluster.id === null || self.role === 'pending' || !isKept(kind)) return null
-  return {
-    id: digest(cluster.id),
-    network: cluster.network,
-    level: cluster.level,
-    kind,
-    self: { id: nodeId(self.id), name: self.name },
-    isReady: self.stage === 'ready',
-    isRestoring: act?.kind === 'reset',
-    servers: nodes
-      .filter(({ role }) => role === 'server')
-      .map(({ id, name, alive }) => ({ id: nodeId(id), name, alive })),
-  }
 }

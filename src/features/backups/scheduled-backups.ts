@@ -2,18 +2,12 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
+import type { BackupSchedule } from '../../core/plan/backup.ts'
 import type { BackupError } from './backup-errors.ts'
 import { type BackupPlaces, isServer } from './backup-places.ts'
 import { backupProblems, UNSCHEDULED } from './backup-problems.ts'
 import type { BackupCluster, BackupOptions } from './backups.ts'
-import {
-  type BackupSchedule,
-  type BackupSeen,
-  dueSince,
-  isOwnTurn,
-  newestBackup,
-  overdueMs,
-} from './core/schedule.ts'
+import { type BackupSeen, dueSince, isOwnTurn, newestBackup, overdueMs } from './core/schedule.ts'
 import { DAILY, type DefaultSchedule } from './default-schedule.ts'
 import { backupsOfCluster, type ListedBackup, scheduleView, scheduleViewOfStored } from './list-backups.ts'
 import { forgetOpened } from './open-for-restore.ts'

@@ -1,20 +1,8 @@
 /** Longhorn's volumes and their replicas, from its own objects. A cluster without Longhorn has none. */
+
 import * as z from 'zod'
 import { listObjects, metadataSchema, type Requests } from '../../host/distribution/kubernetes/objects.ts'
-
-export interface LonghornVolume {
-  /** Of its PersistentVolume. */
-  readonly name: string
-  /** As `namespace/name`; without a claim, the volume's own name. */
-  readonly claim: string
-  /** Longhorn rebuilds replicas only then. */
-  readonly isInUse: boolean
-  readonly isHealthy: boolean
-  /** These three name the machines that have such a replica. */
-  readonly good: readonly string[]
-  readonly rebuilding: readonly string[]
-  readonly failed: readonly string[]
-}
+import type { ReplicatedVolume } from '../../host/distribution/kubernetes/replicated-volumes.ts'
 
 const LONGHORN = '/apis/longhorn.io/v1beta2'
 const text = z.string().default('')
@@ -37,7 +25,7 @@ const replicaSchema = z.object({
 })
 type Replica = z.infer<typeof replicaSchema>['spec']
 
-export async function readLonghornVolumes(api: Requests): Promise<LonghornVolume[]> {
+export async function readLonghornVolumes(api: Requests): Promise<ReplicatedVolume[]> {
   const volumes = await listObjects(api, `${LONGHORN}/volumes`, volumeSchema)
   if (volumes.length === 0) return []
   const placed = (await listObjects(api, `${LONGHORN}/replicas`, replicaSchema)).filter(

@@ -2,6 +2,7 @@
  * Asks another member to power off, or to prepare its factory reset. Each of the two is a protocol with streams and a
  * rate limit of its own, so that nothing else, such as logs that people follow, can use them up.
  */
+
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -17,7 +18,8 @@ import {
 } from '../../host/net/p2p/streams/request-response.ts'
 import { jsonCodec } from '../../host/net/p2p/streams/typed-stream.ts'
 import { askMember, type NamedMember } from '../../host/net/rpc/client.ts'
-import { PeerCallError, type PowerQuestion } from '../../host/net/rpc/protocol.ts'
+import type { PeerRequest } from '../../host/net/rpc/protocol.ts'
+import { PeerCallError, peerCall } from '../../host/net/rpc/protocol.ts'
 import { NoResetError } from '../factory-reset/errors.ts'
 import type { FactoryReset } from '../factory-reset/factory-reset.ts'
 import { CALL_ANSWER_MS, mayOrder } from './core/calls.ts'
@@ -117,15 +119,22 @@ export class PowerRequests {
   }
 
   /** Release 15 sends both requests as inquiries. @until 15 */
-  async answerInquiry(question: PowerQuestion, from: NodeId): Promise<unknown> {
-    if (question.about === 'shutdown') return this.#options.answerShutdown(question.order, from)
-    const answer = await this.#answerReset(question.mark, from)
-    if (answer.ok) return answer.way
-    throw new PeerCallError('MUSTER_E_NO_RESET', answer.message, answer.hint)
-  }
+  readonly peerCalls = [
+    peerCall(
+      'shutdown',
+      { order: shutdownOrderSchema.nullable() },
+      { isRoutine: true },
+      ({ order }, _, from) => [this.#options.answerShutdown(order, from)],
+    ),
+    peerCall('factory-reset', { mark: resetMarkSchema.nullable() }, {}, async ({ mark }, _, from) => {
+      const answer = await this.#answerReset(mark, from)
+      if (answer.ok) return [answer.way]
+      throw new PeerCallError('MUSTER_E_NO_RESET', answer.message, answer.hint)
+    }),
+  ]
 
   /** Release 15 takes both requests only as inquiries. @until 15 */
-  async #inquire(member: NamedMember, question: PowerQuestion, signal: AbortSignal): Promise<unknown> {
+  async #inquire(member: NamedMember, question: PeerRequest, signal: AbortSignal): Promise<unknown> {
     const streams = await streamsTo(this.#network, member.id, signal)
     for await (const item of await askMember(streams, member, question, signal)) return item
     return null

@@ -2,6 +2,7 @@
  * The command's client for the API, at the daemon's socket (`connectTo`) or any member of a remote cluster
  * (`clientOver`).
  */
+
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import type * as z from 'zod'
 import type { Digest } from '../../core/base/ids.ts'
@@ -13,7 +14,8 @@ import { textLines } from '../base/files/text-lines.ts'
 import type { CommandIssuer } from '../state/core-driver.ts'
 import { errorSchema } from './answer-schemas.ts'
 import { DaemonApiError, NoDaemonError } from './errors.ts'
-import { type AnswerOf, orderRoute, type PartOf, ROUTES, type Route, type RouteName } from './routes.ts'
+import type { PartOf, Route, RouteTable } from './route.ts'
+import { orderRoute, ROUTES } from './routes.ts'
 
 export interface ApiRequest {
   readonly route: Route
@@ -27,21 +29,17 @@ export interface DaemonTransport {
   open(request: ApiRequest, signal: AbortSignal): Promise<IncomingMessage>
 }
 
-type Arguments<Name extends RouteName, Request = PartOf<Name, 'request', 'input'>> = [Request] extends [never]
+type Arguments<R, Request = PartOf<R, 'request', 'input'>> = [Request] extends [never]
   ? [signal?: AbortSignal]
   : [request: Request, signal?: AbortSignal]
 
-/** A method for each route that answers in JSON. */
-type RouteMethods = {
-  readonly [Name in RouteName as [
-    PartOf<Name, 'answer', 'output'> | PartOf<Name, 'lines', 'output'>,
-  ] extends [never]
-    ? never
-    : Name]: (
-    ...given: Arguments<Name>
-  ) => [AnswerOf<Name>] extends [never]
-    ? AsyncGenerator<PartOf<Name, 'lines', 'output'>, void, undefined>
-    : Promise<AnswerOf<Name>>
+/** A client method for each route of a table. */
+type RouteMethods<Table> = {
+  readonly [Name in keyof Table]: (
+    ...given: Arguments<Table[Name]>
+  ) => Table[Name] extends { lines: z.ZodType }
+    ? AsyncGenerator<PartOf<Table[Name], 'lines', 'output'>, void, undefined>
+    : Promise<PartOf<Table[Name], 'answer', 'output'>>
 }
 
 /**
@@ -63,11 +61,13 @@ export function clientOver(way: DaemonTransport) {
         : answer && exchange(way, requestOf(route, given), answer, signal)
     return route.request ? call : (signal?: AbortSignal) => call({}, signal)
   }
-  const methods = Object.fromEntries(
-    Object.entries(ROUTES).map(([name, route]) => [name, methodOf(route)]),
-  ) as RouteMethods
+  const routes = <Table extends RouteTable>(table: Table): RouteMethods<Table> =>
+    Object.fromEntries(Object.entries(table).map(([name, route]) => [name, methodOf(route)])) as never
+  const methods = routes(ROUTES)
   return {
     ...methods,
+    /** Returns the client methods for a feature's routes. */
+    routes,
     /** Returns null from older releases, or if the key does not permit it. */
     health: (signal?: AbortSignal) =>
       methods.health(signal).catch((error: unknown) => {

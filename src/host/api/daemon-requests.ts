@@ -3,17 +3,15 @@
 import type { Artefact } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { errorOf } from '../../features/volumes/errors.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import { ContentError } from '../downloads/errors.ts'
-import type { InquiryRouter } from '../net/rpc/peers.ts'
-import type { OsUpdater } from '../os/os-updater.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
 import { SlotError } from '../os/slot-engine.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
 import type { AnswerOf } from './routes.ts'
-import type { ImageAnswer, ImageRequest, TakenFile } from './view.ts'
+import type { TakenFile } from './view.ts'
 
 export async function kubeconfigOf(
   distribution: Distribution,
@@ -37,12 +35,6 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
   }
 }
 
-export const offeredImage = (
-  slots: OsUpdater,
-  wanted: ImageRequest,
-  signal: AbortSignal,
-): Promise<ImageAnswer> => withRefusal(slots.offer(wanted, signal))
-
 export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
   withRefusal(bytes.then((bytes) => ({ bytes })))
 
@@ -50,7 +42,7 @@ export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'
 export async function isOnAnotherMember(
   sha256: string,
   { self, nodes }: StatusDocument,
-  ask: InquiryRouter['ask'],
+  ask: AskPeer,
 ): Promise<boolean> {
   const signal = AbortSignal.timeout(MEMBERS_MS)
   const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
@@ -76,13 +68,6 @@ export async function withRefusal<Fields extends object>(
     return { ok: false, message: error.message, hint: error.hint }
   }
 }
-
-/** Kubernetes, restic and other machines take part, and a person should read whatever they say. */
-export const volumeAnswer = <Fields extends object>(work: Promise<Fields>) =>
-  work.then(
-    (fields) => ({ ok: true as const, ...fields }),
-    (error: unknown) => ({ ok: false as const, ...errorOf(error) }),
-  )
 
 /** Not for signed commands: the signature covers only what the operator said. */
 export function withDowntime(command: Command, { operator }: CommandIssuer, accepts: boolean): Command {

@@ -2,7 +2,7 @@
  * Who may do what; docs/security.md shows the table. It holds for requests from elsewhere (allRoutes). Who may command
  * the cluster is decided in core/plan/command-authority.ts, also for the daemon's own socket.
  */
-import { ALL_ROUTES, type Route } from './routes.ts'
+import type { Route } from './route.ts'
 
 /** `signed`: each command needs an operator's signature. */
 type Right = 'yes' | 'signed' | 'no'
@@ -102,8 +102,7 @@ export interface AccessDenied {
 }
 
 /** Returns null if the key permits the request. What is no route is denied. */
-export function whyRemoteDenied(holder: RemoteCaller, method: string, path: string): AccessDenied | null {
-  const route = ALL_ROUTES.find((each) => each.method === method && each.path === path)
+export function whyRemoteDenied(holder: RemoteCaller, route: Route | undefined): AccessDenied | null {
   const line = route && PERMISSIONS[route.may]
   if (line !== undefined && line[holder] !== 'no') return null
   const isForOperators = line !== undefined && line.operator !== 'no'

@@ -51,14 +51,7 @@ const number = (max: number) => z.coerce.number<number>().int().min(0).max(max)
 const YEAR_MS = 366 * 24 * 3_600_000
 
 export const nodeQuerySchema = z.object({ node: z.string().min(1).max(128).nullable().default(null) })
-const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
-export const clusterEventsQuerySchema = followQuerySchema.extend({
-  /**
-   * Without it, 0.2.0 gives `app.down` and `app.up` the names of problems.
-   * @until 15
-   */
-  apps: z.literal('1').optional(),
-})
+export const followQuerySchema = nodeQuerySchema.extend({ follow: z.literal('1').optional() })
 export const logsQuerySchema = followQuerySchema.extend({
   of: z.enum(['muster', 'program', 'all']).default('muster'),
   /** In milliseconds. */

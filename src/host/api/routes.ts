@@ -1,39 +1,14 @@
-/**
- * The API's routes. Each row gives the client a method of its name (client.ts), and the compiler asks for a
- * handler of that name: one of the daemon's view, or one in handlers.ts.
- *
- * An answer with `ok: false` has status 409. Every other failure is {error: {code, message, hint}}.
- */
+/** The API routes of the base. Each feature declares its own routes in its api.ts. */
 
 import * as z from 'zod'
-import type { DeepReadonly } from '../../core/base/inferred.ts'
 import { FIRST_LEVEL } from '../../core/base/levels.ts'
 import { countSchema, digestSchema } from '../../core/base/record.ts'
 import { surveySchema } from '../../core/generations/survey.ts'
-import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { osReleaseSchema } from '../../core/plan/os.ts'
-import { resetMarkSchema } from '../../core/plan/plan.ts'
-import { timeoutSchema } from '../../core/shutdown/order.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
-import { clusterEventSchema } from '../../core/status/cluster-events.ts'
 import { healthSchema } from '../../core/status/health.ts'
 import { historyEntrySchema, statusSchema } from '../../core/status/status.ts'
-import { appsSchema, leftoversSchema } from '../../features/apps/app-report.ts'
-import { imageReportSchema } from '../../features/apps/images/app-images.ts'
-import {
-  bundleAnswerSchema,
-  bundleFileAnswerSchema,
-  fileWantedSchema,
-} from '../../features/bundles/manifest.ts'
-import { shutdownProgressSchema } from '../../features/shutdown/core/stages.ts'
-import {
-  backupsSchema,
-  listingSchema,
-  plannedSchema,
-  requestSchema,
-} from '../../features/volumes/core/listing.ts'
-import { claimSchema } from '../../features/volumes/core/record.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
 import { outcomeOf } from '../base/outcome.ts'
 import { peerTrafficSchema } from '../net/mesh/wg.ts'
@@ -47,10 +22,9 @@ import {
   uploadPieceSchema,
   uploadRequestSchema,
 } from '../os/sources/upload-requests.ts'
-import { backupAnswerSchema, backupListSchema, documentOf, settingsSchema } from './answer-schemas.ts'
+import { documentOf, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
-  clusterEventsQuerySchema,
   generationSignatureSchema,
   issuerSchema,
   logsQuerySchema,
@@ -59,44 +33,8 @@ import {
   pathSchema,
   processSchema,
 } from './request-schemas.ts'
-
-interface RouteDetails {
-  /** The body of a POST, or the query of a GET. Without it, a POST takes {}. */
-  readonly request?: z.ZodType
-  /** The body of this POST is bytes, which handler and client call `body`. `request` is then its query. */
-  readonly takesBytes?: true
-  /** The handler gives the input of this schema, and the client its output. */
-  readonly answer?: z.ZodType
-  /** In place of `answer`: one JSON document per line. A last line {error} tells why they stop early. */
-  readonly lines?: z.ZodType
-  /** The lines end only with the daemon, so a broken connection is no error. */
-  readonly isEndless?: true
-  /** How long the client waits for `answer`. */
-  readonly timeoutMs?: number
-  /** The limit for a body that may be larger than usual. */
-  readonly bytesMax?: number
-  /** No cache may keep the answer. */
-  readonly isSecret?: true
-  /** A client elsewhere must ask a server. */
-  readonly needsServer?: true
-  /** Later requests must go to the same member: it has opened a backup, drafted an era, or begun an upload. */
-  readonly isFirstStep?: true
-}
-
-export interface Route extends RouteDetails {
-  readonly method: 'GET' | 'POST'
-  readonly path: string
-  readonly may: PermissionName
-  readonly timeoutMs: number
-}
-
-/** A GET is answered from memory: a slower daemon is in trouble. */
-const ANSWER_MS = 10_000
-/** A reset stops the datastore first. */
-const COMMAND_MS = 120_000
-const BACKUP_MS = 3_600_000
-/** For gigabytes on a slow line. */
-const IMAGE_MS = 4 * 3_600_000
+import type { PartOf, RouteTable } from './route.ts'
+import { boundedText, get, IMAGE_MS, post } from './route.ts'
 
 /** For a piece at 128 kbit/s, or for reading gigabytes that came before a restart. */
 const PIECE_MS = 10 * 60_000
@@ -108,19 +46,6 @@ const ABOUT_A_PIECE = {
   timeoutMs: PIECE_MS,
 } as const
 
-const row =
-  (method: Route['method'], timeoutMs: number) =>
-  <Details extends RouteDetails>(path: string, may: PermissionName, details: Details) => ({
-    method,
-    path,
-    may,
-    timeoutMs,
-    ...details,
-  })
-const get = row('GET', ANSWER_MS)
-const post = row('POST', COMMAND_MS)
-
-const text = (max: number) => z.string().min(1).max(max)
 const takenFileSchema = outcomeOf(z.object({ sha256: z.string() }))
 
 export const ROUTES = {
@@ -132,9 +57,8 @@ export const ROUTES = {
   /** The answer has Prometheus' text format. */
   metrics: get('/metrics', 'see', {}),
 
-  /** These three ask the machine `node`, by default this one. A silent machine gives a 409. */
+  /** These two ask the machine `node`, by default this one. A silent machine gives a 409. */
   logs: get('/v1/logs', 'read', { request: logsQuerySchema, lines: logLineSchema }),
-  notices: get('/v1/notices', 'read', { request: clusterEventsQuerySchema, lines: clusterEventSchema }),
   support: get('/v1/support', 'read', { request: nodeQuerySchema, lines: pieceSchema }),
 
   guardedCommandOutput: get('/v1/errand/output', 'others', {
@@ -145,13 +69,7 @@ export const ROUTES = {
   /** Names and checksums of what a machine's cloud-config has. */
   machineFile: get('/v1/machine-file', 'compare', {
     request: nodeQuerySchema,
-    lines: z.object({ name: text(256), sum: text(64) }),
-    needsServer: true,
-  }),
-  /** Has the machine erase itself once it is removed with this mark. Without one it only says whether it could. */
-  prepareReset: post('/v1/factory-reset', 'others', {
-    request: z.strictObject({ node: text(128), mark: resetMarkSchema.nullable() }),
-    answer: outcomeOf(z.object({ way: z.enum(['muster', 'kairos']) })),
+    lines: z.object({ name: boundedText(256), sum: boundedText(64) }),
     needsServer: true,
   }),
 
@@ -161,43 +79,12 @@ export const ROUTES = {
   health: get('/v1/health', 'read', { answer: healthSchema }),
   /** Warns about encrypted disks that depend on the members in `leaving`, a comma-separated list of IDs or names. */
   diskWarnings: get('/v1/disks/warnings', 'read', {
-    request: z.object({ leaving: text(4_096) }),
+    request: z.object({ leaving: boundedText(4_096) }),
     answer: z.object({ warnings: z.array(z.string()) }),
   }),
   /** Lists Kubernetes' volumes, or gives null if no server can tell. */
   volumes: get('/v1/volumes', 'read', {
     answer: documentOf({ volumes: z.array(volumeSchema).nullable() }).transform(({ volumes }) => volumes),
-  }),
-  /**
-   * Tells what became of each manifest, and with `objects` also the kinds and names of its objects. `check` names an
-   * app whose objects are looked up in Kubernetes, or is `*` for all.
-   */
-  apps: get('/v1/apps', 'read', {
-    request: z.object({ objects: z.literal('1').optional().catch(undefined), check: text(253).optional() }),
-    answer: appsSchema.transform(({ apps }) => apps),
-    timeoutMs: COMMAND_MS,
-  }),
-  /** Lists the archives of `muster app apply --image`, and with `machines` also who has them. */
-  appImages: get('/v1/apps/images', 'read', {
-    request: z.object({ machines: z.literal('1').optional().catch(undefined) }),
-    answer: z.object({
-      archives: z.array(z.object(appArchiveSchema.shape)),
-      machines: z.array(z.object({ name: z.string(), report: imageReportSchema.nullable() })),
-    }),
-    timeoutMs: COMMAND_MS,
-  }),
-  /** Has Kubernetes apply an app's present text again. Only a server begins that. */
-  applyAgain: post('/v1/apps/again', 'datastore', {
-    request: z.strictObject({ name: text(253), sha256: text(64) }),
-    answer: z.object({ hasBegun: z.boolean() }),
-    needsServer: true,
-    isFirstStep: true,
-  }),
-  /** Tells whether Kubernetes has objects of an app of this name that is not in the plan. */
-  hasLeftovers: get('/v1/leftovers', 'read', {
-    request: z.object({ app: z.string().default('') }),
-    answer: leftoversSchema.transform(({ hasLeftovers }) => hasLeftovers),
-    timeoutMs: COMMAND_MS,
   }),
 
   /** Gives the plan's settings, or a 404 before there is a plan. */
@@ -209,8 +96,8 @@ export const ROUTES = {
   /** Prepares an image for a rollout. */
   image: post('/v1/images', 'prepare', {
     request: z.strictObject({
-      source: text(1_024),
-      architectures: z.array(text(32)).max(8).default([]),
+      source: boundedText(1_024),
+      architectures: z.array(boundedText(32)).max(8).default([]),
       signature: z.string().max(1_024).nullable().default(null),
     }),
     answer: outcomeOf(osReleaseSchema),
@@ -230,14 +117,14 @@ export const ROUTES = {
   }),
   /** Stores what Kubernetes is to apply, once the plan names its checksum. */
   takeManifest: post('/v1/manifests', 'prepare', {
-    request: z.strictObject({ name: text(200), text: z.string().min(1) }),
+    request: z.strictObject({ name: boundedText(200), text: z.string().min(1) }),
     answer: takenFileSchema,
     // That is 8 MiB of text, whose line ends take two characters in JSON.
     bytesMax: 10 * 1024 ** 2,
   }),
   /** Tells who survives, and which era could begin. `from` is the node whose datastore to keep. */
   survey: post('/v1/survey', 'prepare', {
-    request: issuerSchema.extend({ from: text(128).nullable().default(null) }),
+    request: issuerSchema.extend({ from: boundedText(128).nullable().default(null) }),
     answer: surveySchema,
     needsServer: true,
     isFirstStep: true,
@@ -252,57 +139,11 @@ export const ROUTES = {
     needsServer: true,
   }),
 
-  /** Powers off all machines. The lines end when this one has been told to; a client that leaves stops nothing. */
-  shutdown: post('/v1/shutdown', 'power', {
-    request: issuerSchema.extend({ timeoutMs: timeoutSchema }),
-    lines: shutdownProgressSchema,
-    needsServer: true,
-  }),
-
   /** `address` is `lan`, `mesh`, `vip`, or what else reaches a server. */
   kubeconfig: get('/v1/kubeconfig', 'datastore', {
     request: z.object({ address: z.string().default('lan') }),
     answer: outcomeOf(z.object({ kubeconfig: z.string() })),
     isSecret: true,
-    needsServer: true,
-  }),
-  backups: get('/v1/backups', 'datastore', {
-    answer: backupListSchema,
-    timeoutMs: COMMAND_MS,
-    needsServer: true,
-  }),
-  /** Without a name, the backup is named after the time. */
-  saveBackup: post('/v1/backups', 'datastore', {
-    request: z.strictObject({ name: text(4_096).nullable().default(null) }),
-    answer: backupAnswerSchema,
-    timeoutMs: BACKUP_MS,
-    needsServer: true,
-  }),
-  /** Unpacks a backup for the command `restore`. `token` has encrypted it, by default the network's. */
-  openBackup: post('/v1/backups/open', 'datastore', {
-    request: z.strictObject({ from: text(4_096), token: z.string().max(1_024).nullable().default(null) }),
-    answer: backupAnswerSchema,
-    timeoutMs: BACKUP_MS,
-    needsServer: true,
-    isFirstStep: true,
-  }),
-  /** Lists the volumes with their newest backups. `brief` leaves out the pods' hostPaths. */
-  localVolumes: get('/v1/volumes/local', 'read', {
-    request: z.object({ brief: z.literal('1').optional().catch(undefined) }),
-    answer: outcomeOf(listingSchema),
-    timeoutMs: COMMAND_MS,
-    needsServer: true,
-  }),
-  volumeBackups: get('/v1/volumes/backups', 'datastore', {
-    request: z.object({ claim: claimSchema }),
-    answer: outcomeOf(backupsSchema),
-    timeoutMs: COMMAND_MS,
-    needsServer: true,
-  }),
-  /** Begins to save, restore or move a volume. `localVolumes` tells how that goes on. */
-  orderVolume: post('/v1/volumes/orders', 'datastore', {
-    request: requestSchema,
-    answer: outcomeOf(plannedSchema),
     needsServer: true,
   }),
   /** `token` is null before the first rotation: it is still the configured one. */
@@ -334,25 +175,11 @@ export const ROUTES = {
   adopt: post('/v1/commands/adopt', 'machine', { answer: commandAnswerSchema }),
   /** The daemon stops what it runs, moves its state aside, answers, and exits. */
   reset: post('/v1/commands/reset', 'machine', { answer: commandAnswerSchema }),
-  /** Stores a bundle for all machines. */
-  loadBundle: post('/v1/bundles', 'machine', {
-    request: pathSchema,
-    answer: bundleAnswerSchema,
-    timeoutMs: IMAGE_MS,
-  }),
-  /** Gets a file of some machine's bundle. */
-  bundleFile: post('/v1/bundles/file', 'machine', {
-    request: fileWantedSchema,
-    answer: bundleFileAnswerSchema,
-    timeoutMs: IMAGE_MS,
-  }),
   /** Stores a file for all machines. */
   takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: takenFileSchema }),
   /** The daemon's log, until the client leaves. */
   events: get('/v1/events', 'machine', { lines: logEventSchema, isEndless: true }),
-  /** Sends a test event to this machine's webhook. */
-  testEvent: post('/v1/notices/test', 'machine', { answer: commandAnswerSchema }),
-} satisfies Record<string, Route>
+} satisfies RouteTable
 
 /** Each verb of the cluster's commands has a route of its own. */
 const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
@@ -383,19 +210,9 @@ export const orderRoute = (verb: Command['verb']) =>
 
 export const ORDER_ROUTES = (Object.keys(COMMAND_PERMISSIONS) as Command['verb'][]).map(orderRoute)
 
-export const ALL_ROUTES: readonly Route[] = [...Object.values(ROUTES), ...ORDER_ROUTES]
-
 export type RouteName = keyof typeof ROUTES
 
-/** One of a route's schemas, as it goes into the schema or comes out. It is `never` if the route has none. */
-export type PartOf<Name extends RouteName, Part extends keyof Route, Side extends 'input' | 'output'> =
-  (typeof ROUTES)[Name] extends Record<Part, infer Schema extends z.ZodType>
-    ? Side extends 'input'
-      ? DeepReadonly<z.input<Schema>>
-      : z.output<Schema>
-    : never
-
 /** What a handler gets. */
-export type RequestOf<Name extends RouteName> = PartOf<Name, 'request', 'output'>
+export type RequestOf<Name extends RouteName> = PartOf<(typeof ROUTES)[Name], 'request', 'output'>
 /** What the client gets. */
-export type AnswerOf<Name extends RouteName> = PartOf<Name, 'answer', 'output'>
+export type AnswerOf<Name extends RouteName> = PartOf<(typeof ROUTES)[Name], 'answer', 'output'>

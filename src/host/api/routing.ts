@@ -1,12 +1,15 @@
 /** How routes parse requests, and format answers and errors. */
+
 import { Readable } from 'node:stream'
 import type { HttpBindings } from '@hono/node-server'
 import { type Context, Hono, type MiddlewareHandler } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
+import { pipe } from 'it-pipe'
 import * as z from 'zod'
+import { PeerCallError } from '../net/rpc/protocol.ts'
 import type { ErrorDocument } from './answer-schemas.ts'
 import { isUnsigned, type RemoteCaller, UNSIGNED_COMMAND } from './remote-access.ts'
-import type { PartOf, RequestOf, Route, RouteName } from './routes.ts'
+import type { PartOf, Route, RouteTable } from './route.ts'
 
 interface Env {
   readonly Bindings: HttpBindings
@@ -16,18 +19,35 @@ type RequestContext = Context<Env>
 export type RouteMiddleware = MiddlewareHandler<Env>
 
 /** A handler may always give a whole response, such as an error. Lines come as a stream of bytes. */
-type Reply<Name extends RouteName> =
-  | PartOf<Name, 'answer', 'input'>
-  | ([PartOf<Name, 'lines', 'input'>] extends [never] ? never : Readable)
+type Reply<R> =
+  | PartOf<R, 'answer', 'input'>
+  | ([PartOf<R, 'lines', 'input'>] extends [never] ? never : Readable)
   | Response
 
-/** The signal tells that the client has left. */
-export type Handlers = {
-  readonly [Name in RouteName]: (
-    request: RequestOf<Name>,
-    signal: AbortSignal,
-  ) => Reply<Name> | Promise<Reply<Name>>
+/** `signal` aborts when the client disconnects. `isLocal` is true if the request came through the Unix socket. */
+type Handler<Request, Result> = (
+  request: Request,
+  signal: AbortSignal,
+  isLocal: boolean,
+) => Result | Promise<Result>
+
+export type Handlers<Table> = {
+  readonly [Name in keyof Table]: Handler<PartOf<Table[Name], 'request', 'output'>, Reply<Table[Name]>>
 }
+
+export interface BoundRoute extends Route {
+  readonly handle: Handler<never, unknown>
+}
+
+/** Pairs each route of a table with the handler of the same name. */
+export const bindRoutes = <Table extends RouteTable>(
+  table: Table,
+  handlers: NoInfer<Handlers<Table>>,
+): BoundRoute[] =>
+  Object.entries(table).map(([name, route]) => ({
+    ...route,
+    handle: (...request) => handlers[name as keyof Table](...request),
+  }))
 
 const BODY_MAX = 64 * 1024
 const NO_BODY = z.strictObject({})
@@ -47,13 +67,8 @@ export function newRoutes(
   return routes
 }
 
-/** @param holder null on the local socket */
-export function serve<Request>(
-  routes: Routes,
-  route: Route & { readonly request?: z.ZodType<Request> },
-  handler: (request: Request, signal: AbortSignal) => object | Promise<object>,
-  holder: RemoteCaller | null = null,
-): void {
+/** @param caller null on the local socket */
+export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | null = null): void {
   const { method, path, bytesMax = BODY_MAX } = route
   const isPost = method === 'POST'
   const schema = route.request ?? (isPost ? NO_BODY : z.unknown())
@@ -62,9 +77,9 @@ export function serve<Request>(
   routes.on(method, path, async (asked) => {
     const request = schema.safeParse(await givenIn(asked, route))
     if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
-    if (holder !== null && isUnsigned(holder, route, request.data))
+    if (caller !== null && isUnsigned(caller, route, request.data))
       return errorResponse(403, UNSIGNED_COMMAND)
-    const reply = await handler(request.data as Request, asked.req.raw.signal)
+    const reply = (await route.handle(request.data as never, asked.req.raw.signal, caller === null)) as object
     if (reply instanceof Response) return reply
     if (reply instanceof Readable) return ndjsonResponse(asked, reply)
     return json(reply, 'ok' in reply && !reply.ok ? 409 : 200, route.isSecret ? NO_STORE : {})
@@ -136,4 +151,26 @@ const internal: Refusal = {
   code: 'MUSTER_E_API_INTERNAL',
   message: 'the daemon failed to answer',
   hint: "the daemon's log says why",
+}
+
+/** Streams items as JSON lines. A failed peer call becomes a 409, or a final error line once the stream has begun. */
+export async function jsonLines(
+  items: AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>,
+): Promise<Readable | Response> {
+  try {
+    return pipe(await items, lineByLine, Readable.from)
+  } catch (error) {
+    if (error instanceof PeerCallError) return errorResponse(409, error)
+    throw error
+  }
+}
+
+async function* lineByLine(items: AsyncIterable<unknown>): AsyncGenerator<Buffer> {
+  try {
+    for await (const item of items) yield Buffer.from(`${JSON.stringify(item)}\n`)
+  } catch (error) {
+    if (!(error instanceof PeerCallError)) throw error
+    const { code, message, hint } = error
+    yield Buffer.from(`${JSON.stringify({ error: { code, message, hint } } satisfies ErrorDocument)}\n`)
+  }
 }

@@ -6,7 +6,7 @@
 import { errorText } from '../../core/base/error-text.ts'
 import type { Artefact } from '../../core/file-sources.ts'
 import type { StatusNode } from '../../core/status/status.ts'
-import type { InquiryRouter } from '../net/rpc/peers.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
 import type { TakenFile } from './view.ts'
 
 /** Less than a client waits: 8 MiB at 1 Mbit/s. A repeated command goes on where the last one stopped. */
@@ -17,7 +17,7 @@ interface Servers {
     readonly self: Pick<StatusNode, 'id'>
     readonly nodes: readonly Pick<StatusNode, 'id' | 'name' | 'role'>[]
   }
-  readonly ask: InquiryRouter['ask']
+  readonly ask: AskPeer
 }
 
 /** Servers store nothing at an agent's word: they fetch the text from it once the plan names it. */

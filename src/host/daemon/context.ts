@@ -1,4 +1,5 @@
 /** What every part of the daemon is built with. */
+
 import { asBootstrapped, ConfigError, type NodeConfig } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -13,7 +14,7 @@ import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import { clusterInternalNow, type IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
 import { NetworkHandle } from '../net/p2p/network-handle.ts'
-import type { InquiryRouter } from '../net/rpc/peers.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
@@ -26,6 +27,7 @@ import { readShutdown } from '../state/shutdown-file.ts'
 import { STATE_FORMAT } from '../state/state-format.ts'
 import { openStateStore, type StateStore } from '../state/store.ts'
 import { closeWithin, type DaemonExit, STOP_MS } from './ending.ts'
+import type { Feature } from './feature.ts'
 
 export interface DaemonOptions {
   readonly config: NodeConfig
@@ -57,9 +59,9 @@ export interface DaemonContext extends DaemonOptions {
   /** From the plan, or on a new machine its configuration. */
   readonly cluster: ClusterSettings
   /** Null until that part has started. */
-  readonly members: { ask: InquiryRouter['ask'] | null }
-  /** Null until that part has started. */
-  readonly backups: { beforeChange: ((rollout: string) => Promise<void>) | null }
+  readonly members: { ask: AskPeer | null }
+  /** Empty until the core has started. */
+  readonly features: Feature[]
   readonly problems: (() => readonly HostProblem[])[]
   readonly opened: AsyncDisposableStack
   /** Whether mesh and datastore outlive the daemon. */
@@ -119,7 +121,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       isInside: clusterInternalNow(() => core.planned() ?? { index: -1, settings: cluster }, clusterCidrs),
       cluster,
       members: { ask: null },
-      backups: { beforeChange: null },
+      features: [],
       problems: [],
       opened,
       keep: { isOn: true },

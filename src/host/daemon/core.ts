@@ -1,20 +1,18 @@
 /** Starts the core, and connects its effects to the parts that carry them out. */
+
 import { randomBytes } from 'node:crypto'
 import { withDefaults } from '../../core/base/setting-keys.ts'
 import type { NodeStart } from '../../core/events.ts'
 import { meshNames } from '../../core/mesh-order.ts'
 import { holdOf } from '../../core/shutdown/order.ts'
 import { guarded } from '../../core/status/guard.ts'
-import type { Backups } from '../../features/backups/backups.ts'
-import { startNodeBackups } from '../../features/backups/node-backups.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Distribution } from '../distribution/distribution.ts'
 import type { Failover } from '../distribution/failover/failover.ts'
 import { isKubeletSilent } from '../distribution/failover/kubelet-probe.ts'
 import { shortApps } from '../distribution/kubernetes/short-apps.ts'
-import type { Content } from '../downloads/content.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
-import { type PreflightConfig, runChecks } from '../observe/preflight/checks.ts'
+import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
 import { whyEphemeral } from '../state/ephemeral.ts'
@@ -24,6 +22,7 @@ import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineSigns } from '../state/identity/fingerprint.ts'
 import { keepSilence, readSilence } from '../state/silence-file.ts'
 import type { DaemonContext } from './context.ts'
+import { replicatedVolumesOf } from './feature.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
 
 interface OrderedParts extends MeshParts, FileParts, SystemParts {
@@ -36,18 +35,27 @@ export interface Core {
   readonly preflight: Preflight
 }
 
-export async function startCore(base: DaemonContext, parts: OrderedParts): Promise<Core> {
-  const { config, cluster, core, crypto, durable, identity, log, network, opened, redactor } = base
+type FirstChecks = Pick<Parameters<typeof startPreflight>[0], 'prospect' | 'first'>
+
+/** A new machine runs the preflight checks before its core starts. A member runs them later, to restart quickly. */
+export async function runFirstChecks({
+  config,
+  cluster,
+  durable,
+  identity,
+}: DaemonContext): Promise<FirstChecks> {
+  const mayServe = machineClaim(identity, config.settings).serverPreference !== 'never'
+  const prospect = { ...config, cluster, mayServe }
+  return { prospect, first: durable?.certified ? { problems: [], routes: '' } : await runChecks(prospect) }
+}
+
+export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, first }: FirstChecks): Core {
+  const { config, core, crypto, durable, identity, log, network, opened, redactor } = base
   const { stateDirectory, settings } = config
-  const claim = machineClaim(identity, settings)
-  const prospect: PreflightConfig = { ...config, cluster, mayServe: claim.serverPreference !== 'never' }
-  // Members check later, without delaying a restart.
-  const isMember = (durable?.certified ?? null) !== null
-  const first = isMember ? { problems: [], routes: '' } : await runChecks(prospect)
   const start: NodeStart = {
     id: identity.id,
     settings: { ...settings, cluster: withDefaults(settings.cluster), unsaid: config.unsaid },
-    claim,
+    claim: machineClaim(identity, settings),
     version: base.version,
     fingerprint: machineFingerprint(),
     signs: machineSigns(),
@@ -112,7 +120,7 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     orderAddress: sharedAddress.apply,
     orderFailover: parts.failover.apply,
     isKubeletSilent,
-    shortApps: () => shortApps(controlPlaneOf(base, distribution)),
+    shortApps: () => shortApps(controlPlaneOf(base, distribution), replicatedVolumesOf(base.features)),
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderServing: parts.serving.apply,
     orderGuardedCommand: guardedCommandOrders.apply,
@@ -135,23 +143,4 @@ function machineOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       base.end('failed')
     },
   }
-}
-
-export function startBackupPart(base: DaemonContext, distribution: Distribution, content: Content): Backups {
-  const { config, core, durable, network, report, token } = base
-  const backups = startNodeBackups(config, {
-    ...report,
-    distribution,
-    content,
-    isNew: base.damaged === null && (durable?.genesis ?? null) === null,
-    status: () => core.driver.status(),
-    settings: () => core.planned(),
-    era: () => core.driver.era(),
-    tokens: () => [token.newest(), config.token],
-  })
-  base.opened.defer(() => backups.stop())
-  base.backups.beforeChange = backups.beforeChange
-  base.problems.push(backups.problems)
-  network.onOpen((joined) => backups.join(joined.streams))
-  return backups
 }

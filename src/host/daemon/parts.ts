@@ -3,17 +3,16 @@
 import { join } from 'node:path'
 import { carriedError, keepCarried, keepClearCopy, undoCarried } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
-import { type Bundles, startBundles } from '../../features/bundles/loaded-bundles.ts'
-import { beforeReboot, beforeStaging } from '../../features/disk-encryption/feature.ts'
-import { type FactoryReset, startFactoryReset } from '../../features/factory-reset/factory-reset.ts'
 import { stackOf } from '../base/as-error.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import type { LocalControlPlane } from '../distribution/control-plane.ts'
 import { type Distribution, startDistribution } from '../distribution/distribution.ts'
 import { type Failover, startFailover } from '../distribution/failover/failover.ts'
+import { forgetUnansweredConnections } from '../distribution/failover/unanswered-connections.ts'
 import { askServers } from '../distribution/kubernetes/program/from-servers.ts'
 import { holdingsAsker } from '../distribution/kubernetes/program/holdings.ts'
 import { ManifestReconciler } from '../distribution/manifests/manifest-reconciler.ts'
+import { startPodNames } from '../distribution/names/coredns.ts'
 import { type MachineNames, startMachineNames } from '../distribution/names/machine-names.ts'
 import type { NodeDrainer } from '../distribution/node-drainer.ts'
 import type { Content } from '../downloads/content.ts'
@@ -33,12 +32,11 @@ import { type GuardedCommandWatch, startGuardedCommandWatch } from '../os/guarde
 import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
 import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts'
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
-import { rebootMachine } from '../os/rollout-step/reboot.ts'
 import { systemShell } from '../os/shell.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
-import { bootId } from '../state/identity/fingerprint.ts'
 import type { DaemonContext } from './context.ts'
+import { replicatedVolumesOf } from './feature.ts'
 
 export interface MeshParts {
   readonly mesh: Mesh
@@ -88,7 +86,6 @@ export function startMeshParts({
 
 export interface FileParts {
   readonly content: Content
-  readonly bundles: Bundles
   readonly manifests: ManifestReconciler
 }
 
@@ -118,18 +115,10 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
     await content.adoptText(name, text).catch((error: unknown) => {
       report.log('warn', 'manifest.not-stored', { name, message: stackOf(error) })
     })
-  const bundles = startBundles({
-    log: report.log,
-    stateDirectory: config.stateDirectory,
-    content,
-    configured: config.settings.cluster,
-    etcd: config.etcd,
-    planned: () => core.planned()?.settings ?? null,
-  })
-  return { content, bundles, manifests }
+  return { content, manifests }
 }
 
-export function startDatastore(base: DaemonContext, { content, bundles }: FileParts): Distribution {
+export function startDatastore(base: DaemonContext, { content }: FileParts): Distribution {
   const { config, report, core, network, members, redactor } = base
   const { kubernetes, ...places } = distributionPaths(config)
   const elsewhere = new ServersElsewhere()
@@ -154,10 +143,12 @@ export function startDatastore(base: DaemonContext, { content, bundles }: FilePa
           status: () => core.driver.status(),
           ask: (...question) => members.ask?.(...question) ?? Promise.reject(new Error('it is starting')),
         }),
-        bundled: bundles.k3s,
+        bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
       },
       isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
-      backUp: async (rollout) => base.backups.beforeChange?.(rollout),
+      backUp: async (rollout) => {
+        for (const feature of base.features) await feature.beforeRollout?.(rollout)
+      },
     },
     onFacts: (facts) => core.report({ kind: 'distribution', facts: redactor.facts(facts) }),
   })
@@ -176,38 +167,18 @@ export const controlPlaneOf = ({ core }: DaemonContext, distribution: Distributi
 })
 
 export function startFailoverPart(base: DaemonContext, distribution: Distribution): Failover {
-  const failover = startFailover({ ...controlPlaneOf(base, distribution), log: base.report.log })
+  const failover = startFailover({
+    ...controlPlaneOf(base, distribution),
+    replicatedVolumes: replicatedVolumesOf(base.features),
+    log: base.report.log,
+  })
   base.opened.defer(failover.stop)
   base.problems.push(failover.problems)
   return failover
 }
 
-export function startResetPart(base: DaemonContext, driver: CoreDriver): FactoryReset {
-  const { config, token, core } = base
-  const shell = systemShell({ env: process.env, notes: notesOf(config) })
-  let id: string | null = null
-  const reset = startFactoryReset({
-    root: '/',
-    stateDirectory: config.stateDirectory,
-    shell,
-    bootId: bootId() ?? '',
-    status: driver.status,
-    resetMark: driver.resetMark,
-    configured: base.configuredToken,
-    cluster: () => {
-      if (core.planned() !== null) id ??= driver.status().cluster.id
-      const newest = token.newest()
-      return id === null || newest === null ? null : { id, token: newest }
-    },
-    reboot: () => rebootMachine({}, shell, '/'),
-    log: base.report.log,
-  })
-  base.opened.defer(reset.stop)
-  base.problems.push(reset.problems)
-  return reset
-}
-
-const notesOf = ({ socketPath }: DaemonContext['config']): string => socketPath.replace(/\.sock$/, '.notes')
+export const notesOf = ({ socketPath }: DaemonContext['config']): string =>
+  socketPath.replace(/\.sock$/, '.notes')
 
 export function startServingPart(base: DaemonContext, distribution: Distribution): Serving {
   const { config, core, members, redactor } = base
@@ -237,11 +208,14 @@ export interface SystemParts {
 }
 
 export function startSystemParts(
-  { config, report, core, durable, damaged, redactor, opened, problems }: DaemonContext,
-  { content, bundles }: FileParts,
+  { config, report, core, durable, damaged, redactor, opened, problems, features }: DaemonContext,
+  { content }: FileParts,
   distribution: Distribution,
   serving: Serving,
 ): SystemParts {
+  const beforeReboot = async (signal: AbortSignal): Promise<void> => {
+    for (const feature of features) await feature.beforeReboot?.(signal)
+  }
   const drainer: NodeDrainer = {
     drain: async (signal) => {
       await beforeReboot(signal)
@@ -255,7 +229,9 @@ export function startSystemParts(
   const slots = startOsUpdater({
     directory: join(config.stateDirectory, 'os'),
     carried: {
-      admit: beforeStaging,
+      admit: (system) => {
+        for (const feature of features) feature.checkImage?.(system)
+      },
       fault: () =>
         carriedError(
           '/',
@@ -273,7 +249,8 @@ export function startSystemParts(
     notes,
     drainer,
     content,
-    bundled: bundles.system,
+    bundled: async (name) =>
+      (await Promise.all(features.map((each) => each.bundledSystem?.(name)))).find(Boolean) ?? null,
     isBroken: serving.wasBroken,
     isNew: durable === null && damaged === null,
     level: () => levelOf(core.driver.status().cluster),
@@ -314,4 +291,22 @@ export function startSystemParts(
   })
   opened.defer(() => guardedCommandOrders.stop())
   return { serving, slots, rebooters, errands, guardedCommandDrain, guardedCommandOrders }
+}
+
+export interface Parts extends MeshParts, FileParts, SystemParts {
+  readonly distribution: Distribution
+  readonly driver: CoreDriver
+}
+
+/** Starts the base's controllers that need a running core. */
+export function startControllers(base: DaemonContext, { distribution, rebooters, names }: Parts): void {
+  const { config, core, opened, log } = base
+  const own = controlPlaneOf(base, distribution)
+  rebooters.join(own)
+  // Pods get machine names from whichever server leads, even if this machine does not use the names itself.
+  opened.defer(startPodNames({ ...own, isOn: config.names, names: names.current, log: log.write }).stop)
+  const forgetting = forgetUnansweredConnections(
+    () => distribution.facts().running && (core.planned()?.settings.failoverAfterMs ?? 0) > 0,
+  )
+  opened.defer(() => forgetting.stop())
 }

@@ -1,4 +1,5 @@
 /** Connects the serving checks (core/serving) to this machine, to Kubernetes and to the other members. */
+
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,12 +17,14 @@ import {
   skipped,
   workloadPodSchema,
 } from '../../core/serving/verdict.ts'
+import type { StatusNode } from '../../core/status/status.ts'
 import { backOffMs, ControllerLoop } from '../base/controller-loop.ts'
 import { writeDurably } from '../base/files/durable-file.ts'
 import { jsonOrNull } from '../base/files/json.ts'
 import { type LocalControlPlane, withOwnApi } from '../distribution/control-plane.ts'
 import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
-import type { ServingQuestion, TestPodRequest } from '../net/rpc/protocol.ts'
+import type { PeerCallHandler, TestPodRequest } from '../net/rpc/protocol.ts'
+import { peerCall, testPodRequestSchema } from '../net/rpc/protocol.ts'
 import { itemsFrom, itemsFromAnyServer, type Members } from '../observe/health/ask-servers.ts'
 import { watchEntryPoint } from './entry-point-watch.ts'
 import { addressInSubnetOf, probeEntryPoint, probeFromPod, probeTcp, runningContainers } from './probes.ts'
@@ -42,7 +45,7 @@ export interface Serving {
   /** A drain waits for this, because it evicts the pods that the baseline has to record. */
   untilBaseline(signal: AbortSignal): Promise<void>
   wasBroken(): boolean
-  answer(question: ServingQuestion, from: NodeId): Promise<readonly unknown[]>
+  readonly peerCalls: readonly PeerCallHandler[]
   stop(): void
 }
 
@@ -95,7 +98,7 @@ export function startServing(options: ServingOptions): Serving {
       while (checks.awaitsBaseline) await sleep(100, null, { signal })
     },
     wasBroken: () => checks.wasBroken,
-    answer: (question, from) => answer(options, question, from),
+    peerCalls: peerCalls(options),
     // A round that is waiting for Kubernetes must not delay the daemon's exit.
     stop: () => void Promise.all([checking.stop(), watching.stop()]),
   }
@@ -161,19 +164,28 @@ async function probeFromLan(options: ServingOptions, port: number): Promise<Outc
     : skipped('no other server in the LAN can probe it')
 }
 
-async function answer(
-  options: ServingOptions,
-  question: ServingQuestion,
-  from: NodeId,
-): Promise<readonly unknown[]> {
-  const asker = options.status().nodes.find(({ id }) => id === from)
-  if (asker === undefined) return []
-  if (question.about === 'serving-probe') {
-    const own = addressInSubnetOf(options.settings().address)
-    const isNeighbour = asker.role === 'server' && own !== null && own === addressInSubnetOf(question.host)
-    return isNeighbour ? [(await probeTcp(question)).state === 'passed'] : []
-  }
-  // A member gets a test pod only on its own Node. Each pod is an item, because the size of an item is limited.
-  const found = await withOwnApi(options, (api) => surveyNode(api, asker.name, question.pod))
-  return found === null ? [] : [{ ...found, pods: [] }, ...found.pods]
+function peerCalls(options: ServingOptions): PeerCallHandler[] {
+  const memberOf = (from: NodeId): StatusNode | undefined =>
+    options.status().nodes.find(({ id }) => id === from)
+  const target = { host: z.ipv4(), port: z.number().int().min(1).max(65_535) }
+  return [
+    peerCall('serving-probe', target, { isRoutine: true }, async (request, _, from) => {
+      const own = addressInSubnetOf(options.settings().address)
+      const isNeighbour =
+        memberOf(from)?.role === 'server' && own !== null && own === addressInSubnetOf(request.host)
+      return isNeighbour ? [(await probeTcp(request)).state === 'passed'] : []
+    }),
+    // A member gets a test pod only on its own Node. Each pod is an item, because the size of an item is limited.
+    peerCall(
+      'serving-survey',
+      { pod: testPodRequestSchema },
+      { isRoutine: true },
+      async ({ pod }, _, from) => {
+        const name = memberOf(from)?.name
+        const found =
+          name === undefined ? null : await withOwnApi(options, (api) => surveyNode(api, name, pod))
+        return found === null ? [] : [{ ...found, pods: [] }, ...found.pods]
+      },
+    ),
+  ]
 }

@@ -1,10 +1,11 @@
 /** Gathers the muster that runs here for a new system, whether it is a package's, npm's or a checkout's. */
+
 import { existsSync, globSync, readFileSync, statSync } from 'node:fs'
 import { chmod, copyFile, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
-import { INSTALLED, prefixOf } from '../../features/bundles/build/muster-packages.ts'
 import { DiskError } from '../disk-images/errors.ts'
+import { INSTALLED, prefixOf } from './installed-files.ts'
 import { type PackageFile, packageFiles } from './package-files.ts'
 
 /** The new system has glibc and the tools, and gets the Node of its own architecture. */

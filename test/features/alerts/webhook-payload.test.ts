@@ -2,19 +2,17 @@
  * The fake receivers refuse what the real ones refuse: ntfy by its server's source, chats by their developer
  * documentation.
  */
+
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
-import {
-  type EventDocument,
-  type EventFormat,
-  webhookPayload,
-} from '../../../src/features/alerts/webhook-payload.ts'
+import { type EventDocument, webhookPayload } from '../../../src/features/alerts/webhook-payload.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
 
 type Answer = readonly [status: number, text: string]

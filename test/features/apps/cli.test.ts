@@ -199,7 +199,7 @@ describe('a change of the settings', () => {
       withManifest(old.name, old.sha256, distribution),
       withManifest(name, sumOf(HOURS), distribution),
       [{ name, sha256: sumOf(HOURS), text: HOURS }],
-      { apps: async () => [old], hasLeftovers: async () => false },
+      { routes: () => ({ apps: async () => [old], hasLeftovers: async () => false }) } as never,
     )
 
   it('warns of objects that a new text lacks', async () => {

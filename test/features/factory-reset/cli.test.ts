@@ -19,7 +19,7 @@ beforeEach(async () => {
     if (member.id === id && mark !== null) marks.push(mark)
     return { ok: true, way: 'muster' }
   }
-  daemon.inquire = async (node, question) => {
+  daemon.askPeer = async (node, question) => {
     daemon.questions.push({ node, question })
     const volume = { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/data/till', createdAt: 0 }
     return (async function* () {

@@ -1,8 +1,10 @@
 /** The objects have the fields of Longhorn 1.12. */
+
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
+import { readLonghornVolumes } from '../../../src/features/longhorn/longhorn-volumes.ts'
 import { syncLonghornReplicas } from '../../../src/features/longhorn/synchronous-replicas.ts'
 import { volumesToDetach } from '../../../src/features/shutdown/attachments.ts'
 import { giveUp } from '../../../src/host/distribution/failover/mark-failed.ts'
@@ -48,7 +50,9 @@ function kubernetes(objects: Record<string, object>) {
 }
 
 it('a rollout waits for the replicas of a volume in use, but not for those that nothing rebuilds', async () => {
-  expect(await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])))).toEqual({
+  expect(
+    await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])), readLonghornVolumes),
+  ).toEqual({
     short: ['the volume shop/till', 'the volume shop/till on rack-2'],
     rebuilding: ['the volume shop/till (rebuilding on rack-3)'],
   })
@@ -57,7 +61,7 @@ it('a rollout waits for the replicas of a volume in use, but not for those that 
     longhorn('healthy', ['good', 'good']),
     longhorn('unknown', ['good', 'failed'], ''),
   ])
-    expect(await lackingIn(kubernetes(objects))).toEqual({ short: [], rebuilding: [] })
+    expect(await lackingIn(kubernetes(objects), readLonghornVolumes)).toEqual({ short: [], rebuilding: [] })
 })
 
 it.each([
@@ -73,7 +77,7 @@ it.each([
     'rack-1': { metadata: metadata('rack-1'), spec: { taints: [{ key }] } },
     pods: [podWith(kind, claims)],
   })
-  await giveUp(api, { name: 'rack-1', address: '10.86.0.1', hostName: null }, false)
+  await giveUp(api, { name: 'rack-1', address: '10.86.0.1', hostName: null }, false, readLonghornVolumes)
   expect(api.deletions).toMatchObject(Array(count).fill({ gracePeriodSeconds: 1 }))
 })
 

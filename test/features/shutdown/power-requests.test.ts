@@ -1,4 +1,5 @@
 /** On real peers. test/releases has the previous release's real daemon. */
+
 import { aborted } from 'node:util'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
@@ -6,8 +7,8 @@ import { NoResetError } from '../../../src/features/factory-reset/errors.ts'
 import type { ShutdownReport } from '../../../src/features/shutdown/core/stages.ts'
 import { PowerRequests } from '../../../src/features/shutdown/power-requests.ts'
 import { askMember } from '../../../src/host/net/rpc/client.ts'
-import { INQUIRY } from '../../../src/host/net/rpc/protocol.ts'
-import { serveInquiries } from '../../../src/host/net/rpc/server.ts'
+import { PEER_CALLS, peerCall } from '../../../src/host/net/rpc/protocol.ts'
+import { servePeerCalls } from '../../../src/host/net/rpc/server.ts'
 import { ORDER, planWith } from '../../core/shutdown/fixtures.ts'
 import { makePeers, type TestPeer, type TestPeers } from '../../host/net/p2p/peers.ts'
 
@@ -54,16 +55,16 @@ async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasP
   await power.join(
     hasProtocols ? network : { ...network, streams: { ...network.streams, handle: async () => undefined } },
   )
-  const inquiries = serveInquiries({
+  const inquiries = servePeerCalls({
     isMember: () => true,
     log,
-    async *answer(question, signal, from = id) {
-      if (question.about === 'shutdown' || question.about === 'factory-reset')
-        yield await power.answerInquiry(question, from)
-      else await aborted(signal, signal)
-    },
+    isServer: () => true,
+    handlers: () => [
+      ...power.peerCalls,
+      peerCall('logs', {}, {}, (_, signal) => aborted(signal, signal).then(() => [])),
+    ],
   })
-  await network.streams.handle(INQUIRY.protocol, INQUIRY.streamsMax, inquiries.take)
+  await network.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, inquiries.take)
   return { ...member, power, network }
 }
 
@@ -80,7 +81,7 @@ it('reaches a member whose logs are followed on all streams for inquiries', asyn
   const { server, agent, signal } = await pair()
   const logs = { about: 'logs', of: 'all', ageMs: null, lines: 0, follow: true } as const
   const follow = () => askMember(server.network.streams, agent, logs, signal)
-  for (let i = 0; i < INQUIRY.streamsMax; i++) await follow()
+  for (let i = 0; i < PEER_CALLS.streamsMax; i++) await follow()
   await expect(follow()).rejects.toThrow()
   // More calls than it has streams itself: each is closed.
   for (let i = 0; i < 12; i++) expect(await server.power.shutdown(agent.id, ORDER, signal)).toEqual(REPORT)

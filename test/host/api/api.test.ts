@@ -286,7 +286,7 @@ describe('the socket', () => {
   it('of a daemon that was killed is replaced', async () => {
     const script = `
       import { startLocalApi } from '${join(process.cwd(), 'src/host/api/server.ts')}'
-      await startLocalApi({ socketPath: '${socketPath}', view: {} })
+      await startLocalApi({ socketPath: '${socketPath}', view: { featureRoutes: () => [] } })
       console.log('listening')
     `
     const dead = spawn(process.execPath, ['--input-type=module', '--eval', script], {

@@ -7,13 +7,23 @@ import type { RecoverySurvey } from '../../../src/core/generations/survey.ts'
 import type { Command, CommandAnswer } from '../../../src/core/plan/commands.ts'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
 import type { HistoryEntry, StatusDocument, StatusNode } from '../../../src/core/status/status.ts'
+import { eventRoutes } from '../../../src/features/alerts/feature.ts'
+import type { APP_ROUTES } from '../../../src/features/apps/api.ts'
 import type { AppReport } from '../../../src/features/apps/app-report.ts'
+import { appRoutes } from '../../../src/features/apps/feature.ts'
+import { backupRoutes } from '../../../src/features/backups/backup-answers.ts'
 import { BackupError } from '../../../src/features/backups/backup-errors.ts'
 import type { BackupListing } from '../../../src/features/backups/list-backups.ts'
 import type { Takeover } from '../../../src/features/backups/takeover.ts'
+import { BUNDLE_ROUTES } from '../../../src/features/bundles/api.ts'
 import type { Bundles } from '../../../src/features/bundles/loaded-bundles.ts'
 import type { ShutdownProgress } from '../../../src/features/shutdown/core/stages.ts'
+import { factoryResetRoutes, shutdownRoutes } from '../../../src/features/shutdown/feature.ts'
+import type { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
+import { VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
+import type { BoundRoute, Handlers } from '../../../src/host/api/routing.ts'
+import { bindRoutes } from '../../../src/host/api/routing.ts'
 import type {
   DaemonView,
   ImageAnswer,
@@ -23,7 +33,7 @@ import type {
 } from '../../../src/host/api/view.ts'
 import type { LogEvent } from '../../../src/host/base/log/log.ts'
 import type { PeerTraffic } from '../../../src/host/net/mesh/wg.ts'
-import { type InquiryQuestion, PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
+import { PeerCallError, type PeerRequest } from '../../../src/host/net/rpc/protocol.ts'
 import type { CommandIssuer, GuardedCommandBegin } from '../../../src/host/state/core-driver.ts'
 
 const ids = ['12D3KooWAlpha', '12D3KooWBravo', '12D3KooWCharlie', '12D3KooWDelta', '12D3KooWEcho'] as const
@@ -137,6 +147,8 @@ type GuardedCommandReport =
   | { readonly cancelled: number }
   | { readonly process: string; readonly code: number }
 
+type FeatureHandlers = Handlers<typeof VOLUME_ROUTES & typeof APP_ROUTES & typeof BUNDLE_ROUTES>
+
 /** With a settable status. Records what it is asked. */
 export class FakeDaemon implements DaemonView {
   current: StatusDocument
@@ -178,7 +190,7 @@ export class FakeDaemon implements DaemonView {
   found: BackupListing = { backups: [], silent: [] }
   takeover: Takeover | null = null
   missing: { name: string; why: string; hint: string }[] = []
-  readonly backups: DaemonView['backups'] = {
+  readonly backups: Parameters<typeof backupRoutes>[0] = {
     list: async () => this.found,
     save: async (name) => {
       this.backupsAsked.push(name)
@@ -195,16 +207,36 @@ export class FakeDaemon implements DaemonView {
   }
   healthNow: ClusterHealth = { apiVersion: 'muster/v1', machines: [], apps: null, backup: null }
   /** By machine; `rack-1` is this one. Others are silent. */
-  readonly answers = new Map<
-    string,
-    (question: InquiryQuestion, signal: AbortSignal) => AsyncIterable<unknown>
-  >()
-  readonly questions: { readonly node: string | null; readonly question: InquiryQuestion }[] = []
+  readonly answers = new Map<string, (question: PeerRequest, signal: AbortSignal) => AsyncIterable<unknown>>()
+  readonly questions: { readonly node: string | null; readonly question: PeerRequest }[] = []
   readonly #listeners = new Set<(event: LogEvent) => void>()
 
   constructor(status: StatusDocument = readyStatus()) {
     this.current = status
   }
+
+  featureRoutes = (): BoundRoute[] => [
+    ...appRoutes(
+      {
+        list: async (...request) => [...(await this.apps(...request))],
+        applyAgain: () => this.applyAgain(),
+        hasLeftovers: (app) => this.hasLeftovers(app),
+      },
+      (...request) => this.appImages(...request),
+    ),
+    ...backupRoutes(this.backups),
+    ...bindRoutes(BUNDLE_ROUTES, this),
+    ...bindRoutes(VOLUME_ROUTES, this),
+    ...eventRoutes(
+      (...request) => this.askPeer(...request),
+      () => this.testEvent(),
+    ),
+    ...factoryResetRoutes(
+      () => this.status(),
+      (...request) => this.prepareResetOf(...request),
+    ),
+    ...shutdownRoutes((request) => this.beginShutdown(request)),
+  ]
 
   get listeners(): number {
     return this.#listeners.size
@@ -226,9 +258,9 @@ export class FakeDaemon implements DaemonView {
   /** The webhook's answer to a test event. */
   receiver: CommandAnswer = { ok: true, message: 'ntfy.sh answers with 200', hint: null, later: false }
 
-  localVolumes: DaemonView['localVolumes'] = () => NO_VOLUMES
-  volumeBackups: DaemonView['volumeBackups'] = () => NO_VOLUMES
-  orderVolume: DaemonView['orderVolume'] = () => NO_VOLUMES
+  localVolumes: FeatureHandlers['localVolumes'] = () => NO_VOLUMES
+  volumeBackups: FeatureHandlers['volumeBackups'] = () => NO_VOLUMES
+  orderVolume: FeatureHandlers['orderVolume'] = () => NO_VOLUMES
 
   async testEvent(): Promise<CommandAnswer> {
     return this.receiver
@@ -257,13 +289,13 @@ export class FakeDaemon implements DaemonView {
 
   applyAgain = (): Promise<boolean> => Promise.resolve(false)
 
-  appImages: DaemonView['appImages'] = () => ({ archives: [], machines: [] })
+  appImages: FeatureHandlers['appImages'] = () => ({ archives: [], machines: [] })
 
   hasLeftovers(app: string): Promise<boolean> {
     return Promise.resolve(this.leftovers.includes(app))
   }
 
-  apps(): Promise<readonly AppReport[]> {
+  apps(_withObjects?: boolean, _checked?: string): Promise<readonly AppReport[]> {
     return Promise.resolve(this.appsNow)
   }
 
@@ -275,8 +307,8 @@ export class FakeDaemon implements DaemonView {
     return this.planSettings
   }
 
-  loadBundle: DaemonView['loadBundle'] = ({ path }, signal) => this.bundles.load(path, signal)
-  bundleFile: DaemonView['bundleFile'] = (wanted, signal) => this.bundles.get(wanted, signal)
+  loadBundle: FeatureHandlers['loadBundle'] = ({ path }, signal) => this.bundles.load(path, signal)
+  bundleFile: FeatureHandlers['bundleFile'] = (wanted, signal) => this.bundles.get(wanted, signal)
 
   takeFile({ path }: RequestOf<'takeFile'>): Promise<TakenFile> {
     this.filesTaken.push(path)
@@ -310,11 +342,7 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.imageAnswer)
   }
 
-  inquire(
-    node: string | null,
-    question: InquiryQuestion,
-    signal: AbortSignal,
-  ): Promise<AsyncIterable<unknown>> {
+  askPeer(node: string | null, question: PeerRequest, signal: AbortSignal): Promise<AsyncIterable<unknown>> {
     this.questions.push({ node, question })
     const answer = this.answers.get(node ?? 'rack-1')
     if (answer !== undefined) return Promise.resolve(answer(question, signal))
@@ -323,12 +351,12 @@ export class FakeDaemon implements DaemonView {
 
   diskWarnings: DaemonView['diskWarnings'] = () => ({ warnings: [] })
 
-  prepareResetOf: DaemonView['prepareResetOf'] = async () => ({ ok: true, way: 'muster' })
+  prepareResetOf: Parameters<typeof factoryResetRoutes>[1] = async () => ({ ok: true, way: 'muster' })
 
-  readonly shutdowns: RequestOf<'shutdown'>[] = []
+  readonly shutdowns: Parameters<Shutdown['begin']>[0][] = []
   shutdownProgress: readonly ShutdownProgress[] = []
 
-  beginShutdown(request: RequestOf<'shutdown'>): CommandAnswer | AsyncIterable<ShutdownProgress> {
+  beginShutdown(request: Parameters<Shutdown['begin']>[0]): CommandAnswer | AsyncIterable<ShutdownProgress> {
     this.shutdowns.push(request)
     return this.answer.ok ? Readable.from(this.shutdownProgress) : this.answer
   }

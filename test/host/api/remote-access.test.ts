@@ -1,8 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { allRoutes, openRoutes } from '../../../src/host/api/handlers.ts'
-import { PERMISSIONS, whyRemoteDenied } from '../../../src/host/api/remote-access.ts'
-import { ALL_ROUTES, type Route } from '../../../src/host/api/routes.ts'
+import type { RemoteCaller } from '../../../src/host/api/remote-access.ts'
+import { PERMISSIONS } from '../../../src/host/api/remote-access.ts'
+import type { Route } from '../../../src/host/api/route.ts'
+import { ORDER_ROUTES, ROUTES } from '../../../src/host/api/routes.ts'
 import type { Routes } from '../../../src/host/api/routing.ts'
 import { FakeDaemon } from './fixtures.ts'
 
@@ -17,10 +19,11 @@ const COLUMNS = ['server', 'agent', 'operator', 'reader', 'page', 'token'] as co
 describe('the table of rights', () => {
   it('has every route of the API once, and no other', () => {
     const view = new FakeDaemon()
+    const all = [...Object.values(ROUTES), ...ORDER_ROUTES, ...view.featureRoutes()]
     const named = (rows: readonly Route[]): string[] =>
       rows.map(({ method, path }) => `${method} ${path}`).toSorted()
-    expect(named(ALL_ROUTES)).toEqual(namesOf(allRoutes({ view })))
-    const open = ALL_ROUTES.filter(({ may }) => PERMISSIONS[may].page === 'yes')
+    expect(named(all)).toEqual(namesOf(allRoutes({ view })))
+    const open = all.filter(({ may }) => PERMISSIONS[may].page === 'yes')
     expect(named(open)).toEqual(namesOf(openRoutes({ view })))
   })
 
@@ -32,9 +35,12 @@ describe('the table of rights', () => {
     expect(page).toContain(rows.join('\n'))
   })
 
-  it('lets nobody from elsewhere do what it does not name', () => {
-    expect(whyRemoteDenied('operator', 'GET', '/v1/new')).not.toBeNull()
-    expect(whyRemoteDenied('operator', 'DELETE', '/v1/status')).not.toBeNull()
-    expect(whyRemoteDenied('reader', 'GET', '/v1/status')).toBeNull()
+  it('lets nobody from elsewhere do what it does not name', async () => {
+    const statusOf = async (caller: RemoteCaller, method: string, path: string) =>
+      (await allRoutes({ view: new FakeDaemon() }, caller).request(path, { method })).status
+    expect(await statusOf('operator', 'GET', '/v1/new')).toBe(403)
+    expect(await statusOf('operator', 'DELETE', '/v1/status')).toBe(403)
+    expect(await statusOf('reader', 'GET', '/v1/backups')).toBe(403)
+    expect(await statusOf('reader', 'GET', '/v1/status')).toBe(200)
   })
 })

@@ -12,6 +12,7 @@ import { type Terminal, wrapped } from '../../../cli/terminal/terminal.ts'
 import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-events.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
+import { EVENT_ROUTES } from '../api.ts'
 
 const HELP = `
 There are few events: a rollout halted or finished, the quorum was lost or is back, a machine is silent or back, a server
@@ -60,7 +61,7 @@ function addTest(events: Command, context: Context): void {
     .addHelpText('after', TEST_HELP)
     .action(async (_: JsonOption & SocketOption, command: Command) => {
       const options: JsonOption & SocketOption = command.optsWithGlobals()
-      const { ok, message, hint } = await context.connect(options).testEvent()
+      const { ok, message, hint } = await context.connect(options).routes(EVENT_ROUTES).testEvent()
       if (!ok) throw new CliError('MUSTER_E_REFUSED', message, hint ?? '')
       if (options.json) context.printJson({ message })
       else context.print(plain(message))
@@ -96,7 +97,9 @@ function clusterEventsOf(
   follow: boolean,
   leaving: AbortSignal,
 ): AsyncGenerator<ClusterEvent> {
-  return client.notices({ node, follow: follow ? '1' : undefined, apps: '1' }, leaving)
+  return client
+    .routes(EVENT_ROUTES)
+    .clusterEvents({ node, follow: follow ? '1' : undefined, apps: '1' }, leaving)
 }
 
 /** Machines that do not answer are named on stderr. */

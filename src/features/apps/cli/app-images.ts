@@ -1,4 +1,5 @@
 /** The images of `app apply --image` reach the machines before the manifest does, and the former ones go after it. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { confirmAndSend, levelLines, raiseFor } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -10,6 +11,7 @@ import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archiv
 import type { Command } from '../../../core/plan/commands.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
+import { APP_ROUTES } from '../api.ts'
 import { type AppOptions, warnAndAsk } from './change-app.ts'
 import { type GivenArchive, openArchive } from './image-archive.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
@@ -41,7 +43,11 @@ export async function archivesFor(
 ): Promise<GivenArchive[]> {
   if (paths.length === 0) return []
   const named = imagesNamedIn(manifest)
-  const known = await context.connect(options).appImages({ machines: '1' }).catch(nullFromOlderDaemon)
+  const known = await context
+    .connect(options)
+    .routes(APP_ROUTES)
+    .appImages({ machines: '1' })
+    .catch(nullFromOlderDaemon)
   const ofMachines = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
   const all = await Promise.all(paths.map(openArchive))
   for (const { file, archive } of all) {
@@ -112,7 +118,7 @@ async function untilOnMachines(
   const over = context.io.timeout(parseDuration(options.timeout))
   let said = ''
   for (; said === '' || !over.aborted; await sleep(POLL_MS)) {
-    const { machines } = await context.connect(options).appImages({ machines: '1' })
+    const { machines } = await context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' })
     const lacking = machines.filter(({ report }) => !sums.every((sum) => report?.ready.includes(sum)))
     if (lacking.length === 0) return
     const [fault] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
@@ -134,7 +140,7 @@ export async function dropUnusedImages(
   options: AppOptions,
   context: Context,
 ): Promise<boolean> {
-  const known = await context.connect(options).appImages({}).catch(nullFromOlderDaemon)
+  const known = await context.connect(options).routes(APP_ROUTES).appImages({}).catch(nullFromOlderDaemon)
   const own = known?.archives.filter((archive) => archive.app === app) ?? []
   if (own.length === 0) return false
   const kept = archivesInUse(own, imagesNamedIn(manifest))

@@ -2,6 +2,7 @@ import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { APP_ROUTES } from '../api.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
 import { archiveLine, archivesFor, bringImages, dropUnusedImages } from './app-images.ts'
 import { appNameOf } from './app-name.ts'
@@ -80,7 +81,8 @@ async function apply(source: string, options: ApplyOptions, context: Context): P
   if (options.name === undefined) refuseMistakenName(name, given, old, others)
   const archives = await archivesFor(options.image ?? [], given.text, options, context)
   const isSame = old?.sha256 === given.sha256
-  const hasLeftovers = old === undefined && (await context.connect(options).hasLeftovers({ app: name }))
+  const hasLeftovers =
+    old === undefined && (await context.connect(options).routes(APP_ROUTES).hasLeftovers({ app: name }))
   const before = hasLeftovers ? null : objectsBefore(old, given)
   const missing = straysOf(old, 'deleted')
   const fate = fateOf(without(before ?? [], given.objects), old, others, lacksHeading(name))
@@ -123,7 +125,11 @@ const lacking = (missing: readonly AppObject[], words: string): string =>
 
 async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
   const { name, sha256 } = app
-  const answer = await context.connect(options).applyAgain({ name, sha256 }).catch(nullFromOlderDaemon)
+  const answer = await context
+    .connect(options)
+    .routes(APP_ROUTES)
+    .applyAgain({ name, sha256 })
+    .catch(nullFromOlderDaemon)
   if (answer?.hasBegun) return context.remark(`Waiting for Kubernetes to apply ${name} again.`)
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return

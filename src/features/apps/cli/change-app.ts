@@ -1,4 +1,5 @@
 /** What `app apply` and `app remove` share: their options, the question, the command, and the wait. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
 import {
@@ -17,6 +18,7 @@ import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import { durationText } from '../../../host/api/status-text.ts'
+import { APP_ROUTES } from '../api.ts'
 import type { AppReport } from '../app-report.ts'
 
 export interface AppOptions extends CommandOptions {
@@ -38,7 +40,7 @@ export async function presentApps(options: AppOptions, context: Context): Promis
   reasonAndKeyOf(options, context)
   const client = context.connect(options)
   const { distribution } = (await client.settings()).settings
-  if (isKubernetes(distribution)) return await client.apps({ objects: '1' })
+  if (isKubernetes(distribution)) return await client.routes(APP_ROUTES).apps({ objects: '1' })
   throw new CliError(
     'MUSTER_E_REFUSED',
     `this cluster runs no Kubernetes: its distribution is ${distribution}`,
@@ -48,7 +50,7 @@ export async function presentApps(options: AppOptions, context: Context): Promis
 
 /** Looks the app's objects up in Kubernetes. */
 export async function checked(app: AppReport, options: AppOptions, context: Context): Promise<AppReport> {
-  const apps = await context.connect(options).apps({ check: app.name })
+  const apps = await context.connect(options).routes(APP_ROUTES).apps({ check: app.name })
   const now = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
   return { ...app, strays: now?.strays }
 }
@@ -81,7 +83,7 @@ export async function sendManifest(
   const client = context.connect(options)
   const taken = text === null ? null : await client.takeManifest({ name, text })
   if (taken?.ok === false) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
-  const now = (await client.apps({})).find((app) => app.name === name)?.sha256 ?? null
+  const now = (await client.routes(APP_ROUTES).apps({})).find((app) => app.name === name)?.sha256 ?? null
   if (now !== seen) throw changedMeanwhile(name)
   const file = taken === null ? null : { url: null, sha256: taken.sha256 }
   await confirmAndSend({ verb: 'manifest', name, file }, null, options, context)
@@ -114,10 +116,13 @@ export async function settled(
   const over = context.io.timeout(timeoutMs)
   let last: AppReport | null = null
   while (!over.aborted) {
-    const apps = await client.apps({}, over).catch((error: unknown) => {
-      if (isDaemonAway(error) || over.aborted) return null
-      throw error
-    })
+    const apps = await client
+      .routes(APP_ROUTES)
+      .apps({}, over)
+      .catch((error: unknown) => {
+        if (isDaemonAway(error) || over.aborted) return null
+        throw error
+      })
     const app = apps?.find((each) => each.name === name && each.sha256 === sha256) ?? null
     // The machine that answers may get the plan a moment after the command has returned.
     if (app === null && apps !== null && last !== null) throw changedMeanwhile(name)

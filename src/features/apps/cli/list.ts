@@ -8,6 +8,7 @@ import {
 } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
+import { APP_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { objectsText, straysOf } from './deletions.ts'
 import { NO_OBJECTS_SHA256 } from './remove.ts'
@@ -25,7 +26,7 @@ export function addAppList(app: CliCommand, context: Context): void {
     .description('Shows each manifest of the cluster with its state and the beginning of its checksum.')
     .addHelpText('after', HELP)
     .action(async (options: JsonOption & SocketOption) => {
-      const apps = (await context.connect(options).apps({ check: ALL_APPS })).map(rowOf)
+      const apps = (await context.connect(options).routes(APP_ROUTES).apps({ check: ALL_APPS })).map(rowOf)
       if (options.json) return context.printJson({ apps })
       if (apps.length === 0) return context.print('no apps: `muster app apply FILE` adds one')
       const rows = apps.map(({ name, state, sha256, reason }) =>

@@ -5,6 +5,7 @@ import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError } from '../../../host/api/errors.ts'
+import { APP_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppObject } from '../app-report.ts'
 import {
   deletionLines,
@@ -22,7 +23,7 @@ export async function manifestWarnings(
   current: ClusterSettings,
   wanted: ClusterSettings,
   brought: readonly LocalManifest[],
-  client: Pick<DaemonClient, 'apps' | 'hasLeftovers'>,
+  client: DaemonClient,
 ): Promise<string[]> {
   const next = wanted.k3s?.manifests ?? []
   const changed = (current.k3s?.manifests ?? []).filter(
@@ -31,10 +32,11 @@ export async function manifestWarnings(
   const added = next.filter(({ name }) => !current.k3s?.manifests?.some((each) => each.name === name))
   const leftovers: string[] = []
   for (const { name } of added)
-    if (await client.hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
+    if (await client.routes(APP_ROUTES).hasLeftovers({ app: name }).catch(nullFromOlderDaemon))
       leftovers.push(leftoverDeletions(name))
   if (changed.length === 0) return leftovers
-  const apps = (await client.apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
+  const apps =
+    (await client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')

@@ -12,10 +12,10 @@ import {
 } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
 import { configuredToken, tokenOfFile } from '../../../cli/token/read-token.ts'
 import { k3sVersion } from '../../../core/kubernetes/settings.ts'
 import { backUpExisting, type ExistingBackup } from '../import/backup.ts'
-import { sizeText } from './backup-text.ts'
 
 interface Options extends ConfigOption, JsonOption {
   readonly dataDir: string

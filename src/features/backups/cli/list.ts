@@ -7,11 +7,12 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { plain, plainly } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
-import type { BackupDocument } from '../../../host/api/answer-schemas.ts'
 import { ageText } from '../../../host/api/status-text.ts'
+import type { BackupDocument } from '../api.ts'
+import { BACKUP_ROUTES } from '../api.ts'
 import { ONLY_SERVERS } from '../core/schedule.ts'
-import { sizeText } from './backup-text.ts'
 
 const HELP = `
 \`verified\` says when a copy was last read back and checked. Servers and places that do not answer are named below.
@@ -28,7 +29,7 @@ export function addSnapshotList(snapshot: Command, context: Context): void {
 }
 
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
-  const found = await context.connect(options).backups()
+  const found = await context.connect(options).routes(BACKUP_ROUTES).backups()
   if (options.json) return context.printJson(found)
   const { terminal, io } = context
   const rows = plainly(found.backups).map((backup) => row(backup, io.now()))

@@ -1,6 +1,7 @@
 /** What a restore does to the cluster's manifests, for the person who is about to confirm it. */
+
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
-import type { TakeoverDocument } from '../../../host/api/answer-schemas.ts'
+import type { TakeoverDocument } from '../api.ts'
 
 const namesOf = (manifests: readonly Manifest[]): string => manifests.map(({ name }) => name).join(', ')
 

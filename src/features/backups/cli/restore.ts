@@ -13,6 +13,7 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { digest } from '../../../core/base/ids.ts'
 import { encodeToken } from '../../../core/base/token.ts'
@@ -20,8 +21,9 @@ import { k3sVersion } from '../../../core/kubernetes/settings.ts'
 import { isSameSet } from '../../../core/plan/backup.ts'
 import { stepError } from '../../../core/plan/revisions.ts'
 import { restoreLines } from '../../../core/status/apps/volumes.ts'
-import type { BackupDocument } from '../../../host/api/answer-schemas.ts'
-import { keyCountText, originText, sizeText } from './backup-text.ts'
+import type { BackupDocument } from '../api.ts'
+import { BACKUP_ROUTES } from '../api.ts'
+import { keyCountText, originText } from './backup-text.ts'
 import { manifestsText } from './manifests-text.ts'
 
 interface Options extends CommandOptions {
@@ -69,7 +71,7 @@ async function restore(from: string, options: Options, context: Context): Promis
   const token = options.tokenFile === undefined ? null : await tokenOfFile(options.tokenFile, context)
   const client = context.connect(options)
   const isFile = !from.startsWith('s3://') && (from.includes('/') || existsSync(from))
-  const answer = await client.openBackup({
+  const answer = await client.routes(BACKUP_ROUTES).openBackup({
     from: isFile ? resolve(from) : from,
     token: token && encodeToken(token),
   })

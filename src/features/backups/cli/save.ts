@@ -8,8 +8,10 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import type { BackupDocument } from '../../../host/api/answer-schemas.ts'
-import { keyCountText, sizeText } from './backup-text.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
+import type { BackupDocument } from '../api.ts'
+import { BACKUP_ROUTES } from '../api.ts'
+import { keyCountText } from './backup-text.ts'
 
 const HELP = `
 Run it on a server. The backup is verified, then copied to the other servers, and to the folder and the bucket of the
@@ -52,7 +54,7 @@ export async function saveBackup(
   options: SocketOption,
   context: Context,
 ): Promise<BackupDocument> {
-  const answer = await context.connect(options).saveBackup({ name })
+  const answer = await context.connect(options).routes(BACKUP_ROUTES).saveBackup({ name })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { backup, missing } = answer
   const [first] = missing

@@ -1,12 +1,7 @@
 import { compareText, type NodeId } from '../../../core/base/ids.ts'
+import type { BackupSchedule } from '../../../core/plan/backup.ts'
 
 const DAY_MS = 86_400_000
-
-export interface BackupSchedule {
-  readonly everyMs: number
-  /** Time of day of the first one, UTC. */
-  readonly atMs: number
-}
 
 /**
  * How many are kept of each. Three go back behind a change, its correction and its rollback. The name of such a

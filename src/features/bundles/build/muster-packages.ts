@@ -2,31 +2,19 @@
  * Adds muster itself to a bundle: this release's packages beside the configuration or, for this computer's
  * architecture, what is installed here.
  */
+
 import { createWriteStream, existsSync } from 'node:fs'
 import { glob } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
 import { packTar, type TarSource } from 'modern-tar/fs'
 import { ownArchitecture } from '../../../host/distribution/kubernetes/program/elf.ts'
+import { INSTALLED, prefixOf } from '../../../tools/system/installed-files.ts'
 import type { BundlePart } from './parts.ts'
 
 /** Go's words, and those in our tarballs' names. */
 const PROCESSORS: Readonly<Record<string, string>> = { amd64: 'x64', arm64: 'arm64' }
-
-/** What a package installs (scripts/build.ts). */
-export const INSTALLED = [
-  'bin/{muster,agent-provider-muster}',
-  'lib/muster/**',
-  'lib/systemd/system/muster{,-rendezvous,-user-data}.service',
-  'lib/systemd/system/cloud-init.target.d/muster.conf',
-  'lib/systemd/system-preset/00-muster.preset',
-  'share/{muster,doc/muster}/**',
-  'share/man/man1/muster{,-*}.1.gz',
-  'share/bash-completion/completions/muster',
-  'share/zsh/*/_muster',
-  'share/fish/vendor_completions.d/muster.fish',
-]
 
 export interface PackageSearch {
   readonly version: string
@@ -73,13 +61,6 @@ export function musterParts({ version, architectures, folders, program }: Packag
       )
   }
   return { parts, remarks }
-}
-
-export function prefixOf(program: string): string | null {
-  const prefix = dirname(dirname(dirname(program)))
-  const isPackaged =
-    program === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))
-  return isPackaged ? prefix : null
 }
 
 export async function packInstalled(

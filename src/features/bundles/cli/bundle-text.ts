@@ -1,7 +1,7 @@
 import { plain } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { shellWord } from '../../../core/base/shell-quoted.ts'
-import { sizeText } from '../../backups/cli/backup-text.ts'
 import { type BundledFile, type BundleManifest, filesOf } from '../manifest.ts'
 
 const KINDS: Readonly<Record<BundledFile['what'], string>> = {

@@ -13,8 +13,9 @@ import {
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
-import type { DaemonClient } from '../../../host/api/client.ts'
+import type { PartOf } from '../../../host/api/route.ts'
 import { sha256Of } from '../../../host/base/files/checksum.ts'
+import { BUNDLE_ROUTES } from '../api.ts'
 
 const HELP = `
 This is how sites without internet update muster itself, on one machine after another: \`muster bundle load\` prints the
@@ -73,12 +74,12 @@ async function checksumOf(path: string): Promise<string | null> {
 }
 
 async function download(
-  wanted: Parameters<DaemonClient['bundleFile']>[0],
+  wanted: PartOf<typeof BUNDLE_ROUTES.bundleFile, 'request', 'input'>,
   file: string,
   { connect, io }: Context,
   options: Options,
 ): Promise<void> {
-  const answer = await connect(options).bundleFile(wanted)
+  const answer = await connect(options).routes(BUNDLE_ROUTES).bundleFile(wanted)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const beside = `${file}.part`
   const leaving = io.leaving()

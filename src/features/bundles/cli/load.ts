@@ -10,6 +10,7 @@ import {
 import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
+import { BUNDLE_ROUTES } from '../api.ts'
 import type { BundleManifest } from '../manifest.ts'
 import { bundleTable, updateCommands, upgradeCommands } from './bundle-text.ts'
 
@@ -41,7 +42,7 @@ async function load(file: string, options: JsonOption & SocketOption, context: C
   const client = context.connect(options)
   const status = await client.status()
   context.remark(`checking and storing ${file}; a large one takes minutes`)
-  const answer = await client.loadBundle({ path: resolve(file) })
+  const answer = await client.routes(BUNDLE_ROUTES).loadBundle({ path: resolve(file) })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { bundle } = answer
   if (options.json) return context.printJson({ ok: true, bundle })

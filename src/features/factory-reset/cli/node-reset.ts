@@ -16,6 +16,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
+import { beforeDeparture } from '../../../cli/framework/feature.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
@@ -24,7 +25,7 @@ import { oldResetReason } from '../../../core/old-formats/plan.ts'
 import { departureLines } from '../../../core/status/apps/volumes.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
-import { offerMove } from '../../volumes/cli/offer-move.ts'
+import { FACTORY_RESET_ROUTES } from '../api.ts'
 
 const HELP = `
 The machine leaves the cluster as with \`muster node remove\`: a server only while the others are a healthy majority. Then it
@@ -61,7 +62,7 @@ async function reset(word: string, options: CommandOptions, context: Context): P
       'make another machine a server first, with `muster node promote NAME`; or, to end the cluster, choose the reset in each machine’s boot menu',
     )
   const { way } = await prepare(machine, null, client)
-  if (options.yes !== true) await offerMove(client, name, context)
+  if (options.yes !== true) await beforeDeparture(client, name, context)
   const volumes = await volumeLines(client, status, (all) => {
     refuseLastReplicas(all, name, status)
     const lines = departureLines(all, name, 'erase')
@@ -120,7 +121,7 @@ async function prepare(
   mark: string | null,
   client: DaemonClient,
 ): Promise<{ readonly way: string }> {
-  const answer = await client.prepareReset({ node: id, mark })
+  const answer = await client.routes(FACTORY_RESET_ROUTES).prepareReset({ node: id, mark })
   if (answer.ok) return answer
   const hint = answer.hint.replace('remove NAME', () => `remove ${name}`)
   throw new CliError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, hint)

@@ -1,4 +1,5 @@
 /** `muster shutdown`: powers off the whole cluster, and tells how far that is for as long as its server is on. */
+
 import type { Command as CliCommand } from 'commander'
 import {
   type CommandOptions,
@@ -15,6 +16,7 @@ import { joinNames } from '../../../core/base/join-names.ts'
 import { hasReached, SHUTDOWN_MAX_MS, SHUTDOWN_MIN_MS } from '../../../core/shutdown/order.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { NoDaemonError } from '../../../host/api/errors.ts'
+import { SHUTDOWN_ROUTES } from '../api.ts'
 import type { ShutdownProgress } from '../core/stages.ts'
 
 interface Options extends CommandOptions {
@@ -63,7 +65,7 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   let last: ShutdownProgress | null = null
   try {
     const late = context.io.timeout(timeoutMs + LATE_MS)
-    for await (last of client.shutdown({ timeoutMs, who: whoAmI(), why }, late))
+    for await (last of client.routes(SHUTDOWN_ROUTES).shutdown({ timeoutMs, who: whoAmI(), why }, late))
       for (const line of options.json ? [] : linesOf(last)) {
         if (!printed.has(line)) context.print(plain(line))
         printed.add(line)

@@ -1,8 +1,10 @@
 /** Follows an order to its end. The servers carry it out, so it goes on if this command is ended. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
+import { VOLUME_ROUTES } from '../api.ts'
 import type { ListedVolume } from '../core/listing.ts'
 
 const LOOK_MS = 1_000
@@ -27,7 +29,10 @@ export async function followOrder(
   let heardAt = performance.now()
   let shown = { text: 'beginning', at: 0 }
   for (; performance.now() - heardAt < PATIENCE_MS; await sleep(LOOK_MS)) {
-    const answer = await client.localVolumes({ brief: '1' }).catch(() => null)
+    const answer = await client
+      .routes(VOLUME_ROUTES)
+      .localVolumes({ brief: '1' })
+      .catch(() => null)
     const volume = answer?.ok ? answer.volumes.find((one) => one.claim === claim) : undefined
     if (volume === undefined) continue
     heardAt = performance.now()

@@ -7,9 +7,10 @@ import {
   withSocket,
 } from '../../../cli/framework/context.ts'
 import { plainly } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { durationText } from '../../../host/api/status-text.ts'
-import { sizeText } from '../../backups/cli/backup-text.ts'
+import { VOLUME_ROUTES } from '../api.ts'
 import type { FoundBackups, ListedVolume, Listing } from '../core/listing.ts'
 import { accepted } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim, timeText } from './text.ts'
@@ -31,8 +32,8 @@ export function addVolumeList(volume: Command, context: Context): void {
       const client = context.connect(options)
       const found =
         word === undefined
-          ? accepted(await client.localVolumes({}))
-          : accepted(await client.volumeBackups({ claim: parseClaim(word) }))
+          ? accepted(await client.routes(VOLUME_ROUTES).localVolumes({}))
+          : accepted(await client.routes(VOLUME_ROUTES).volumeBackups({ claim: parseClaim(word) }))
       if (options.json) return context.printJson(found)
       const now = context.io.now().getTime()
       context.print(

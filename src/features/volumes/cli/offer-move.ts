@@ -3,11 +3,12 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { askFirst, isYes } from '../../../cli/terminal/confirm.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
+import { VOLUME_ROUTES } from '../api.ts'
 import { accepted, followOrder } from './follow.ts'
 
 /** Asks a person who is about to take a living machine away. A move that fails ends their command. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
-  const answer = await client.localVolumes({ brief: '1' }).catch(nullIfUnanswered)
+  const answer = await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }).catch(nullIfUnanswered)
   const claims = answer?.ok
     ? answer.volumes.flatMap((one) => (one.machine === machine && one.isAlive ? one.claim : []))
     : []
@@ -19,7 +20,7 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is down meanwhile. [y/N]`
   if (!isYes(await askFirst(question, context.io))) return
   for (const claim of claims) {
-    const { id } = accepted(await client.orderVolume({ kind: 'move', claim }))
+    const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'move', claim }))
     context.remark((await followOrder(client, claim, id, context)).message)
   }
 }

@@ -1,4 +1,5 @@
 /** `muster volume restore` and `move`. A move is a restore of a backup that is made once the app has stopped. */
+
 import type { Command } from 'commander'
 import { withYesOption } from '../../../cli/framework/cluster-command.ts'
 import {
@@ -10,9 +11,10 @@ import {
 } from '../../../cli/framework/context.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { durationText } from '../../../host/api/status-text.ts'
-import { sizeText } from '../../backups/cli/backup-text.ts'
+import { VOLUME_ROUTES } from '../api.ts'
 import type { Planned, VolumeRequest } from '../core/listing.ts'
 import type { CopyKind } from '../core/snapshots.ts'
 import { accepted, followOrder } from './follow.ts'
@@ -77,13 +79,15 @@ async function transfer(
   const isAsked = options.yes !== true
   if (isAsked) requireTerminalOrYes(io)
   const client = context.connect(options)
-  let planned = accepted(await client.orderVolume({ ...request, dryRun: isAsked }))
+  let planned = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ ...request, dryRun: isAsked }))
   const lines = planLines(claim, planned, io.now())
   if (isAsked) {
     await confirm(lines.join('\n'), io)
     // A backup that was made while the person thought is not the one that they agreed to.
     planned = accepted(
-      await client.orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
+      await client
+        .routes(VOLUME_ROUTES)
+        .orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
     )
   } else for (const line of lines) context.remark(line)
   const { message } = await followOrder(client, claim, planned.id, context)

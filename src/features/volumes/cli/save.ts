@@ -8,7 +8,8 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import { sizeText } from '../../backups/cli/backup-text.ts'
+import { sizeText } from '../../../cli/terminal/size.ts'
+import { VOLUME_ROUTES } from '../api.ts'
 import { accepted, followOrder } from './follow.ts'
 import { CLAIM_HELP, KIND_TEXT, parseClaim } from './text.ts'
 
@@ -27,7 +28,7 @@ export function addVolumeSave(volume: Command, context: Context): void {
 
 async function save(claim: string, options: JsonOption & SocketOption, context: Context): Promise<void> {
   const client = context.connect(options)
-  const { id } = accepted(await client.orderVolume({ kind: 'save', claim }))
+  const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
   const { message, volume } = await followOrder(client, claim, id, context)
   const {
     backup,

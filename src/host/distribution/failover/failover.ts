@@ -1,4 +1,5 @@
 /** Carries out the leader's order to give machines up (core/failover/lost-machines.ts), for as long as it holds. */
+
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { FailoverOrder } from '../../../core/plan/orders.ts'
@@ -7,6 +8,7 @@ import type { WriteLog } from '../../base/log/log.ts'
 import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
 import { connectKubernetes } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
+import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import { startAftercare } from './aftercare.ts'
 import { giveUp } from './mark-failed.ts'
 
@@ -24,7 +26,9 @@ const FAILURES_QUICK = 20
 const AGAIN_MS = 5_000
 const IDLE_MS = 3_600_000
 
-export function startFailover(options: LocalControlPlane & { log: WriteLog }): Failover {
+export function startFailover(
+  options: LocalControlPlane & { log: WriteLog; replicatedVolumes: ReadReplicatedVolumes },
+): Failover {
   const { log } = options
   const aftercare = startAftercare(options)
   let order: FailoverOrder | null = null
@@ -43,7 +47,7 @@ export function startFailover(options: LocalControlPlane & { log: WriteLog }): F
       const results = await Promise.allSettled(
         lostNow().map(async (machine) => {
           const { name } = machine
-          await giveUp(api, machine, told.has(name))
+          await giveUp(api, machine, told.has(name), options.replicatedVolumes)
           if (!told.has(name)) log('warn', 'failover.told', { name })
           told.add(name)
         }),

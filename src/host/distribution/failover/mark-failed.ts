@@ -8,9 +8,11 @@
  * The last pods of a Service stay in it. No other could take their requests, and only the kubelet would put them
  * back, which after a cable fault of 12 s may take a minute.
  */
+
 import * as z from 'zod'
 import type { LostMachine } from '../../../core/plan/orders.ts'
 import { listObjects, metadataSchema, patchObject, type Requests, readObject } from '../kubernetes/objects.ts'
+import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import { lastPodsOn, leaveSlice, readSlices } from './endpoints.ts'
 import { hasReportedSince, readNode, type TaintedNode, taintAsLost } from './lost-taint.ts'
 import { type LostPod, mayMove, podSchema, UNREACHABLE } from './movable-pods.ts'
@@ -20,13 +22,18 @@ import { moveReplicatedPods } from './replicated-pods.ts'
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 
 /** @param isAgain Kubernetes has been told. If the kubelet has reported since, it lives, and is right. */
-export async function giveUp(api: Requests, machine: LostMachine, isAgain: boolean): Promise<void> {
+export async function giveUp(
+  api: Requests,
+  machine: LostMachine,
+  isAgain: boolean,
+  readVolumes: ReadReplicatedVolumes = async () => [],
+): Promise<void> {
   const node = await readNode(api, machine.name)
   // A controller of k0s may have no Node.
   if (node === null) return await freeLeases(api, machine)
   if (isAgain && (await hasReportedSince(api, node))) return
   const tainting = taintAsLost(api, node)
-  await all([freeLeases(api, machine), tainting, emptyNode(api, node, tainting)])
+  await all([freeLeases(api, machine), tainting, emptyNode(api, node, tainting, readVolumes)])
 }
 
 /** Like Promise.all, but nothing goes on behind the caller's back after a failure. */
@@ -35,7 +42,12 @@ async function all(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.all(steps)
 }
 
-async function emptyNode(api: Requests, node: TaintedNode, tainting: Promise<void>): Promise<void> {
+async function emptyNode(
+  api: Requests,
+  node: TaintedNode,
+  tainting: Promise<void>,
+  readVolumes: ReadReplicatedVolumes,
+): Promise<void> {
   const { name } = node.metadata
   const hasKubernetesNoticed = node.spec.taints.some(({ key }) => key === UNREACHABLE)
   const own = encodeURIComponent(`spec.nodeName=${name}`)
@@ -49,7 +61,7 @@ async function emptyNode(api: Requests, node: TaintedNode, tainting: Promise<voi
   // A step waits for those before it, but not for their success: a webhook whose pod has died may refuse one.
   await all([
     marking,
-    moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : []),
+    moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : [], readVolumes),
     // From a pod that is ready, the controller would put its endpoint back.
     Promise.allSettled([marking]).then(() => all(slices.map((slice) => leaveSlice(api, slice, name, last)))),
     // Without the taint, the new pods may be placed on the lost machine.

@@ -4,8 +4,8 @@
  * gain nothing, and end a pod whose cable is about to be back.
  */
 
-import { readLonghornVolumes } from '../../../features/longhorn/longhorn-volumes.ts'
 import type { Requests } from '../kubernetes/objects.ts'
+import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import { claimsOf, type LostPod, mayMoveWithClaims } from './movable-pods.ts'
 import { podPath } from './released-pods.ts'
 
@@ -13,12 +13,11 @@ export async function moveReplicatedPods(
   api: Requests,
   machine: string,
   pods: readonly LostPod[],
+  readVolumes: ReadReplicatedVolumes,
 ): Promise<void> {
   const candidates = pods.filter((pod) => claimsOf(pod).length > 0 && mayMoveWithClaims(pod))
   if (candidates.length === 0) return
-  const elsewhere = (await readLonghornVolumes(api)).filter(({ good }) =>
-    good.some((name) => name !== machine),
-  )
+  const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
   const claims = new Set(elsewhere.map(({ claim }) => claim))
   // With 0 the pod would be gone before Longhorn has seen it.
   for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))

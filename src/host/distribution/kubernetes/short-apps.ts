@@ -1,9 +1,10 @@
 /** The apps that lack replicas, for which a rollout waits (core/rollouts/apps-wait.ts). */
+
 import * as z from 'zod'
 import type { Lacking } from '../../../core/rollouts/apps-wait.ts'
-import { readLonghornVolumes } from '../../../features/longhorn/longhorn-volumes.ts'
 import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
 import { type KubernetesObject, listObjects, metadataSchema, type Requests } from './objects.ts'
+import type { ReadReplicatedVolumes } from './replicated-volumes.ts'
 
 const count = z.number().optional()
 const workloadSchema = z.object({
@@ -33,11 +34,13 @@ async function shortBudgets(api: Requests): Promise<KubernetesObject[]> {
   )
 }
 
-export const shortApps = (own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<Lacking> =>
-  withOwnApi(own, lackingIn).catch(() => ({ short: null }))
+export const shortApps = (
+  own: Pick<LocalControlPlane, 'kubeconfig'>,
+  readVolumes: ReadReplicatedVolumes,
+): Promise<Lacking> => withOwnApi(own, (api) => lackingIn(api, readVolumes)).catch(() => ({ short: null }))
 
-export async function lackingIn(api: Requests): Promise<Lacking> {
-  const [apps, volumes] = await Promise.all([shortAppsIn(api), readLonghornVolumes(api)])
+export async function lackingIn(api: Requests, readVolumes: ReadReplicatedVolumes): Promise<Lacking> {
+  const [apps, volumes] = await Promise.all([shortAppsIn(api), readVolumes(api)])
   const degraded = volumes.filter(({ isInUse, isHealthy }) => isInUse && !isHealthy)
   // One that wants three replicas on two machines is always degraded, so its failed ones count apart.
   const short = degraded.flatMap(({ claim, failed }) =>

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../../core/base/ids.ts'
 import { startRequest, viaPeer } from '../p2p/streams/request-response.ts'
 import type { Streams } from '../p2p/streams/streams.ts'
-import { INQUIRY, type InquiryQuestion, PeerCallError, replySchema } from './protocol.ts'
+import { PEER_CALLS, PeerCallError, type PeerRequest, replySchema } from './protocol.ts'
 
 export interface NamedMember {
   readonly id: NodeId
@@ -12,10 +12,10 @@ export interface NamedMember {
 export async function askMember(
   streams: Pick<Streams, 'open'>,
   { id, name }: NamedMember,
-  question: InquiryQuestion,
+  question: PeerRequest,
   signal: AbortSignal,
 ): Promise<AsyncGenerator<unknown, void, undefined>> {
-  const begun = startRequest(viaPeer(streams, id), INQUIRY, question, signal)
+  const begun = startRequest(viaPeer(streams, id), PEER_CALLS, question, signal)
   const { answer: first, conversation } = await begun.catch((error: Error) => {
     throw error.name === 'UnexpectedEOFError' ? brokeOff(name) : isSilent(name)
   })

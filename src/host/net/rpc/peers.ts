@@ -2,37 +2,52 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { StatusDocument, StatusNode } from '../../../core/status/status.ts'
 import { connectSoon, type MemberNetwork } from '../p2p/connections/connect-soon.ts'
 import { askMember, isSilent } from './client.ts'
-import { INQUIRY, type InquiryQuestion, PeerCallError } from './protocol.ts'
-import { type InquiryServerOptions, serveInquiries } from './server.ts'
+import { PEER_CALLS, PeerCallError, type PeerRequest } from './protocol.ts'
+import { findHandler, type PeerCallServerOptions, servePeerCalls } from './server.ts'
 
-export interface InquiryRouterOptions extends InquiryServerOptions {
+export interface PeersOptions extends PeerCallServerOptions {
   status(): StatusDocument
 }
 
-export interface InquiryRouter {
-  /** @param node a name or the beginning of an ID; null for this machine */
-  ask(node: string | null, question: InquiryQuestion, signal: AbortSignal): Promise<AsyncIterable<unknown>>
+/** @param node a name or the beginning of an ID; null for this machine */
+export type AskPeer = (
+  node: string | null,
+  request: PeerRequest,
+  signal: AbortSignal,
+) => Promise<AsyncIterable<unknown>>
+
+export interface Peers {
+  readonly ask: AskPeer
   join(network: MemberNetwork): Promise<void>
   stop(): Promise<void>
 }
 
-export function startInquiryRouter(options: InquiryRouterOptions): InquiryRouter {
-  const { status, answer } = options
-  const served = serveInquiries(options)
+export function startPeers(options: PeersOptions): Peers {
+  const { status, handlers } = options
+  const served = servePeerCalls(options)
   let network: MemberNetwork | null = null
+
+  async function* answerLocally(
+    given: PeerRequest,
+    signal: AbortSignal,
+    self: NodeId,
+  ): AsyncIterable<unknown> {
+    const { handler, request } = findHandler(handlers(), given)
+    yield* await handler.answer(request as never, signal, self)
+  }
 
   return {
     async ask(node, question, signal) {
       const { self, nodes } = status()
       const meant = node === null ? self : nodeNamed(node, nodes)
-      if (meant.id === self.id) return answer(question, signal)
+      if (meant.id === self.id) return answerLocally(question, signal, self.id as NodeId)
       const id = meant.id as NodeId
       if (network === null || !(await connectSoon(network, id, signal))) throw isSilent(meant.name)
       return askMember(network.streams, { id, name: meant.name }, question, signal)
     },
     async join(joined) {
       network = joined
-      await joined.streams.handle(INQUIRY.protocol, INQUIRY.streamsMax, served.take)
+      await joined.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, served.take)
     },
     stop: async () => served.stop(),
   }

@@ -1,4 +1,5 @@
 /** Answers inquiries of other members only, within limits on time and bandwidth. */
+
 import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -6,19 +7,18 @@ import type { NodeId } from '../../../core/base/ids.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, RateLimit } from '../../base/rate-limit.ts'
 import { closedByPeer, TypedStream } from '../p2p/streams/typed-stream.ts'
+import type { PeerCallHandler } from './protocol.ts'
 import {
-  type AnswerInquiry,
-  INQUIRY,
-  type InquiryQuestion,
+  PEER_CALLS,
   PeerCallError,
   type PeerReply,
+  peerRequestSchema,
   QUESTION_BYTES_MAX,
-  questionSchema,
 } from './protocol.ts'
 
 /** For the other side to read the rest. */
 const CLOSE_MS = 10_000
-const QUESTION_CODEC = { ...INQUIRY.codec, frameBytesMax: QUESTION_BYTES_MAX }
+const QUESTION_CODEC = { ...PEER_CALLS.codec, frameBytesMax: QUESTION_BYTES_MAX }
 const OPEN_MAX = 32
 /** A support archive asks everybody once. */
 const QUESTIONS_PER_SECOND = 1
@@ -29,41 +29,24 @@ const BYTES_PER_SECOND = 2 * 1024 * 1024
 const BYTES_BURST = 8 * 1024 * 1024
 /** For a long log over a slow line. Following has no limit. */
 const ANSWER_MS = 10 * 60_000
-/** Asked all the time, without a person, so not logged. */
-const OF_MACHINES: readonly InquiryQuestion['about'][] = [
-  'told',
-  'health',
-  'apps',
-  'app-remarks',
-  'app-images',
-  'outages',
-  'manifests',
-  'holding',
-  'serving-survey',
-  'serving-probe',
-  'shutdown',
-]
 const COMPLAINTS_MS = 60_000
 const LOOK_MS = 1_000
 
-export interface InquiryServerOptions {
+export interface PeerCallServerOptions {
   isMember(peer: NodeId): boolean
-  readonly answer: AnswerInquiry
+  isServer(peer: NodeId): boolean
+  handlers(): readonly PeerCallHandler[]
   readonly log: WriteLog
   readonly answerMs?: number
 }
 
-export interface InquiryServer {
+export interface PeerCallServer {
   take(from: NodeId, stream: Stream): void
   stop(): void
 }
 
-export function serveInquiries({
-  isMember,
-  answer,
-  log,
-  answerMs = ANSWER_MS,
-}: InquiryServerOptions): InquiryServer {
+export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
+  const { isMember, isServer, log, answerMs = ANSWER_MS } = options
   const questions = new KeyedRateLimits(QUESTIONS_PER_SECOND, QUESTIONS_BURST)
   const bytes = new RateLimit(BYTES_PER_SECOND, BYTES_BURST, performance.now())
   const open = new Set<AbortController>()
@@ -85,16 +68,17 @@ export function serveInquiries({
   }
 
   const converse = async (from: NodeId, asked: TypedStream, ending: AbortController): Promise<void> => {
-    const question = await questionIn(asked)
-    if (!OF_MACHINES.includes(question.about))
-      log('info', 'inquiry.answered', { peer: from, about: question.about })
-    const isEndless = 'follow' in question && question.follow
+    const question = await asked.receive(z.unknown(), AbortSignal.timeout(QUESTION_MS))
+    const { handler, request } = findHandler(options.handlers(), question)
+    if (!handler.isRoutine) log('info', 'inquiry.answered', { peer: from, about: handler.about })
+    const isEndless = request.follow === true
     const timer = isEndless
       ? undefined
       : setTimeout(() => asked.stream.abort(new Error('took too long')), answerMs)
     try {
       await reply(asked, { k: 'begin' })
-      for await (const item of answer(question, ending.signal, from)) {
+      if (handler.isForServers && !isServer(from)) throw NOT_SERVER
+      for await (const item of await handler.answer(request as never, ending.signal, from)) {
         if (ending.signal.aborted) return
         await reply(asked, { k: 'item', item })
       }
@@ -144,11 +128,15 @@ export function serveInquiries({
   }
 }
 
-async function questionIn(asked: TypedStream): Promise<InquiryQuestion> {
-  const question = questionSchema.safeParse(
-    await asked.receive(z.unknown(), AbortSignal.timeout(QUESTION_MS)),
-  )
-  if (question.success) return question.data
+/** Finds the handler of a request, and parses the request with the handler's schema. */
+export function findHandler(
+  handlers: readonly PeerCallHandler[],
+  given: unknown,
+): { handler: PeerCallHandler; request: Record<string, unknown> } {
+  const about = peerRequestSchema.safeParse(given).data?.about
+  const handler = handlers.find((each) => each.about === about)
+  const request = handler?.schema.safeParse(given).data
+  if (handler && request) return { handler, request: { ...request } }
   throw new PeerCallError(
     'MUSTER_E_OLDER',
     'its muster is older, and cannot answer this',
@@ -156,6 +144,11 @@ async function questionIn(asked: TypedStream): Promise<InquiryQuestion> {
   )
 }
 
+const NOT_SERVER = new PeerCallError(
+  'MUSTER_E_NOT_SERVER',
+  'only a server may ask for this',
+  'run the command on a server',
+)
 const BUSY = new PeerCallError(
   'MUSTER_E_BUSY',
   'it is already answering too many requests',

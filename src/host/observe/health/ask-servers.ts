@@ -1,17 +1,18 @@
 /** Questions about Kubernetes, which any working server can answer. */
+
 import type * as z from 'zod'
 import { VOLUMES_MAX, type Volume, volumeSchema } from '../../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
-import type { InquiryRouter } from '../../net/rpc/peers.ts'
-import type { InquiryQuestion } from '../../net/rpc/protocol.ts'
+import type { AskPeer } from '../../net/rpc/peers.ts'
+import type { PeerRequest } from '../../net/rpc/protocol.ts'
 
 export interface Members {
   status(): StatusDocument
-  readonly ask: InquiryRouter['ask']
+  readonly ask: AskPeer
 }
 
 export interface Asked<T> {
-  readonly question: InquiryQuestion
+  readonly question: PeerRequest
   readonly item: z.ZodType<T>
   readonly itemsMax: number
   readonly answerMs: number

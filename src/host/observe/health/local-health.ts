@@ -8,11 +8,10 @@ import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
 import { isUnreachableMember, WorkloadIndex, type Workloads } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
-import type { Backups } from '../../../features/backups/backups.ts'
-import { readLonghornVolumes } from '../../../features/longhorn/longhorn-volumes.ts'
 import { type LocalControlPlane, runsControlPlane, withOwnApi } from '../../distribution/control-plane.ts'
 import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
 import type { Requests } from '../../distribution/kubernetes/objects.ts'
+import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
@@ -29,7 +28,8 @@ export interface LocalHealth {
 
 export interface LocalHealthOptions extends LocalControlPlane {
   readonly directory: string
-  readonly backups: Pick<Backups, 'newest'>
+  readonly replicatedVolumes: ReadReplicatedVolumes
+  newestBackup(): MachineHealthReport['backup']
   volumeAges?(): readonly VolumeAge[]
   settings(): KubernetesSettings | null
 }
@@ -41,7 +41,8 @@ const KEPT_TIMES = 5
 
 export function localHealth({
   directory,
-  backups,
+  newestBackup,
+  replicatedVolumes,
   settings,
   volumeAges,
   ...own
@@ -66,7 +67,7 @@ export function localHealth({
   const indexOf = (read: Workloads): WorkloadIndex => new WorkloadIndex(read, own.status().nodes, Date.now())
 
   return {
-    machine: async () => ({ ...(await machineHealth(directory)), backup: backups.newest() }),
+    machine: async () => ({ ...(await machineHealth(directory)), backup: newestBackup() }),
     async apps(isBrief) {
       const isQuiet = isBrief && !own.status().nodes.some(isUnreachableMember)
       const read = await (isQuiet ? withApi(own, (api) => readWorkloads(api, true)) : readAll())
@@ -83,10 +84,10 @@ export function localHealth({
     },
     async volumes() {
       const saved = new Map(volumeAges?.().map(({ claim, at }) => [claim, at]))
-      const [volumes, ofLonghorn] = await withApi(own, (api) =>
-        Promise.all([readVolumes(api), readLonghornVolumes(api)]),
+      const [volumes, replicated] = await withApi(own, (api) =>
+        Promise.all([readVolumes(api), replicatedVolumes(api)]),
       )
-      const good = new Map(ofLonghorn.map((volume) => [volume.name, volume.good]))
+      const good = new Map(replicated.map((volume) => [volume.name, volume.good]))
       return volumes.map((volume) => {
         const [at = null, replicas] = [saved.get(volume.claim ?? ''), good.get(volume.name)]
         return {

@@ -4,8 +4,6 @@
  */
 
 import { Counter, Gauge, type Registry } from 'prom-client'
-import type { Outage } from '../../../core/status/apps/outages.ts'
-import type { VolumeAge } from '../../../core/status/apps/volumes.ts'
 import { rolloutKind, type StatusDocument, type StatusRollout } from '../../../core/status/status.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
 
@@ -13,9 +11,10 @@ export interface StateMetrics {
   readonly version: string
   readonly status: StatusDocument
   readonly traffic: readonly PeerTraffic[]
-  readonly outages?: readonly Outage[]
-  readonly volumes?: readonly VolumeAge[]
+  gauges?(): readonly FeatureGauge[]
 }
+
+export type FeatureGauge = readonly [name: string, help: string, value: number]
 
 const CLUSTER_STATES: readonly StatusDocument['cluster']['state'][] = [
   'discovering',
@@ -31,33 +30,9 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
   problems: (registry, { status }) => exposeProblems(registry, status),
   rollouts: (registry, { status }) => exposeRollouts(registry, status),
   nodes: (registry, { status, traffic }) => exposeNodes(registry, status, traffic),
-  apps: exposeOutages,
-  volumes: exposeVolumes,
-}
-
-/** Only servers follow the apps. Their names are not for whoever reaches the metrics. */
-function exposeOutages(registry: Registry, { status, outages = [] }: StateMetrics): void {
-  if (status.self.role !== 'server') return
-  const open = outages.filter(({ up, isRisk }) => up === null && !isRisk)
-  gauge(registry, 'muster_app_outages', 'Events app.down that have not ended', open.length)
-}
-
-function exposeVolumes(registry: Registry, { volumes = [] }: StateMetrics): void {
-  if (volumes.length === 0) return
-  gauge(
-    registry,
-    'muster_volumes_late',
-    'Volumes whose backup is overdue',
-    volumes.filter(({ isLate }) => isLate).length,
-  )
-  const times = volumes.flatMap(({ at }) => at ?? [])
-  if (times.length > 0)
-    gauge(
-      registry,
-      'muster_volume_backup_timestamp_seconds',
-      'The oldest of the volumes’ newest backups',
-      Math.min(...times) / 1_000,
-    )
+  features(registry, { gauges }) {
+    for (const each of gauges?.() ?? []) gauge(registry, ...each)
+  },
 }
 
 function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {

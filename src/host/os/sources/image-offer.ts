@@ -8,7 +8,6 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
-import type { BundledFile } from '../../../features/bundles/manifest.ts'
 import type { Content } from '../../downloads/content.ts'
 import { tooLarge } from '../../downloads/errors.ts'
 import { imageFormAt } from '../images/image-form.ts'
@@ -47,7 +46,10 @@ export interface OfferOptions {
   readonly env: Readonly<Record<string, string | undefined>>
   readonly content: Pick<Content, 'adoptLocal'>
   readonly signal: AbortSignal
-  bundled?(name: string): Promise<{ readonly file: BundledFile; readonly path: string } | null>
+  bundled?(name: string): Promise<{
+    readonly file: OfferedFile & { readonly what: string }
+    readonly path: string
+  } | null>
   uploaded?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
   /** If the tool knows what a moving reference names now. */
   pin?(words: string): Promise<string>
@@ -123,8 +125,14 @@ async function offerBundled(name: string, wanted: OfferRequest, options: OfferOp
   return await offerShared(shared, { ...wanted, architectures }, options)
 }
 
+interface OfferedFile {
+  readonly sha256: string
+  readonly size: number
+  readonly arch: string | null
+}
+
 /** A file that the machines can already get from this one. */
-interface SharedFile extends Pick<BundledFile, 'sha256' | 'size' | 'arch'> {
+interface SharedFile extends OfferedFile {
   readonly path: string
   readonly isContainer: boolean
 }

@@ -5,6 +5,7 @@ import { type AddressInfo, connect as connectPlainly, createServer, type Socket 
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
+import { APP_ROUTES } from '../../../../src/features/apps/api.ts'
 import { clientOver } from '../../../../src/host/api/client.ts'
 import { credentialsOf } from '../../../../src/host/api/remote/certificate.ts'
 import { overHttps } from '../../../../src/host/api/remote/https-client.ts'
@@ -99,7 +100,7 @@ describe('people outside the cluster', () => {
       reached: () => undefined,
     })
     // Unlike `status`, this route has minutes for its answer.
-    expect(await clientOver(way).apps({})).toEqual([])
+    expect(await clientOver(way).routes(APP_ROUTES).apps({})).toEqual([])
   })
 
   it('are rejected with the reason, before any request is read, if the plan does not name their key', async () => {

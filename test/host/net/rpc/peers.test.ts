@@ -1,17 +1,20 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import * as z from 'zod'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { StatusDocument } from '../../../../src/core/status/status.ts'
-import { type InquiryRouter, startInquiryRouter } from '../../../../src/host/net/rpc/peers.ts'
-import { type AnswerInquiry, INQUIRY, type InquiryQuestion } from '../../../../src/host/net/rpc/protocol.ts'
+import { type Peers, startPeers } from '../../../../src/host/net/rpc/peers.ts'
+import { PEER_CALLS, type PeerRequest, peerCall } from '../../../../src/host/net/rpc/protocol.ts'
 import { eventually } from '../../../eventually.ts'
 import { node, readyStatus } from '../../api/fixtures.ts'
 import { makePeers, type TestPeer, type TestPeers } from '../p2p/peers.ts'
 
-const LOGS: InquiryQuestion = { about: 'logs', of: 'muster', ageMs: null, lines: 10, follow: false }
+const LOGS: PeerRequest = { about: 'logs', of: 'muster', ageMs: null, lines: 10, follow: false }
+
+type Answer = (request: { follow: boolean }, signal: AbortSignal) => AsyncIterable<unknown>
 
 interface Machine {
   readonly peer: TestPeer
-  readonly inquiries: InquiryRouter
+  readonly inquiries: Peers
 }
 
 let peers: TestPeers
@@ -30,18 +33,22 @@ afterEach(async () => {
 })
 
 /** rack-1, rack-2 … `answer` is about the machine itself. */
-async function machine(answer: AnswerInquiry, answerMs = 60_000): Promise<Machine> {
+async function machine(answer: Answer, answerMs = 60_000): Promise<Machine> {
   const others = [...machines]
   const peer = await peers.start({ peers: machines.map((other) => other.peer.address) })
   members.add(peer.id)
-  const inquiries = startInquiryRouter({
+  const inquiries = startPeers({
     status: (): StatusDocument => ({
       ...readyStatus(),
       self: { ...readyStatus().self, id: peer.id },
       nodes: machines.map(({ peer: { id } }, index) => node(index, { id })),
     }),
     isMember: (id) => members.has(id),
-    answer,
+    isServer: (id) => id === machines[0]?.peer.id,
+    handlers: () => [
+      peerCall('logs', { follow: z.boolean() }, {}, answer),
+      peerCall('secret', {}, { isForServers: true }, () => ['key']),
+    ],
     log: (_, event, { about, message }) => logged.push([event, about ?? message].join(' ').trim()),
     answerMs,
   })
@@ -53,7 +60,7 @@ async function machine(answer: AnswerInquiry, answerMs = 60_000): Promise<Machin
   return made
 }
 
-const words = (...all: string[]): AnswerInquiry =>
+const words = (...all: string[]): Answer =>
   async function* () {
     yield* all
   }
@@ -90,10 +97,18 @@ describe('a question about a machine', () => {
     await expect(answered(one, 'rack-2')).rejects.toThrow('rack-2 does not answer')
   })
 
+  it('for servers only is refused to an agent, except on the agent itself', async () => {
+    const [server, agent] = [await machine(words()), await machine(words())]
+    const secret = { about: 'secret' }
+    expect(await answered(server, 'rack-2', secret)).toEqual(['key'])
+    expect(await answered(agent, null, secret)).toEqual(['key'])
+    await expect(answered(agent, 'rack-1', secret)).rejects.toMatchObject({ code: 'MUSTER_E_NOT_SERVER' })
+  })
+
   it('of a later release is named as such', async () => {
     const one = await machine(words())
     await machine(words('something'))
-    const later = { about: 'weather' } as unknown as InquiryQuestion
+    const later = { about: 'weather' }
     await expect(answered(one, 'rack-2', later)).rejects.toThrow('rack-2 runs an older muster')
   })
 
@@ -152,7 +167,7 @@ describe('a question about a machine', () => {
 
   it('that no person asked is not logged, unless it fails', async () => {
     const one = await machine(words())
-    await machine(async function* ({ about }) {
+    await machine(async function* () {
       yield 'first'
       if (about === 'support') throw new Error('the disk is gone')
     })
@@ -182,7 +197,7 @@ describe('a question about a machine', () => {
     for (const bytes of [Buffer.from([5, 1, 2, 3, 4, 5]), Buffer.alloc(100_000, 0xff), Buffer.from([0])]) {
       const stream = await two.peer.network.streams.open(
         nodeId(one.peer.id),
-        INQUIRY.protocol,
+        PEER_CALLS.protocol,
         8,
         AbortSignal.timeout(10_000),
       )

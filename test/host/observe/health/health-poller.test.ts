@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { type InquiryQuestion, PeerCallError } from '../../../../src/host/net/rpc/protocol.ts'
+import { PeerCallError, type PeerRequest } from '../../../../src/host/net/rpc/protocol.ts'
 import { startHealthPoller } from '../../../../src/host/observe/health/health-poller.ts'
 import { node, readyStatus } from '../../api/fixtures.ts'
 import { STOCK } from './fixtures.ts'
@@ -9,7 +9,7 @@ const older = () =>
   new PeerCallError('MUSTER_E_OLDER', 'it does not know this question', 'update muster there')
 
 /** Machines without an answer run an older release. */
-function cluster(answers: Readonly<Record<string, Partial<Record<InquiryQuestion['about'], unknown[]>>>>) {
+function cluster(answers: Readonly<Record<string, Partial<Record<PeerRequest['about'], unknown[]>>>>) {
   const asked: string[] = []
   const status = { ...readyStatus(), distribution: { ...readyStatus().distribution, kind: 'k3s' } }
   const health = startHealthPoller({

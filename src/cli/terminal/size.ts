@@ -1,0 +1,15 @@
+/** Formats byte counts with decimal units. */
+
+const UNITS = ['kB', 'MB', 'GB', 'TB'] as const
+
+/** 940 B, 2.1 MB, 34 MB. */
+export function sizeText(bytes: number): string {
+  let size = bytes
+  let unit = 'B'
+  for (const next of UNITS) {
+    if (size < 1_000) break
+    size /= 1_000
+    unit = next
+  }
+  return `${unit === 'B' || size >= 10 ? Math.round(size) : size.toFixed(1)} ${unit}`
+}

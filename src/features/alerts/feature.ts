@@ -1,0 +1,97 @@
+/** Records cluster events, watches for app outages, and sends both to a webhook. */
+
+import * as z from 'zod'
+import type { CommandAnswer } from '../../core/plan/commands.ts'
+import type { Outage } from '../../core/status/apps/outages.ts'
+import type { ClusterEvent } from '../../core/status/cluster-events.ts'
+import type { BoundRoute } from '../../host/api/routing.ts'
+import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import { peerCall } from '../../host/net/rpc/protocol.ts'
+import type { Shutdown } from '../shutdown/shutdown.ts'
+import { EVENT_ROUTES } from './api.ts'
+import { deliveredByOthers } from './delivered-events.ts'
+import type { EventDelivery } from './delivery.ts'
+import { startEventDelivery } from './delivery.ts'
+import { startOutageWatch } from './outage-watch.ts'
+
+export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
+  const { config, status, origin } = context
+  const delivery = startEventDelivery({
+    ...context,
+    directory: config.stateDirectory,
+    history: context.driver.history,
+    webhook: config.events && { ...config.events, origin },
+    outages: (): readonly Outage[] => watch.outages(),
+    isQuiet: () => shutdown.isQuiet('machines'),
+    deliveredByOthers: (ids, signal) => deliveredByOthers(context, status(), ids, signal),
+  })
+  const watch = startOutageWatch({
+    ...context,
+    stored: delivery.storedOutages,
+    isQuiet: () => shutdown.isQuiet('apps'),
+  })
+  return {
+    stop: () => watch.stop().then(() => delivery.stop()),
+    problems: delivery.problems,
+    routes: eventRoutes(context.ask, delivery.test),
+    peerCalls: [
+      peerCall('events', { follow: z.boolean() }, {}, ({ follow }, signal) =>
+        eventsOf(delivery, follow, signal),
+      ),
+      // Returns those of the event IDs that the webhook has already received.
+      peerCall('told', { ids: z.array(z.string().max(256)).max(32) }, { isRoutine: true }, ({ ids }) =>
+        delivery.delivered(ids),
+      ),
+      // A caller without `risks` would mistake a risk for an outage. @until 15
+      peerCall('outages', { risks: z.boolean().optional() }, { isRoutine: true }, ({ risks }) =>
+        watch.outages().filter(({ isRisk }) => risks || !isRisk),
+      ),
+    ],
+    // Only servers watch apps. App names are omitted, because the metrics need no authentication.
+    metrics() {
+      if (status().self.role !== 'server') return []
+      const open = watch.outages().filter(({ up, isRisk }) => up === null && !isRisk)
+      return [['muster_app_outages', 'Events app.down that have not ended', open.length]]
+    },
+    recentEvents: () => delivery.recent(),
+  }
+}
+
+export const eventRoutes = (ask: AskPeer, test: () => Promise<CommandAnswer>): BoundRoute[] =>
+  bindRoutes(EVENT_ROUTES, {
+    clusterEvents: ({ node, follow, apps }, signal) =>
+      jsonLines(ask(node, { about: 'events', follow: follow === '1', apps: apps === '1' }, signal)),
+    testEvent: () => test(),
+  })
+
+async function* eventsOf(
+  delivery: EventDelivery,
+  follow: boolean,
+  signal: AbortSignal,
+): AsyncGenerator<ClusterEvent> {
+  const waiting: ClusterEvent[] = [...delivery.recent()]
+  let wake = (): void => undefined
+  const end = follow
+    ? delivery.follow((event) => {
+        waiting.push(event)
+        wake()
+      })
+    : () => undefined
+  const leave = (): void => wake()
+  signal.addEventListener('abort', leave)
+  try {
+    for (;;) {
+      yield* waiting.splice(0)
+      if (!follow || signal.aborted) return
+      if (waiting.length > 0) continue
+      await new Promise<void>((resolve) => {
+        wake = resolve
+      })
+    }
+  } finally {
+    signal.removeEventListener('abort', leave)
+    end()
+  }
+}

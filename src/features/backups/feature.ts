@@ -1,0 +1,67 @@
+/** Backs up the datastore to the servers and to external destinations, and restores it. */
+
+import { join } from 'node:path'
+import { digest, nodeId } from '../../core/base/ids.ts'
+import { manifestsOf } from '../../core/kubernetes/settings.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { backupRoutes } from './backup-answers.ts'
+import type { BackupCluster, Backups } from './backups.ts'
+import { startBackups } from './backups.ts'
+import { prepareRestore } from './node-backups.ts'
+
+export function backupsFeature(context: FeatureContext): Feature & Omit<Backups, 'join'> {
+  const { config, driver } = context
+  const backups = startBackups({
+    ...context,
+    directory: join(config.stateDirectory, 'backups'),
+    settings: config.backups,
+    distribution: context.datastore,
+    bytesPerSecond: config.contentRate,
+    tokens: () => [context.token.newest(), config.token],
+    cluster() {
+      const cluster = driver.plan() && clusterSeen(driver.status())
+      const kubernetes = context.settings().k3s ?? null
+      const isFounder = driver.era()?.first.plan.members.some(({ id }) => id === context.self) === true
+      return cluster && { ...cluster, kubernetes, isOwnDatastore: kubernetes?.external !== true, isFounder }
+    },
+  })
+  return {
+    ...backups,
+    join: ({ streams }) => backups.join(streams),
+    routes: backupRoutes(backups),
+    beforeRollout: backups.beforeChange,
+    newestBackup: backups.newest,
+    async aroundCommand(command, { operator }, send) {
+      const self = driver.status().nodes.find(({ id }) => id === context.self)
+      const manifests = manifestsOf(context.settings().k3s)
+      const given = await prepareRestore(command, { self, manifests, isSigned: operator !== null }, backups)
+      return 'ok' in given ? given : await send(given)
+    },
+  }
+}
+
+const isKept = (kind: string): kind is BackupCluster['kind'] => ['etcd', 'k3s', 'k0s'].includes(kind)
+
+function clusterSeen({
+  self,
+  cluster,
+  nodes,
+  distribution,
+  act,
+}: StatusDocument): Omit<BackupCluster, 'kubernetes' | 'isOwnDatastore' | 'isFounder'> | null {
+  const { kind } = distribution
+  if (cluster.id === null || self.role === 'pending' || !isKept(kind)) return null
+  return {
+    id: digest(cluster.id),
+    network: cluster.network,
+    level: cluster.level,
+    kind,
+    self: { id: nodeId(self.id), name: self.name },
+    isReady: self.stage === 'ready',
+    isRestoring: act?.kind === 'reset',
+    servers: nodes
+      .filter(({ role }) => role === 'server')
+      .map(({ id, name, alive }) => ({ id: nodeId(id), name, alive })),
+  }
+}

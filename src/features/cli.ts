@@ -1,0 +1,21 @@
+/** Lists the features of the CLI. A command's code is loaded only when it is needed, to keep start-up fast. */
+import type { CliFeature } from '../cli/framework/feature.ts'
+
+export const CLI_FEATURES: readonly CliFeature[] = [
+  { commands: { dashboard: async () => (await import('./dashboard/cli/dashboard.ts')).addDashboard } },
+  {
+    commands: { app: async () => (await import('./apps/cli/app.ts')).addApp },
+    settingsWarnings: async (...change) =>
+      (await import('./apps/cli/manifest-warnings.ts')).manifestWarnings(...change),
+  },
+  { commands: { bundle: async () => (await import('./bundles/cli/bundle.ts')).addBundle } },
+  { commands: { snapshot: async () => (await import('./backups/cli/snapshot.ts')).addSnapshot } },
+  {
+    commands: { volume: async () => (await import('./volumes/cli/volume.ts')).addVolume },
+    beforeDeparture: async (...given) => (await import('./volumes/cli/offer-move.ts')).offerMove(...given),
+  },
+  { commands: { events: async () => (await import('./alerts/cli/events.ts')).addEvents } },
+  { commands: { disk: async () => (await import('./disk-encryption/cli/disk.ts')).addDisk } },
+  { commands: { shutdown: async () => (await import('./shutdown/cli/shutdown.ts')).addShutdown } },
+  { commands: { node: async () => (await import('./factory-reset/cli/node-reset.ts')).addNodeReset } },
+]

@@ -1,0 +1,34 @@
+/** Lists the features that the daemon runs. A feature that depends on another one gets it as an argument. */
+import type { Feature, FeatureContext } from '../host/daemon/feature.ts'
+import { alertsFeature } from './alerts/feature.ts'
+import { appsFeature } from './apps/feature.ts'
+import { backupsFeature } from './backups/feature.ts'
+import { bundlesFeature } from './bundles/feature.ts'
+import { dashboardFeature } from './dashboard/feature.ts'
+import { diskEncryptionFeature } from './disk-encryption/feature.ts'
+import { factoryResetFeature } from './factory-reset/feature.ts'
+import { longhornFeature } from './longhorn/feature.ts'
+import { placementFeature } from './placement/feature.ts'
+import { rolloutResourceFeature } from './rollout-resource/feature.ts'
+import { shutdownFeature } from './shutdown/feature.ts'
+import { volumesFeature } from './volumes/feature.ts'
+
+export function startFeatures(context: FeatureContext): Feature[] {
+  const backups = backupsFeature(context)
+  const factoryReset = factoryResetFeature(context)
+  const shutdown = shutdownFeature(context, backups, factoryReset)
+  return [
+    bundlesFeature(context),
+    backups,
+    diskEncryptionFeature(context),
+    factoryReset,
+    shutdown,
+    appsFeature(context),
+    placementFeature(context, shutdown),
+    volumesFeature(context, backups),
+    longhornFeature(context),
+    rolloutResourceFeature(context),
+    alertsFeature(context, shutdown),
+    dashboardFeature(context),
+  ]
+}

@@ -1,0 +1,16 @@
+/** Declares the API routes for factory resets. */
+
+import * as z from 'zod'
+import { resetMarkSchema } from '../../core/plan/plan.ts'
+import type { RouteTable } from '../../host/api/route.ts'
+import { boundedText, post } from '../../host/api/route.ts'
+import { outcomeOf } from '../../host/base/outcome.ts'
+
+export const FACTORY_RESET_ROUTES = {
+  /** Has the machine erase itself once it is removed with this mark. Without one it only says whether it could. */
+  prepareReset: post('/v1/factory-reset', 'others', {
+    request: z.strictObject({ node: boundedText(128), mark: resetMarkSchema.nullable() }),
+    answer: outcomeOf(z.object({ way: z.enum(['muster', 'kairos']) })),
+    needsServer: true,
+  }),
+} satisfies RouteTable

@@ -1,0 +1,12 @@
+/** Spreads the pods and images of apps and add-ons across machines, so that they survive the loss of one machine. */
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import type { Shutdown } from '../shutdown/shutdown.ts'
+import { startSpreading } from './spread-add-ons.ts'
+import { startSpreadingApps } from './spread-apps.ts'
+
+export function placementFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
+  const isWanted = (): boolean =>
+    (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.isQuiet('machines')
+  const loops = [startSpreading(context), startSpreadingApps({ ...context, isWanted })]
+  return { stop: () => Promise.all(loops.map((loop) => loop.stop())) }
+}

@@ -1,0 +1,9 @@
+/** Starts and reports OS upgrades through a Kubernetes custom resource. */
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { startRolloutController } from './controller.ts'
+
+export function rolloutResourceFeature(context: FeatureContext): Feature {
+  const { history, order, image } = context.view
+  if (!context.config.os.kubernetes) return {}
+  return startRolloutController({ ...context, history, order, image })
+}

@@ -1,0 +1,48 @@
+/** Backs up local volumes with restic, restores them, and moves them between machines. */
+
+import type { VolumeAge } from '../../core/status/apps/volumes.ts'
+import { bindRoutes } from '../../host/api/routing.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import type { FeatureGauge } from '../../host/observe/metrics/state-metrics.ts'
+import { VOLUME_ROUTES } from './api.ts'
+import { errorOf } from './errors.ts'
+import type { VolumesOptions } from './volumes.ts'
+import { Volumes } from './volumes.ts'
+
+export function volumesFeature(context: FeatureContext, datastore: VolumesOptions['datastore']): Feature {
+  const volumes = new Volumes({
+    ...context,
+    stateDirectory: context.config.stateDirectory,
+    settings: context.config.backups,
+    datastore,
+    rules: () => context.settings().k3s?.rules ?? [],
+    everyMs: () => context.settings().volumeBackupsMs ?? null,
+  })
+  return {
+    stop: () => volumes.stop(),
+    problems: () => volumes.problems(),
+    routes: bindRoutes(VOLUME_ROUTES, {
+      localVolumes: ({ brief }) => volumeAnswer(volumes.list(brief === '1')),
+      volumeBackups: ({ claim }, signal) => volumeAnswer(volumes.backups(claim, signal)),
+      orderVolume: (request, signal) => volumeAnswer(volumes.order(request, signal)),
+    }),
+    join: ({ streams }) => volumes.join(streams),
+    metrics: () => [...gaugesOf(volumes.ages())],
+    volumeAges: () => volumes.ages(),
+  }
+}
+
+function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
+  const late = volumes.filter(({ isLate }) => isLate)
+  if (volumes.length > 0) yield ['muster_volumes_late', 'Volumes whose backup is overdue', late.length]
+  const oldest = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
+  if (Number.isFinite(oldest))
+    yield ['muster_volume_backup_timestamp_seconds', 'The oldest of the volumes’ newest backups', oldest]
+}
+
+/** Kubernetes, restic and other machines take part, and a person should read whatever they say. */
+const volumeAnswer = <Fields extends object>(work: Promise<Fields>) =>
+  work.then(
+    (fields) => ({ ok: true as const, ...fields }),
+    (error: unknown) => ({ ok: false as const, ...errorOf(error) }),
+  )

@@ -1,0 +1,95 @@
+/** The interface between the daemon and its features. features/daemon.ts lists the features. */
+
+import type { NodeConfig } from '../../config.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { VolumeAge } from '../../core/status/apps/volumes.ts'
+import type { ClusterEvent } from '../../core/status/cluster-events.ts'
+import type { OnBug } from '../../core/status/guard.ts'
+import type { BoundRoute } from '../api/routing.ts'
+import type { DaemonView } from '../api/view.ts'
+import type { WriteLog } from '../base/log/log.ts'
+import type { LocalControlPlane } from '../distribution/control-plane.ts'
+import type { Distribution } from '../distribution/distribution.ts'
+import type { ReadReplicatedVolumes } from '../distribution/kubernetes/replicated-volumes.ts'
+import type { Content } from '../downloads/content.ts'
+import type { OriginOptions } from '../downloads/origin.ts'
+import type { Mesh } from '../net/mesh/mesh.ts'
+import type { Network } from '../net/p2p/network.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
+import type { PeerCallHandler } from '../net/rpc/protocol.ts'
+import type { Metrics } from '../observe/metrics/metrics.ts'
+import type { FeatureGauge } from '../observe/metrics/state-metrics.ts'
+import type { OfferOptions } from '../os/sources/image-offer.ts'
+import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
+import type { DaemonContext } from './context.ts'
+
+/** What a feature's start function gets. The core is already running, and the network opens afterwards. */
+export interface FeatureContext
+  extends LocalControlPlane,
+    Pick<DaemonContext, 'token' | 'configuredToken' | 'standIn' | 'shutdown'> {
+  readonly config: NodeConfig
+  readonly self: NodeId
+  /** True if this machine belonged to no cluster when the daemon started. */
+  readonly isNew: boolean
+  readonly driver: CoreDriver
+  readonly datastore: Distribution
+  readonly content: Content
+  readonly mesh: Mesh
+  /** The base's API, for features that offer another front end to it. */
+  readonly view: DaemonView
+  readonly ask: AskPeer
+  readonly log: WriteLog
+  readonly count: Metrics['count']
+  readonly onBug: OnBug
+  /** The CA file and proxies for connections that leave the cluster. */
+  readonly origin: OriginOptions
+  /** The plan's settings, or the configured settings before there is a plan. */
+  settings(): ClusterSettings
+  withoutSecrets(text: string): string
+}
+
+/** A running feature. The daemon stops features in reverse order, before it stops the base. */
+export interface Feature extends FeatureHooks {
+  stop?(): unknown
+  problems?(): readonly HostProblem[]
+  readonly routes?: readonly BoundRoute[]
+  readonly peerCalls?: readonly PeerCallHandler[]
+  join?(network: Network): Promise<void>
+  metrics?(): readonly FeatureGauge[]
+  refusalToReset?(): Promise<CommandAnswer | null>
+  beforeReboot?(signal: AbortSignal): Promise<void>
+  departureWarnings?(leaving: readonly string[]): Promise<string[]>
+}
+
+/** The points at which the base uses a feature, if there is one. */
+interface FeatureHooks {
+  /** Wraps each cluster command that this daemon receives. */
+  aroundCommand?(
+    command: Command,
+    by: CommandIssuer,
+    send: (command: Command) => Promise<CommandAnswer>,
+  ): Promise<CommandAnswer>
+  /** Runs before a rollout changes its first server. */
+  beforeRollout?(rollout: string): Promise<void>
+  /** Throws a SlotError to reject a system image before it is staged. */
+  checkImage?(system: string): void
+  /** The k3s binaries that need no download, newest first. */
+  bundledK3s?(): readonly {
+    readonly version: string
+    readonly arch: string | null
+    readonly sha256: string
+  }[]
+  readonly bundledSystem?: OfferOptions['bundled']
+  readonly replicatedVolumes?: ReadReplicatedVolumes
+  newestBackup?(): { readonly at: number | null } | null
+  volumeAges?(): readonly VolumeAge[]
+  recentEvents?(): readonly ClusterEvent[]
+}
+
+export const replicatedVolumesOf =
+  (features: readonly Feature[]): ReadReplicatedVolumes =>
+  async (api) =>
+    (await Promise.all(features.map((each) => each.replicatedVolumes?.(api) ?? []))).flat()

@@ -1,0 +1,37 @@
+/** Starts the features, and connects them to the daemon. */
+
+import type { DaemonView } from '../api/view.ts'
+import type { DaemonContext } from './context.ts'
+import type { Feature, FeatureContext } from './feature.ts'
+import type { Parts } from './parts.ts'
+import { controlPlaneOf } from './parts.ts'
+
+export function runFeatures(
+  base: DaemonContext,
+  parts: Parts,
+  view: DaemonView,
+  start: (context: FeatureContext) => readonly Feature[],
+): void {
+  const { config } = base
+  const features = start({
+    ...base,
+    ...base.report,
+    ...parts,
+    ...controlPlaneOf(base, parts.distribution),
+    self: base.identity.id,
+    isNew: base.damaged === null && (base.durable?.genesis ?? null) === null,
+    datastore: parts.distribution,
+    view,
+    ask: view.askPeer,
+    onBug: base.bugs.note,
+    origin: { caFile: config.origin.caFile, env: config.origin.proxies.reveal() },
+    settings: () => base.core.settings(),
+    withoutSecrets: (text) => base.redactor.text(text),
+  })
+  for (const feature of features) {
+    base.features.push(feature)
+    base.opened.defer(async () => void (await feature.stop?.()))
+    base.problems.push(() => feature.problems?.() ?? [])
+    base.network.onOpen(async (network) => await feature.join?.(network))
+  }
+}

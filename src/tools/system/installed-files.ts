@@ -1,0 +1,25 @@
+/** Finds the files of an installed muster package. */
+
+import { existsSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+
+/** What a package installs (scripts/build.ts). */
+export const INSTALLED = [
+  'bin/{muster,agent-provider-muster}',
+  'lib/muster/**',
+  'lib/systemd/system/muster{,-rendezvous,-user-data}.service',
+  'lib/systemd/system/cloud-init.target.d/muster.conf',
+  'lib/systemd/system-preset/00-muster.preset',
+  'share/{muster,doc/muster}/**',
+  'share/man/man1/muster{,-*}.1.gz',
+  'share/bash-completion/completions/muster',
+  'share/zsh/*/_muster',
+  'share/fish/vendor_completions.d/muster.fish',
+]
+
+export function prefixOf(program: string): string | null {
+  const prefix = dirname(dirname(dirname(program)))
+  const isPackaged =
+    program === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))
+  return isPackaged ? prefix : null
+}
