@@ -1,6 +1,6 @@
 /**
- * A command that was to reboot its machine has ended well, and the machine is still up. Only that machine can
- * know, and it shares that problem with the others (status/shared-problems.ts). Nothing is decided by it.
+ * Warns when a command that should reboot its machine has succeeded, but the machine is still up. Only that machine can
+ * detect this, so it shares the problem (status/shared-problems.ts). The problem is informational.
  */
 import type { Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -11,7 +11,7 @@ import type { NodeState } from '../state.ts'
 
 const NO_REBOOT = 'act.no-reboot'
 
-/** A script may order the reboot in the background, some seconds after it has ended. */
+/** The delay before the warning, because a script may trigger the reboot some seconds after it exits. */
 export const REBOOT_PATIENCE_MS = 20_000
 
 export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostProblem[] {

@@ -1,8 +1,7 @@
 /**
- * A guarded command (`muster run`), on the node that holds its act. It begins once a majority permits it
- * and that is on disk, and is over when its process is gone or the machine has rebooted. The act ends once
- * the node has been healthy for a while, or if nothing began and nobody wants it. Time ends nothing that
- * began (rule 6).
+ * Controls a guarded command (`muster run`) on the node that holds the disruption lock. The command starts once a
+ * majority's permit is persisted, and ends when its process exits or the machine reboots. The lock is released when the
+ * node is steadily healthy again, or if it is unused and unwanted. It never times out after the start (rule 6).
  */
 
 import { millis } from '../base/ids.ts'
@@ -35,7 +34,7 @@ import {
 
 const LONG_AGO = millis(Number.MIN_SAFE_INTEGER)
 
-// --- at the socket -----------------------------------------------------------------------------------------
+// --- requests from the local socket ------------------------------------------------------------------------
 
 export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'errand.begin' }>): void {
   const { state } = step
@@ -47,7 +46,7 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
     return
   }
   const decided = guardedCommandDecision(state, plan, act.attempt)
-  // The daemon died before its answer, and the process still waits (src/host/os/guarded-commands/gated-process.ts).
+  // The daemon crashed before it replied, and the process is still waiting (guarded-commands/gated-process.ts).
   if (decided?.began === true && decided.process === asked.process) {
     answer(step, asked.request, yes(`act ${act.attempt} is held: go`))
     return
@@ -65,7 +64,7 @@ export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'e
   errand.asking = { ...asked, until: after(step, GUARDED_COMMAND_ASK_MS) }
 }
 
-/** The act is given back, unless the command began. */
+/** Cancels a waiting command. The disruption lock is then released, unless the command has already started. */
 export function cancelGuardedCommand(
   step: Step,
   { attempt }: Extract<Event, { kind: 'errand.cancel' }>,
@@ -76,7 +75,7 @@ export function cancelGuardedCommand(
   errand.wanted = { attempt, at: LONG_AGO }
 }
 
-/** A command that reboots the machine is over only with the next boot, unless it failed. */
+/** Records a command's exit. A command that reboots the machine is complete only after the boot, unless it failed. */
 export function noteGuardedCommandExit(
   { state, now }: Step,
   ended: Extract<Event, { kind: 'errand.over' }>,
@@ -93,7 +92,7 @@ function answer(step: Step, request: string, said: CommandAnswer): void {
   step.effects.push({ kind: 'answer', request, ...said })
 }
 
-// --- as time goes by ---------------------------------------------------------------------------------------
+// --- periodic checks ---------------------------------------------------------------------------------------
 
 export function tickGuardedCommand(step: Step): void {
   const { state, now } = step
@@ -112,7 +111,7 @@ export function tickGuardedCommand(step: Step): void {
   }
   const { attempt } = act
   if (errand.wanted?.attempt !== attempt) errand.wellSince = null
-  // A command from the plan is always wanted.
+  // A lock for `muster run --all` never counts as abandoned, because the plan itself requests the command.
   const isOrdered = commandRolloutStep(plan) !== null
   if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
   const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
@@ -130,11 +129,11 @@ export function tickGuardedCommand(step: Step): void {
   }
 }
 
-/** Checks that keep failing release the disruption lock, because the repair may need it. */
+/** Whether to wait for failing serving checks. After their deadline the lock is released, as a repair may need it. */
 const awaitsChecks = (state: NodeState): boolean =>
   servingFailure(state) !== null && overdueServingFailure(state) === null
 
-/** Whether the command begins or the act is given back unused: whichever is on disk first (rule 2). */
+/** Decides whether the command starts or the lock is released unused. The persisted decision is final (rule 2). */
 function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecision | null {
   const { state, now } = step
   const { asking, wanted, waitsSince } = state.errand
@@ -148,8 +147,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
     return begun
   }
   if (asking !== null && now < asking.until) return null
-  // Others wait for this act, so it is given back after a while without permits (decline.ts). The command
-  // asks again.
+  // Release the lock if no permits arrive, because others need it (decline.ts). The command then asks again.
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
   if (asking !== null)
     dismiss(step, no(unpermitted(state), 'wait, then try again; `muster run` does so by itself', true))
@@ -195,7 +193,7 @@ function signResult(step: Step, plan: Plan, { attempt, began }: GuardedCommandDe
   log(step, 'info', 'errand.over', { attempt, began })
 }
 
-// --- commands from the plan ------------------------------------------------------------------------------
+// --- commands of `muster run --all` ------------------------------------------------------------------------
 
 export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | null {
   const plan = planOf(state)
@@ -208,7 +206,7 @@ export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | nul
   return { attempt: act.attempt, words, reboots, drains, process: begun?.process ?? null, hasBooted }
 }
 
-/** A failed command does not reboot the machine any more. */
+/** Records whether the command succeeded. After a failure, no reboot is expected any more. */
 export function noteGuardedCommandVerdict(
   { state }: Step,
   { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,
@@ -224,7 +222,7 @@ export function noteGuardedCommandVerdict(
 const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
   verdict?.attempt === attempt ? verdict : null
 
-/** This node reports a reboot without an act until the history has it. */
+/** Stops reporting a reboot without the disruption lock once the history has recorded it. */
 function noteReboot(step: Step): void {
   const { state } = step
   const { boot } = state.durable
@@ -234,7 +232,7 @@ function noteReboot(step: Step): void {
   if (isTold || !isServer(plan, state.id)) persist(step, { boot: { ...boot, unguarded: null } })
 }
 
-/** Whether the machine rebooted since the last run, and whether it held an act for that. */
+/** Persists the boot ID, and whether the machine rebooted without holding the disruption lock. */
 export function rememberBoot(step: Step): void {
   const { state } = step
   const { boot, certified } = state.durable
@@ -248,7 +246,7 @@ export function rememberBoot(step: Step): void {
   })
 }
 
-/** The host goes on watching the process after a restart of the daemon. */
+/** Tells the host to resume watching a running command's process after the daemon restarts. */
 export function resumeGuardedCommand({ state, effects }: Step): void {
   const { errand } = state.durable
   if (errand?.began === true && !isOver(state, errand))

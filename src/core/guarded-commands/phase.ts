@@ -1,4 +1,4 @@
-/** How far a guarded command is (`muster run`). */
+/** Tracks the progress of a guarded command (`muster run`) on this node. */
 
 import type { Millis } from '../base/ids.ts'
 import type { Event } from '../events.ts'
@@ -6,13 +6,13 @@ import type { OwnLock, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 
 export interface GuardedCommandState {
-  /** Waits for permission, its process stopped. */
+  /** The request of a command whose process is suspended until the servers permit it to start. */
   asking: (Extract<Event, { kind: 'errand.begin' }> & { readonly until: Millis }) | null
-  /** When a command last asked for this node's act, or the act was first seen. */
+  /** When a command last asked to use this node's disruption lock, or when the lock was first seen. */
   wanted: { readonly attempt: number; readonly at: Millis } | null
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   over: number | null
-  /** The process of a command that reboots is gone, and the machine is not going down. */
+  /** When the process of a command that should reboot exited without the machine going down. */
   ended: { readonly attempt: number; readonly at: Millis } | null
   wellSince: Millis | null
   verdict: { readonly attempt: number; readonly fault: string | null } | null
@@ -28,7 +28,7 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   verdict: null,
 })
 
-/** It began, or never will. */
+/** The persisted decision that a guarded command has started, or will never start. */
 export type GuardedCommandDecision = NonNullable<Durable['errand']>
 
 export function guardedCommandDecision(
@@ -39,7 +39,7 @@ export function guardedCommandDecision(
   return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null
 }
 
-/** An armed image from an old turn is disarmed first: the command may reboot the machine. */
+/** Whether to request permits. A pending trial boot must be cancelled first, because the command may reboot. */
 export const wantsGuardedCommandPermit = ({ errand, os }: NodeState, { attempt }: OwnLock): boolean =>
   errand.asking?.attempt === attempt && (os.facts?.armed ?? null) === null
 

@@ -1,7 +1,4 @@
-/**
- * Who gets the act for a guarded command: first come, first served. Only in the leader's memory, as a waiting
- * command asks again.
- */
+/** Queues guarded commands for the disruption lock, in the leader's memory only, because waiting commands retry. */
 
 import type { Millis, NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
@@ -22,12 +19,12 @@ import type { Command } from '../plan/commands.ts'
 import { type DisruptionLock, isServer, lockWord, nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
-/** In the order of their first request. */
+/** The waiting nodes, in the order of their first request. */
 export type GuardedCommandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>
 
 type Asked = Extract<Command, { verb: 'act-run' }>
 
-/** Null if the node gets the act; else it queues, where waiting helps. */
+/** Returns why the node cannot take the disruption lock, or null. If the reason is temporary, the node is queued. */
 export function commandLockError(
   step: Step,
   plan: Plan,
@@ -49,7 +46,7 @@ function forgetStale({ errands }: NodeState, now: Millis): void {
   for (const [id, { at }] of errands) if (now - at >= GUARDED_COMMAND_FRESH_MS) errands.delete(id)
 }
 
-/** A leader hands over only once nothing else is in the way. */
+/** Returns what blocks the node's command, apart from its queue position and a needed leadership transfer. */
 function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandFault | null {
   const { state, now } = step
   const { act, datastore, settings } = plan
@@ -84,8 +81,8 @@ function behind({ errands }: NodeState, plan: Plan, node: NodeId): GuardedComman
 }
 
 /**
- * A waiting node that could have the act once the agents of a rollout are back. No others start meanwhile:
- * one would always be away, and the command would never run.
+ * Describes the queued command that can take the lock once the agents in a rollout step are back. The leader then
+ * starts no further steps, because a rollout would otherwise starve the command.
  */
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step
@@ -110,7 +107,7 @@ export function handOver(step: Step, plan: Plan): void {
 
 export const forgetGuardedCommands = ({ errands }: NodeState): void => errands.clear()
 
-/** For the history: servers that went down without an act. */
+/** Adds a history entry for each server that rebooted without the disruption lock. */
 export function watchReboots(step: Step, plan: Plan): void {
   const { state } = step
   for (const { id, role } of plan.members) {

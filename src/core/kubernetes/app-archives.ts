@@ -1,21 +1,21 @@
-/** The files of `muster app apply --image`. They are no settings: no file of a person lists them, and they need no turns. */
+/** Defines the image archives of `muster app apply --image`. They are not settings, and change without a rollout. */
 import * as z from 'zod'
 import { countSchema } from '../base/record.ts'
 import { manifestFileSchema, manifestNameSchema } from './settings.ts'
 
-/** Plans are sent whole. */
+/** Limits the JSON size of the archive list, because it is sent in full with every plan. */
 export const ARCHIVES_CHARACTERS_MAX = 32_768
 export const ARCHIVE_IMAGES_MAX = 64
 
 export const archiveSchema = z.strictObject({
   sha256: manifestFileSchema.shape.sha256,
   size: countSchema,
-  /** As containerd writes them: `docker.io/library/shop:1.5`. */
+  /** The image names in containerd's form, such as `docker.io/library/shop:1.5`. */
   images: z
     .array(z.string().regex(/^\w[\w./:@-]{0,383}$/))
     .min(1)
     .max(ARCHIVE_IMAGES_MAX),
-  /** Machines of others do not get it. */
+  /** Only machines with one of these CPU architectures get the archive. */
   architectures: z.array(z.string().max(32)).min(1).max(16),
 })
 export type Archive = z.infer<typeof archiveSchema>
@@ -23,12 +23,12 @@ export type Archive = z.infer<typeof archiveSchema>
 export const appArchiveSchema = archiveSchema.extend({ app: manifestNameSchema })
 export type AppArchive = z.infer<typeof appArchiveSchema>
 
-/** The oldest comes first. */
+/** The image archives of all apps, oldest first. */
 export const appArchivesSchema = z
   .array(appArchiveSchema)
   .refine((all) => JSON.stringify(all).length <= ARCHIVES_CHARACTERS_MAX)
 
-/** Which archive gives each image to a machine of this architecture: the newest that has it. */
+/** Maps each image name to the newest archive that contains the image for this architecture. */
 export const sourcesOfImages = <T extends Archive>(all: readonly T[], architecture: string): Map<string, T> =>
   new Map(
     all
@@ -36,7 +36,7 @@ export const sourcesOfImages = <T extends Archive>(all: readonly T[], architectu
       .flatMap((archive) => archive.images.map((name) => [name, archive] as const)),
   )
 
-/** Those that still give one of these images to some machine. */
+/** Returns the archives that are still the newest source of a used image, for at least one architecture. */
 export const archivesInUse = <T extends Archive>(all: readonly T[], used: ReadonlySet<string>): T[] =>
   all.filter((archive) =>
     archive.architectures.some((architecture) =>

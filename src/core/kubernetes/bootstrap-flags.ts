@@ -1,4 +1,4 @@
-/** Flags that k3s takes only when a cluster is founded, and their defaults. */
+/** Lists the flags that k3s accepts only at cluster bootstrap, with their defaults. */
 import { parseFlags, RESERVED } from './reserved-flags.ts'
 
 export const POD_RANGE = '10.42.0.0/16'

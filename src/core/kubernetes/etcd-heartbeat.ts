@@ -1,31 +1,29 @@
+/** Chooses etcd's heartbeat interval from the latency between the servers. */
 import type { ClusterSettings, DistributionKind } from '../base/settings.ts'
 import type { KubernetesSettings } from './settings.ts'
 
 /**
- * For muster's own etcd. A new single member waits one random election timeout before it leads: 0.3–2.8 s
- * here, 0.5–5.5 s with k3s' 500 ms.
+ * The default heartbeat interval of plain etcd. A new single member waits one random election timeout before it becomes
+ * leader: 0.3–2.8 s with this value, and 0.5–5.5 s with the 500 ms of k3s.
  */
 export const ETCD_HEARTBEAT_MS = 250
 
-/** k3s: pkg/etcd/etcd.go; k0s leaves etcd its own. */
+/** Each distribution's default heartbeat interval. k3s sets it in pkg/etcd/etcd.go, and k0s keeps etcd's default. */
 const OWN_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
 
-/**
- * Few, because a change restarts servers. The last is enough for round trips of 1.5 s, more than any
- * satellite link has.
- */
+/** There are few intervals, because a change restarts servers. The longest supports 1.5 s satellite round trips. */
 export const SLOWER_HEARTBEATS_MS: readonly number[] = [250, 500, 1_000]
 
-/** Missed ones until etcd elects another leader. */
+/** etcd elects a new leader after this many missed heartbeats. */
 export const ELECTION_HEARTBEATS = 10
 
-/** Shortest first. */
+/** Returns the heartbeat intervals that a distribution may use, shortest first. */
 export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
   kind === 'none' ? [] : [OWN_MS[kind], ...SLOWER_HEARTBEATS_MS.filter((ms) => ms > OWN_MS[kind])]
 
 /**
- * Grows as soon as round trips exceed it, and shrinks only below half of the shorter one: a route that
- * changes now and then restarts nobody.
+ * Chooses the heartbeat interval with hysteresis, so that varying latency does not restart servers. The interval grows
+ * as soon as round trips exceed it, and shrinks only when they are at most half of a shorter interval.
  */
 export function heartbeatFor(kind: DistributionKind, longestMs: number, currentMs: number): number {
   const steps = heartbeatsOf(kind)
@@ -36,14 +34,14 @@ export function heartbeatFor(kind: DistributionKind, longestMs: number, currentM
 export const heartbeatIn = (settings: ClusterSettings): number | null =>
   (settings.k3s ?? settings).etcdHeartbeatMs ?? heartbeatsOf(settings.distribution)[0] ?? null
 
-/** Also if a person replaced all arguments. */
+/** Whether the user controls etcd's timing, by setting it explicitly or by replacing all server arguments. */
 export const isHeartbeatByPerson = ({ server: { args, env, replaceArgs } }: KubernetesSettings): boolean =>
   replaceArgs ||
   'ETCD_HEARTBEAT_INTERVAL' in env ||
   'ETCD_ELECTION_TIMEOUT' in env ||
   args.some((word) => /(^|=|-)(heartbeat-interval|election-timeout)=/.test(word))
 
-/** Undefined for the default, and if a person has set one. */
+/** Returns the interval to store in the plan, or undefined if it is the default or the user has set an interval. */
 export const heartbeatToStore = (
   { distribution, k3s }: ClusterSettings,
   ms: number | null,
@@ -52,7 +50,7 @@ export const heartbeatToStore = (
     ? undefined
     : ms
 
-/** That of k3s or k0s is among their own settings, because servers change it one by one. */
+/** Sets the heartbeat interval. For k3s and k0s it goes into the Kubernetes settings, so that it is rolled out. */
 export function withHeartbeat(
   { etcdHeartbeatMs: _, ...settings }: ClusterSettings,
   ms: number | undefined,
@@ -63,6 +61,6 @@ export function withHeartbeat(
   return { ...settings, k3s: { ...k3s, ...stored } }
 }
 
-/** As people wrote them. */
+/** Returns the settings as the user wrote them, without the automatically chosen heartbeat interval. */
 export const withoutHeartbeat = (settings: ClusterSettings): ClusterSettings =>
   withHeartbeat(settings, undefined)

@@ -1,10 +1,10 @@
-/** The official releases of k3s: where they are, and which one a cluster gets if nobody chooses. */
+/** Defines where official k3s releases are downloaded from, and which release is the default. */
 import type { KubernetesSettings } from './settings.ts'
 
 export type ReleaseArchitecture = KubernetesSettings['artefacts'][number]['arch']
 
 export interface ReleaseSource {
-  /** It has `VERSION/FILE` below it. Null if a person has switched these downloads off. */
+  /** The base URL, to which `VERSION/FILE` is appended. Null if the user has disabled these downloads. */
   readonly address: string | null
   readonly tested: {
     readonly version: string

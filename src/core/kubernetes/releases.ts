@@ -1,18 +1,18 @@
-/** Features that older releases of k3s and k0s lack. They form a cluster all the same. */
+/** Lists the features that older releases of k3s and k0s lack. Those releases can still form a cluster. */
 
 import type { KubernetesKind } from '../base/settings.ts'
 import { type K3sVersion, k3sVersion } from './settings.ts'
 
-/** First patch release for each minor version. Every later minor has it. */
+/** The first patch release of each minor version that has a feature. All later minor versions have it too. */
 interface Since {
   readonly kind: KubernetesKind
   readonly minors: Readonly<Record<number, number>>
 }
 
 const SINCE = {
-  /** `PUT /v1-k3s/token`. */
+  /** Token rotation through `PUT /v1-k3s/token`. */
   'token-rotation': { kind: 'k3s', minors: { 25: 15, 26: 10, 27: 7, 28: 3 } },
-  /** `--etcd-arg`. */
+  /** The `--etcd-arg` flag. */
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
   /** `--embedded-registry`, with `"*"` among the mirrors. */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
@@ -20,17 +20,14 @@ const SINCE = {
   settings: { kind: 'k0s', minors: { 26: 0 } },
   /** Arguments for kube-router. Without them it routes pods as if all machines were on one LAN. */
   'pods-on-mesh': { kind: 'k0s', minors: { 29: 1 } },
-  /** Traefik as the workers' load balancer. The other one has no build for ARMv7. */
+  /** Traefik as the workers' load balancer. The default, Envoy, has no build for ARMv7. */
   'balancer-on-arm': { kind: 'k0s', minors: { 36: 1 } },
-  /** containerd 2, whose drop-ins have format 3. Its predecessor would not start with one. */
+  /** containerd 2, whose drop-in files use configuration version 3. containerd 1 fails to start with such a file. */
   'containerd-2': { kind: 'k0s', minors: { 36: 0 } },
 } as const satisfies Readonly<Record<string, Since>>
 export type Feature = keyof typeof SINCE
 
-/**
- * @param version null, or text that is no version, counts as new
- * @returns the releases that have the feature; null if this one has it
- */
+/** Names the releases that have the feature. Returns null if `version` has it, or is null or cannot be parsed. */
 export function releasesWith(feature: Feature, version: string | null): string | null {
   const { kind, minors }: Since = SINCE[feature]
   const [, minorText, patchText] = /^v1\.(\d+)\.(\d+)/.exec(version ?? '') ?? []
@@ -44,14 +41,11 @@ export function releasesWith(feature: Feature, version: string | null): string |
 }
 
 interface OwnEtcd {
-  /**
-   * First release of each minor version with etcd 3.5.26 or later, which stores its members as etcd 3.6 reads
-   * them.
-   */
+  /** The first release of each minor version with etcd 3.5.26 or later, whose member list etcd 3.6 reads safely. */
   readonly mended: Readonly<Record<number, readonly [patch: number, release: number]>>
-  /** First release that may have etcd 3.6. Every later minor has it. */
+  /** The first release that may have etcd 3.6. All later minor versions have etcd 3.6. */
   readonly newer: readonly [minor: number, patch: number]
-  /** A release in between, with the last etcd 3.5. */
+  /** The recommended intermediate release, which has the last etcd 3.5. */
   readonly between: string
 }
 
@@ -63,7 +57,7 @@ const OWN_ETCD: Readonly<Record<KubernetesKind, OwnEtcd>> = {
 const isFrom = (a: number, b: number, [x, y]: readonly [number, number]): boolean =>
   a > x || (a === x && b >= y)
 
-/** `old`: etcd 3.6 must not follow; `mended`: it may; `newer`: etcd 3.6. */
+/** Classifies a release's etcd: `old` cannot be upgraded to etcd 3.6, `mended` can, and `newer` is etcd 3.6. */
 function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'mended' | 'newer' {
   const { mended, newer } = OWN_ETCD[kind]
   if (isFrom(minor, patch, newer)) return 'newer'
@@ -72,8 +66,8 @@ function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'mended' 
 }
 
 /**
- * etcd 3.6 reads its members from another place than etcd 3.5. Before 3.5.26, removed members could still be
- * there, and voters as learners: the datastore would lose its quorum.
+ * Rejects a direct upgrade from etcd before 3.5.26 to etcd 3.6, which reads its members from a different store. That
+ * store may still list removed members, or voters as learners, so the datastore could lose its quorum.
  */
 export function etcdError(before: string, wanted: string): string | null {
   const [from, to] = [k3sVersion(before), k3sVersion(wanted)]

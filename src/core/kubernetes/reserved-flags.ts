@@ -1,16 +1,16 @@
 /**
- * Parses arguments as k3s and k0s do, and lists what muster reserves. Configuration and start are both
- * checked against it, so what passes here runs there.
+ * Parses arguments as k3s and k0s do, and lists the flags and variables that muster reserves. The same list is checked
+ * when the configuration is read and when the distribution starts, so the two checks agree.
  */
 import type { KubernetesKind } from '../base/settings.ts'
 
 export interface Flag {
-  /** Long, without dashes. */
+  /** The flag's long name, without leading dashes. */
   readonly name: string
   readonly value: string | null
 }
 
-/** `--name=value`, `--name value`, `-n value`, `--name`. Other words are skipped. */
+/** Parses `--name=value`, `--name value`, `-n value` and `--name`. Other arguments are skipped. */
 export function parseFlags(args: readonly string[], letters: Readonly<Record<string, string>>): Flag[] {
   const flags: Flag[] = []
   for (const [i, word] of args.entries()) {
@@ -36,18 +36,18 @@ const DATA = 'use muster.distribution.data_dir instead'
 const DATABASE = 'use muster.distribution.external_db instead, which is kept secret'
 const RULES = 'use muster.distribution.rules instead'
 
-/** By name without dashes: why it is reserved, or what to write instead. */
+/** Maps a name, without leading dashes, to the reason why it is reserved or to the setting to use instead. */
 type Reasons = Readonly<Record<string, string>>
 
 interface Words {
   readonly letters: Readonly<Record<string, string>>
   /**
-   * Flags that decide which cluster this is, and this machine's part in it. The last of two equal flags wins,
-   * so one line in a forgotten file could make a second cluster.
+   * The flags that determine the cluster's identity and this machine's role. They are reserved because the last
+   * occurrence of a flag wins, so one line in a forgotten file could create a second cluster.
    */
   readonly flags: Reasons
   readonly variables: Reasons
-  /** Refused only at founding, mostly because muster's configuration has keys for them. */
+  /** Flags that are rejected only in muster's configuration, mostly because it has dedicated keys for them. */
   readonly keys: Reasons
 }
 
@@ -102,7 +102,7 @@ export const RESERVED: Readonly<Record<KubernetesKind, Words>> = {
     },
   },
   k0s: {
-    // pkg/config/cli.go
+    // The short flags are defined in pkg/config/cli.go of k0s.
     letters: { c: 'config', l: 'logging', d: 'debug', v: 'verbose' },
     flags: {
       config: CONFIG('k0s'),
@@ -120,14 +120,14 @@ export const RESERVED: Readonly<Record<KubernetesKind, Words>> = {
   },
 }
 
-/** k0s passes them on from --kubelet-extra-args. */
+/** The reserved kubelet flags, which k0s would pass on from `--kubelet-extra-args`. */
 const RESERVED_OF_KUBELET: Reasons = { 'hostname-override': PLACE, 'node-ip': PLACE }
 
 const KUBELET = '--kubelet-extra-args'
 
 export interface SplitArguments {
   readonly own: readonly string[]
-  /** muster adds its own to the same flag, as the second of two would win. */
+  /** The values of `--kubelet-extra-args`. muster merges them with its own, because only the last flag counts. */
   readonly kubelet: readonly string[]
 }
 
@@ -148,7 +148,7 @@ export interface ReservedWord {
   readonly why: string
 }
 
-/** Also with each value of a list, such as `disable-components=control-api`. */
+/** Returns the flag's name, and `name=value` for each list item, such as `disable-components=control-api`. */
 const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
   { name },
   ...(value?.split(',') ?? []).map((one) => ({ name: `${name}=${one}` })),
@@ -164,7 +164,7 @@ export function reservedFlag(kind: KubernetesKind, args: readonly string[]): Res
   )
 }
 
-/** `node-ip=…`, with or without dashes. */
+/** Checks whether a kubelet argument such as `node-ip=…` is reserved. Leading dashes are optional. */
 export const reservedOfKubelet = (argument: string): ReservedWord | null =>
   firstOf(parseFlags([`--${argument.replace(/^-+/, '')}`], {}), RESERVED_OF_KUBELET)
 
@@ -177,7 +177,7 @@ export const reservedVariable = (
     RESERVED[kind].variables,
   )
 
-/** Null if muster's configuration may have the flag. */
+/** Returns why muster's configuration must not contain the flag, or null if the flag is allowed. */
 export function reservedReason(kind: KubernetesKind, flag: string): string | null {
   const { flags, keys } = RESERVED[kind]
   return firstOf([{ name: flag }], { ...flags, ...keys })?.why ?? null

@@ -1,7 +1,4 @@
-/**
- * Settings of k3s or k0s in the plan. Nothing here is secret: every member reads the plan. k0s uses fewer of
- * them.
- */
+/** Defines the k3s settings in the plan; k0s uses a subset. They hold no secrets, as every member reads the plan. */
 import * as z from 'zod'
 import { encode, sameBytes } from '../base/codec.ts'
 import { countSchema, NAME_PATTERN } from '../base/record.ts'
@@ -11,15 +8,15 @@ const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 const urlSchema = z.string().min(1).max(1_024)
 const wordSchema = z.string().min(1).max(512)
 
-/** v1.33.10+k3s1, v1.34.0-rc1+k3s1, v1.33.4+k0s.0. */
+/** Matches versions such as v1.33.10+k3s1, v1.34.0-rc1+k3s1 and v1.33.4+k0s.0. */
 const VERSION_PATTERN =
   /^v(\d{1,4})\.(\d{1,4})\.(\d{1,4})(?:-[0-9a-z.-]{1,32})?\+(?:(?<k3s>k3s)|k0s\.)(\d{1,4})$/
 
-/** It names a file of the plan, and so also an app. It is safe in a path of the disk or of Kubernetes' API. */
+/** Matches the names of files and apps in the plan. They are safe in file paths and in Kubernetes API paths. */
 export const FILE_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/
 export const fileNameSchema = z.string().regex(FILE_NAME_PATTERN)
 
-/** From its URL, from another machine, or from a person. */
+/** A file that a machine downloads from its URL or from a peer, or that an operator supplies. */
 const fileSchema = z.strictObject({
   name: fileNameSchema,
   url: urlSchema.nullable(),
@@ -30,14 +27,14 @@ export type Manifest = z.infer<typeof fileSchema>
 export const MANIFESTS_MAX = 32
 export const manifestListSchema = z.array(fileSchema).max(MANIFESTS_MAX)
 
-/** k3s names a Kubernetes object after the file, up to its first dot. */
+/** A manifest name must be a DNS label, because k3s names a Kubernetes object after the file, up to its first dot. */
 export const manifestNameSchema = z.string().regex(/^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$/)
 export const manifestFileSchema = fileSchema.omit({ name: true })
 
 const argumentsSchema = z.strictObject({
   args: z.array(wordSchema).max(64),
   env: z.record(z.string().regex(/^[A-Za-z_][A-Za-z0-9_]{0,127}$/), z.string().max(2_048)),
-  /** Instead of adding to muster's own. */
+  /** If true, `args` replaces muster's default arguments instead of being added to them. */
   replaceArgs: z.boolean(),
   replaceEnv: z.boolean(),
 })
@@ -45,7 +42,7 @@ export type K3sArguments = z.infer<typeof argumentsSchema>
 
 const kubevipSchema = z.strictObject({
   eip: z.union([z.ipv4(), z.ipv6()]),
-  /** Null: the interface with the machine's LAN address. */
+  /** The network interface for the virtual IP. Null selects the interface with the machine's LAN address. */
   interface: z.string().min(1).max(15).nullable(),
   mode: z.enum(['manifest', 'static-pod']),
   version: z.string().min(1).max(64),
@@ -53,7 +50,7 @@ const kubevipSchema = z.strictObject({
 })
 
 const ruleSchema = z.strictObject({
-  /** `names` are globs. Null matches all. */
+  /** Selects the machines that the rule applies to. `names` are globs, and null matches every machine. */
   match: z.strictObject({
     names: z.array(z.string().min(1).max(63)).max(64).nullable(),
     role: z.enum(['server', 'agent']).nullable(),
@@ -63,14 +60,14 @@ const ruleSchema = z.strictObject({
 })
 export type K3sRule = z.infer<typeof ruleSchema>
 
-/** Plans are sent whole, and during a rollout have the previous settings, too. */
+/** Limits the JSON size of the settings. Every plan carries them in full, plus earlier revisions in a rollout. */
 const SETTINGS_CHARACTERS_MAX = 16_384
 
 export const kubernetesSettingsSchema = z
   .strictObject({
-    /** Null: whatever binary the machine has. */
+    /** The version to run, or null to run whichever binary the machine has. */
     version: z.string().max(64).regex(VERSION_PATTERN).nullable(),
-    /** The binary. Without a URL it is on the machine, or a peer has it. */
+    /** The binary for each architecture. Without a URL, it must already be on the machine or on a peer. */
     artefacts: z
       .array(
         z.strictObject({
@@ -82,18 +79,18 @@ export const kubernetesSettingsSchema = z
       .max(3),
     /** Container images, for sites without a registry. */
     images: z.array(fileSchema).max(16),
-    /** Absent if there are none, as in stored plans. */
+    /** The field is omitted if there are no manifests, for compatibility with stored plans. */
     manifests: z.array(fileSchema).min(1).max(MANIFESTS_MAX).optional(),
     server: argumentsSchema,
     agent: argumentsSchema,
     flannel: z.enum(['vxlan', 'host-gw', 'none']),
-    /** k3s' built-in mirror. */
+    /** Enables the embedded registry mirror of k3s. */
     registry: z.boolean(),
-    /** External datastore. Its address is secret, and stays in each machine's configuration. */
+    /** Whether the datastore is external. Its URL is secret, and stays in each machine's configuration. */
     external: z.boolean(),
     kubevip: kubevipSchema.nullable(),
     rules: z.array(ruleSchema).max(64),
-    /** If the default is too short. The leader sets it (etcd-heartbeat.ts). */
+    /** etcd's heartbeat interval, which the leader sets if the default is too short (etcd-heartbeat.ts). */
     etcdHeartbeatMs: countSchema.optional(),
   })
   .refine((settings) => JSON.stringify(settings).length <= SETTINGS_CHARACTERS_MAX, {
@@ -120,8 +117,8 @@ const compared = new WeakMap<
 >()
 
 /**
- * Arguments and rules are only named, because they are long.
- * @param keyOf what people call a setting such as `server.args`; null leaves it out
+ * Lists the settings that differ from the plan. Only the version is shown with its values, because others are long.
+ * @param keyOf returns the configuration key of a setting such as `server.args`, or null to omit the setting
  */
 export function k3sDifferences(
   here: KubernetesSettings | null,
@@ -129,7 +126,7 @@ export function k3sDifferences(
   keyOf: (setting: string) => string | null = (setting) => setting,
 ): readonly string[] {
   if (here === null || inPlan === null) return []
-  // Cached: this is asked every second, and settings never change in place.
+  // The result is cached, because this runs every second and settings are immutable.
   const before = compared.get(inPlan)
   const differences = before?.here === here ? before.differences : findDifferences(here, inPlan)
   compared.set(inPlan, { here, differences })
@@ -143,8 +140,7 @@ export function k3sDifferences(
 }
 
 function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): string[] {
-  // A machine without a release in its configuration agrees with any: `muster k3s upgrade` gives them all the
-  // same.
+  // A configuration without a version matches any version, because `muster k3s upgrade` sets it cluster-wide.
   const isOpen = here.version === null && here.artefacts.length === 0
   return differingKeys(here, inPlan)
     .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
@@ -177,13 +173,13 @@ export function withManifests(
   return manifests.length === 0 ? settings : { ...settings, manifests: [...manifests] }
 }
 
-/** `settings`, with what `source` has of the settings that are the cluster's, and need no turns. */
+/** Returns `settings` with the manifests of `source`. Manifests are cluster-wide, and change without a rollout. */
 export const withSharedOf = (
   settings: KubernetesSettings,
   source: KubernetesSettings | null,
 ): KubernetesSettings => withManifests(settings, manifestsOf(source))
 
-/** Whether machines get the change one after another. */
+/** Whether a settings change must be applied one machine at a time, which is true unless only manifests change. */
 export const needsRollout = (a: KubernetesSettings | null, b: KubernetesSettings | null): boolean =>
   a !== null && b !== null && !sameKubernetes(withSharedOf(a, b), b)
 
@@ -192,7 +188,7 @@ export interface K3sVersion {
   readonly major: number
   readonly minor: number
   readonly patch: number
-  /** The program's own release of this Kubernetes version. */
+  /** The distribution's own release number, such as the final 1 in `+k3s1`. */
   readonly release: number
 }
 

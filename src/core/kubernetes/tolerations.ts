@@ -1,4 +1,4 @@
-/** Tells whether the taints that people gave a Node keep a pod away. */
+/** Checks whether a pod tolerates the user-defined taints of a Node. */
 import * as z from 'zod'
 
 export interface Taint {
@@ -13,10 +13,10 @@ export const tolerationsSchema = z
   .default([])
 export type Toleration = z.infer<typeof tolerationsSchema>[number]
 
-/** muster's taint for a machine that it has given up (host/distribution/failover/lost-taint.ts). */
+/** The taint that muster sets on a machine that it has marked as failed (failover/lost-taint.ts). */
 export const LOST = 'muster.dev/lost'
 
-/** These are set while a Node is new, cordoned, full or away, and removed again. */
+/** Whether a taint is set and removed automatically, while a Node is new, cordoned, under pressure or unreachable. */
 export const isTemporary = ({ key }: Taint): boolean =>
   key === LOST || /^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
 

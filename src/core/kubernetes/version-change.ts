@@ -1,4 +1,4 @@
-/** What other settings mean for the version of k3s or k0s that runs. */
+/** Detects whether new settings would downgrade the running version of k3s or k0s. */
 import { type KubernetesSettings, k3sVersion } from './settings.ts'
 
 type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
@@ -11,8 +11,8 @@ export interface Downgrade {
 }
 
 /**
- * Settings without a version count as going back, because nobody knows beforehand what they bring: after an
- * upgrade to 1.36.4, /usr/local/bin/k3s is still the 1.36.3 that the machine came with.
+ * Returns an error for a possible downgrade. Removing the version counts, because the result is unknown: after an
+ * upgrade to 1.36.4, /usr/local/bin/k3s may still be the preinstalled 1.36.3.
  * @param running the versions that machines run, or may run
  */
 export function downgradeIn(current: Program, wanted: Program, running: readonly string[]): Downgrade | null {
@@ -42,7 +42,7 @@ export function downgradeIn(current: Program, wanted: Program, running: readonly
   }
 }
 
-/** A release candidate comes before its release. */
+/** Whether `version` is older than `other`. A release candidate is older than its release. */
 function isOlder(version: string, other: string): boolean {
   const [a, b] = [k3sVersion(version), k3sVersion(other)]
   if (a === null || b === null) return false

@@ -1,21 +1,20 @@
 /**
- * Is this server isolated, so that it counts for no quorum? An image on trial may be the cause. Then nobody
- * can permit the way back, and nobody needs this server: it rolls back without a permit (os-rollout-step.ts).
+ * Detects that this server is isolated and counts towards no quorum, possibly because of a trial image. The server then
+ * cannot get a permit and is not needed, so it rolls back without a permit (os-rollout-step.ts).
  *
- * Reachability does not decide this: a server that receives nothing may still be heard, and one that reaches
- * a single other may have the vote which that one needs. But only answers to a leader count for a quorum, so
- * what decides is whether it has one:
- * - A server that signs entries and answers heartbeats knows its leader; one that votes will in a moment.
- * - Its datastore member says if it has no leader. One that does not answer has none if the mesh has lost
- *   every path: no handshake has succeeded for longer than its keys last.
+ * Reachability is not the test: a server that receives nothing may still be heard, and a server that reaches only one
+ * peer may have the vote which that peer needs. Only replies to a leader count for a quorum, so the test is whether the
+ * server has a leader:
+ * - A server that signs entries and answers heartbeats knows its leader. A server that votes soon will.
+ * - The datastore member reports if it has no leader. An unresponsive member has no leader if the mesh has lost every
+ *   path, which means that no handshake has succeeded within the lifetime of the session keys.
  *
- * That must last for {@link ISOLATED_MS} while this node keeps checking: a frozen process starts again. If
- * the image isolates only muster, the datastore must have a healthy majority without this server.
+ * The condition must be observed continuously for {@link ISOLATED_MS}, so the timer restarts after the process was
+ * frozen. If the image isolates only muster, the datastore must have a healthy majority without this server.
  *
- * The network may heal in the very moment of the reboot. Still no other server goes down with this one: it
- * holds the act by its own plan, and from the order to reboot on it permits nobody (permits.ts). If another
- * gets its permits all the same, a majority is healthy without this one. So two isolated servers may roll
- * back at once.
+ * Even if the network recovers during the reboot, no needed server goes down too. This server holds the disruption lock
+ * in its own plan, and grants no permits after the reboot order (permits.ts). If another server still gets its permits,
+ * a majority is healthy without this server. Two isolated servers may therefore roll back at once.
  */
 
 import { type Millis, millis } from '../base/ids.ts'
@@ -26,7 +25,7 @@ import { isDatastoreInternal, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import { canDatastoreSpare, isDowntimeAccepted } from './permits.ts'
 
-/** Held without a break, when last seen. */
+/** A condition that was continuously true from `since` until it was last observed at `seenAt`. */
 export interface LastingCondition {
   readonly since: Millis
   readonly seenAt: Millis
@@ -37,7 +36,7 @@ export function tickIsolated({ state, now }: Step): void {
   const plan = planOf(state)
   if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
   const isOnTrial = plan !== null && os.facts?.trial != null
-  // The only voter is its own leader and quorum.
+  // A sole voter is its own leader, so it never counts as isolated.
   os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
@@ -53,7 +52,7 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
   )
 }
 
-/** @param isSo null: unknown, which is no break within `breakMs` */
+/** Adds an observation to a condition. Null means unknown, which interrupts the condition only after `breakMs`. */
 function lasting(
   before: LastingCondition | null,
   isSo: boolean | null,
@@ -72,7 +71,7 @@ function isMemberLeaderless(state: NodeState, plan: Plan): boolean | null {
   return voter ? false : null
 }
 
-/** A path that the mesh has not reported may exist. */
+/** Whether the mesh reports a lost path to every other member. A path that is not reported may still exist. */
 function isWithoutPaths({ id, mesh }: NodeState, plan: Plan): boolean {
   const lost = new Set(mesh.peers.filter(({ path }) => path === 'none').map((peer) => peer.id))
   return plan.members.every((member) => member.id === id || lost.has(member.id))

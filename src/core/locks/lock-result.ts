@@ -1,11 +1,10 @@
 /**
- * An act ends with its holder's signed result, repeated until the plan shows it; the leader proposes it. It
- * is signed in held-lock.ts (datastore and settings), os-rollout-step.ts (reboots), errand.ts (commands) and
- * decline.ts. An agent's turn may be declined, too, and otherwise ends when the leader sees the result
- * (turns.ts).
+ * Releases a disruption lock on its holder's signed result. The holder repeats the result until the leader has added it
+ * to the plan. Results are signed in held-lock.ts, os-rollout-step.ts, guarded-command.ts and decline.ts. An agent's
+ * rollout step ends when it is declined, or when the leader observes the outcome (rollout-steps.ts).
  *
- * Time alone ends nothing that may have taken a server down (rule 6): the leader gives up only an
- * initialisation or a join (lock-deadline.ts); other acts wait for a person.
+ * A lock that may have taken a server down never times out (rule 6), and only an operator can break it. The leader
+ * times out only an initialisation or a join (lock-deadline.ts).
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -32,11 +31,11 @@ export function lockResultTold({ acts: { result } }: NodeState): Pick<
   }
 }
 
-/** @returns whether an act, or an agent's turn, is about to end */
+/** Proposes a valid signed result that ends a lock or an agent's rollout step. Returns whether there was one. */
 export function takeLockResult(step: Step, plan: Plan): boolean {
   const { state, crypto } = step
   const holders = [...(plan.act === null ? [] : [plan.act]), ...(plan.os?.under ?? [])]
-  // A result that no voter would accept must not keep the act from being given up.
+  // Ignore results that the voters would reject, so that they cannot keep the lock from timing out.
   const result = holders
     .flatMap(({ node }) => lockResultsOf(state, node))
     .find((result) => isValidResult(crypto, plan, result))

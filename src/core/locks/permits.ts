@@ -1,7 +1,7 @@
 /**
- * Acts are disruption locks: the plan holds one at a time, from before a dangerous step begins. The holder
- * needs a majority's permit, for this attempt and in this run of the daemon. It asks just before it acts, so
- * that an old plan on a node that slept does no harm.
+ * Requests and grants permits. Before a disruptive step, the holder of the disruption lock (`plan.act`) needs permits
+ * from a majority of servers, valid for this attempt and this daemon process only. The holder asks just before the
+ * step, so that a node with a stale plan, for example after a suspend, can do no harm.
  */
 
 import { type Statement, statement } from '../base/codec.ts'
@@ -18,7 +18,7 @@ import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
-/** A permit to drain is none to reboot. */
+/** The operation that a permit covers. For example, a permit to drain does not allow a reboot. */
 export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'
 
 export interface LockState {
@@ -29,18 +29,18 @@ export interface LockState {
     readonly until: Millis
     readonly signers: Set<NodeId>
   } | null
-  /** So that no nonce is used twice. */
+  /** Counts the rounds of permit requests, so that no nonce is used twice. */
   rounds: number
-  /** By a majority, in this run. */
+  /** The number of the lock that a majority has permitted since this daemon started. */
   permitted: number | null
   permittedFor: LockStep
   permittedAt: Millis
   askAt: Millis
-  /** Until the plan shows it (lock-result.ts). */
+  /** This node's signed result, which is kept until the plan records it (lock-result.ts). */
   result: LockResult | null
-  /** Kept from going down since then: no permits, a halted rollout, or outside its hours. */
+  /** Since when missing permits, a stopped rollout or a closed maintenance window have blocked this node's step. */
   waitsSince: Millis | null
-  /** A leader's, for an `initialise` or `join`. */
+  /** On the leader: when it first saw the current `initialise` or `join` lock. */
   heldSince: { readonly attempt: number; readonly at: Millis } | null
 }
 
@@ -57,7 +57,7 @@ export const startLocks = (now: Millis): LockState => ({
   heldSince: null,
 })
 
-/** A removal is done to a node, which does not hold it. */
+/** Returns the disruption lock if this node holds it. A node that is being removed does not hold that lock. */
 export function ownLock(state: NodeState): OwnLock | null {
   const act = planOf(state)?.act ?? null
   return act !== null && act.kind !== 'remove' && act.node === state.id ? act : null
@@ -79,7 +79,7 @@ const permitStatement = (era: Digest, act: Named, nonce: string): Statement =>
 export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: LockStep | null): void {
   const { acts } = step.state
   const { now } = step
-  // It expires: another server may be down by then.
+  // A reboot permit expires, because another server may have gone down since it was granted.
   const isOld = wanted === 'reboot' && now - acts.permittedAt >= REBOOT_PERMIT_MS
   if (acts.permitted === act.attempt && acts.permittedFor === wanted && !isOld) return
   acts.permitted = null
@@ -105,8 +105,8 @@ export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: Lock
 }
 
 /**
- * Permits must be given at about the same time. If b permitted a minute ago, and c does now, there was a
- * majority at no moment, and the act may have been taken away in between.
+ * Starts a new round of permit requests. Only permits from one short round count together: permits granted a minute
+ * apart do not prove a majority at any one moment, and the lock may have been broken in between.
  */
 function askAnew(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
   const { state } = step
@@ -120,14 +120,14 @@ function askAnew(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
 }
 
 /**
- * This voter's newest plan must have the act, and so must a later entry that it signed: if the act was taken
- * away, a majority signed that, so one voter of any majority refuses. A server may go down only if each voter
- * of a majority sees a healthy majority without it (rule 6). The holder's own view does not count there,
- * unless a person accepted the downtime.
+ * Whether this voter may grant a permit. The lock must be in its newest plan and in any later entry that it signed: a
+ * majority signs every release, so any majority has a voter that refuses a released lock. A server may go down only if
+ * each voter of a majority sees a healthy majority without it (rule 6). The holder's own vote does not count then,
+ * unless an operator accepted the downtime.
  */
 function mayPermit(state: NodeState, act: Named): boolean {
   if (state.blocked !== null || isRecalling(state)) return false
-  // This server was told to go down without a permit, and may be about to (isolated.ts).
+  // This server may be about to reboot without a permit (isolated.ts), so no other server may go down.
   if (state.os.selfRollbackAt !== null) return false
   const { certified, voting } = state.durable
   const holds = (plan: Plan | undefined): boolean =>
@@ -140,7 +140,7 @@ function mayPermit(state: NodeState, act: Named): boolean {
 function mayGoDown(state: NodeState, plan: Plan, { node }: Named): boolean {
   const { id, distribution: facts } = state
   if (isDowntimeAccepted(plan)) return true
-  // No quorum needs an agent.
+  // An agent may always go down, because it is not part of any quorum.
   if (!isServer(plan, node)) return true
   if (node === id) return false
   if (!needsHealthyDatastore(plan, node)) return true
@@ -177,9 +177,9 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
   const act = ownLock(state)
   const plan = planOf(state)
   const { asking } = state.acts
-  // Requests are always for the act that this node holds (tickHeldLock).
+  // A pending request is always for the lock that this node holds (see `tickHeldLock`).
   if (act === null || plan === null || asking?.attempt !== message.attempt) return
-  // Too late, from an earlier round: no fault.
+  // A late permit from an earlier round is ignored. It is not a protocol violation.
   if (message.nonce !== asking.nonce || step.now >= asking.until) return
   const bytes = permitStatement(plan.era, act, message.nonce)
   if (!plan.voters.includes(from) || !step.crypto.verify(from, bytes, message.signature)) {

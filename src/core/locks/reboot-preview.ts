@@ -1,6 +1,6 @@
 /**
- * Can the cluster spare a server for a while (rule 6)? One node's view, which keeps the leader from starting
- * what no voter would permit. permits.ts decides, by a majority.
+ * Estimates from one node's view whether a server can safely go down (rule 6), so that the leader does not start a step
+ * that no voter would permit. The binding decision is made by a majority, in permits.ts.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -27,7 +27,7 @@ export function whyNotSpared(look: StateAt, plan: Plan, node: NodeId): QuorumLac
   })
 }
 
-/** The leader uses each server's own report, others the leader's view. */
+/** Returns a server's datastore health: on the leader from the server's report, elsewhere from the leader's view. */
 export function datastoreSeen({ state }: StateAt, plan: Plan, id: NodeId): NodeFacts['datastore'] {
   if (isLeader(state)) return factsOf(state, id)?.datastore ?? null
   const { datastore } = state.heartbeats.view
@@ -42,11 +42,11 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
 }
 
 /**
- * The datastore counts a voter that the plan does not: its join was given up just before it succeeded. It has
- * to join again first: another act could wait for this very vote.
+ * Whether the datastore has a voter that the plan does not list, because its join was aborted just before it succeeded.
+ * That server must finish joining first, or another lock holder could wait forever for its vote.
  */
 export function hasUncountedVoter(look: StateAt, plan: Plan): boolean {
-  // Not the combined view, which is a heartbeat old.
+  // Use each member's own report, because the leader's combined view is one heartbeat old.
   const words = plan.datastore.members.flatMap((id) => datastoreSeen(look, plan, id)?.members ?? [])
   const voters = words.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(

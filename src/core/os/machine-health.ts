@@ -1,4 +1,4 @@
-/** Images on trial, and commands under an act, have to prove the machine healthy. */
+/** Defines the health check that a machine must pass after a trial boot or a guarded command. */
 import { isDistributed } from '../datastore/distribution.ts'
 import type { Plan } from '../plan/plan.ts'
 import { servingFailure } from '../serving/state.ts'

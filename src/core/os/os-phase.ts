@@ -1,21 +1,21 @@
 /**
- * How far this machine is with booting another image. Derived from the plan, the slots and the machine's
- * health, so a restarted daemon goes on at the same point.
+ * Derives this machine's phase in an OS upgrade from the plan, the slots and the machine's health, so that a restarted
+ * daemon continues at the same point.
  *
- *                         the turn can be called off                the new image runs
+ *                         the step can be cancelled                 the new image runs
  *         idle ──▶ staging ──▶ staged ──▶ drained ══reboot══▶ trial ──▶ proven ──▶ arrived ──▶ landed ──▶ idle
  *                     │           │          │                  │
  *                     └───────────┴──────────┤                  └──▶ failed ══reboot══▶ fallen ──▶ idle
  *                                            ▼
  *                                       called-off ──▶ declined ──▶ idle
  *
- * - **A rollback** to the image before needs no trial: drained ══reboot══▶ arrived.
- * - **A power cut** while drained boots the new image without an order.
- * - **A person ends the turn** of a trial: it is kept once healthy, because a reboot needs a turn. If the
- *   rollout was given up, the image is disowned: the next boot is the image before.
+ * - A rollback to the previous image needs no trial boot: drained ══reboot══▶ arrived.
+ * - A power cut while the node is drained boots the new image without an order.
+ * - If an operator ends the rollout step during a trial, the image is kept once it is healthy, because a reboot needs a
+ *   step. If a power cut booted it and the rollout was aborted, the next boot uses the previous image (`disowned`).
  *
- * A server needs a permit to drain, to reboot, and to give up a trial, which is a reboot too (rule 6). It
- * goes down only in its maintenance window, except to give up a sick image.
+ * A server needs a permit to drain, to reboot, and to roll back a trial, which is also a reboot (rule 6). It goes down
+ * only in its maintenance window, except to roll back an unhealthy image.
  */
 
 import type { Millis } from '../base/ids.ts'
@@ -31,18 +31,18 @@ import type { NodeState } from '../state.ts'
 import { healthError } from './machine-health.ts'
 
 export interface OsState {
-  /** Null: no A/B slots, or not known yet. */
+  /** Null if the machine has no A/B slots, or if the host has not reported them yet. */
   facts: OsFacts | null
-  /** The host has looked. */
+  /** True once the host has confirmed that the machine has no A/B slots. */
   slotless: boolean
   trialSince: Millis | null
   wellSince: Millis | null
-  /** The last order to reboot, within the maintenance window. */
+  /** The last reboot order that was given within the maintenance window. */
   goesDown: { readonly attempt: number; readonly at: Millis } | null
-  /** During a trial. */
+  /** How long this node has been without a leader. It is tracked only during a trial boot. */
   leaderless: LastingCondition | null
   datastoreLeaderless: LastingCondition | null
-  /** When the host was told to roll back without a permit; null also if it did not go down. */
+  /** When the host was told to roll back without a permit. It is cleared if the machine does not reboot in time. */
   selfRollbackAt: Millis | null
 }
 
@@ -60,21 +60,21 @@ export const startOs = (): OsState => ({
 export type OsPhase =
   | 'idle'
   | 'staging'
-  /** In its slot; the turn can begin. */
+  /** The image is in the inactive slot, and the node can be drained. */
   | 'staged'
-  /** The next boot is the new image. */
+  /** The node is drained, and the new image boots next. */
   | 'drained'
-  /** Out of hours, or the rollout was aborted: undo, and give the turn back. */
+  /** The maintenance window has closed or the rollout was aborted. The machine undoes and declines its step. */
   | 'called-off'
   | 'declined'
   | 'trial'
   | 'proven'
-  /** Given up; the reboot needs a permit. */
+  /** The trial has failed. The reboot into the previous image needs a permit. */
   | 'failed'
-  /** The same, without a turn to reboot in. */
+  /** The trial image is rejected, but the machine has no rollout step in which to reboot. */
   | 'disowned'
   | 'fallen'
-  /** Runs the wanted image, and has to stay healthy. */
+  /** The machine runs the desired image, but has not been healthy for long enough yet. */
   | 'arrived'
   | 'landed'
 
@@ -131,11 +131,11 @@ export const isStaged = (os: OsRollout, facts: OsFacts): boolean =>
 export const isSteady = (state: NodeState, now: Millis): boolean =>
   state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
 
-/** Rule 17. */
+/** An image in its trial boot must also pass the checks that it can run and expose pods (rule 17). */
 const hasServed = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
-/** A machine that was just told to reboot is going down already. */
+/** Whether a closed window or an abort cancels the rollout step. It is too late just after a reboot order. */
 function isCalledOff(
   { os: { goesDown } }: NodeState,
   { policy, state }: OsRollout,
@@ -149,7 +149,7 @@ function isCalledOff(
   return goesDown?.attempt !== attempt || now - goesDown.at >= REBOOT_PERMIT_MS
 }
 
-// --- an image on trial -------------------------------------------------------------------------------------
+// --- trial boots -------------------------------------------------------------------------------------------
 
 function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): OsPhase {
   const isUnwanted = isByPowerCut(facts, plan)
@@ -160,8 +160,8 @@ function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): 
 }
 
 /**
- * An image may cut off a whole site, and the leader with it. That leader goes on for {@link LEADER_QUORUM_MS}, and is
- * missed only some seconds later: long enough to look steady. A later word of it shows that a majority answers.
+ * Whether the leader was still heard {@link LEADER_QUORUM_MS} after this node became healthy, which proves that it has
+ * a majority. An image may isolate a whole site with the leader, which then stays leader long enough to look healthy.
  */
 function reachesMajority(state: NodeState): boolean {
   const { os, replication } = state
@@ -170,7 +170,7 @@ function reachesMajority(state: NodeState): boolean {
   )
 }
 
-/** An image from a turn that a person ended goes as soon as it is unhealthy: another is to come. */
+/** Returns why the trial image must be rolled back. An image from a cancelled step gets no time to become healthy. */
 export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { facts, wellSince, trialSince } = state.os
   const { os } = plan
@@ -193,7 +193,7 @@ export const ROLLOUT_GIVEN_UP = 'the rollout was given up before this machine we
 const isOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: Millis): boolean =>
   trialSince !== null && now - trialSince >= policy.healthDeadlineMs
 
-/** From another turn, and of another image. */
+/** Whether the trial image comes from an earlier rollout step, and is not the image that this rollout wants. */
 export const isLeftover = (
   { target, isBack }: OsRollout,
   attempt: number,
@@ -204,8 +204,8 @@ export const isLeftover = (
 const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
 
 /**
- * Runs the image that everyone gives up, although the plan counts this node as rolled back. It stays
- * unconfirmed, so that the machine can still fall back.
+ * Whether the node runs the image that is being rolled back, although the plan counts the node as rolled back. The
+ * image then stays unconfirmed, so that the machine can still fall back.
  */
 const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

@@ -1,3 +1,4 @@
+/** Reports the problems of OS upgrades and rollbacks for the status. */
 import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { ISOLATED_MS } from '../base/timing.ts'
@@ -21,15 +22,15 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
   return [...restoring(plan, plan.os), ...own(state, plan, now), ...keptOnTrial(state, plan, plan.os, now)]
 }
 
-/** During a rollout of settings, `muster rollout` without `--os` means that one. */
+/** Formats a `muster rollout` command for the image rollout. It needs `--os` during a settings rollout. */
 export const steerText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
   `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
 
-/** A lost machine's turn never ends by itself, and blocks everything else. */
+/** Returns a hint to end a lost machine's rollout step, which never times out and blocks all other operations. */
 export const lostText = (plan: Plan): string =>
   isOsUnderWay(plan) ? `end the turn of the lost machine with ${osBreakText(plan)}, then ` : ''
 
-/** The image before may not read what a newer version wrote. */
+/** Returns a hint that names the pre-rollout snapshot, because the previous image may not read newer data. */
 export const savedText = (plan: Plan, { snapshot }: OsRollout): string =>
   snapshot?.node == null
     ? ''
@@ -100,7 +101,7 @@ function own(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
           : 'fix what it checks before the rollout’s deadline, or this machine goes back to its previous image',
     })
   }
-  // In a rollback the fallen image does not matter.
+  // A failed upgrade is no longer a problem once the whole cluster is rolling back.
   if (facts.fallback !== null && facts.trial === null && !isBack) {
     problems.push({
       code: 'os.fell-back',
@@ -112,7 +113,7 @@ function own(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return [...problems, ...stray(state, plan, now)]
 }
 
-/** An image on trial without a turn. */
+/** Warns about an image that is still in its trial boot after the machine's rollout step has ended. */
 function stray(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { facts } = state.os
   if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial)
@@ -129,7 +130,7 @@ function stray(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   ]
 }
 
-/** A server that should give up its trial, but that the others may need. */
+/** Warns about a server that cannot roll back its failed image, because the quorum may depend on the server. */
 function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
   const { trialSince, selfRollbackAt } = state.os
   if (trialSince === null || now < trialEnd(state, now) + ISOLATED_MS) return []

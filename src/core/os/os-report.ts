@@ -1,3 +1,4 @@
+/** Builds the report on this machine's OS slots and upgrade progress that is sent to the leader. */
 import type { Millis } from '../base/ids.ts'
 import { isLargeCluster, planOf } from '../consensus/voters.ts'
 import { bootsWantedImage, type OsFacts, type OsReport } from '../plan/os.ts'
@@ -20,7 +21,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     fetched,
     open: isOpen,
     trial,
-    // Even a healthy image needs a turn to be given up.
+    // A rejected image is reported as unhealthy, so that the leader grants the rollout step to roll it back.
     healthy: isSteady(state, now) && !facts.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,
@@ -28,7 +29,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
   }
 }
 
-/** `staged`: the rollout for which this machine is ready. */
+/** Returns the number of the rollout that this machine is ready for (`staged`), and any problem in preparing. */
 export function osReadiness({ os }: Plan, facts: OsFacts): Pick<OsFacts, 'staged' | 'problem'> {
   const { problem } = facts
   if (os === null || !os.isBack) return { staged: facts.staged, problem }
@@ -39,7 +40,7 @@ export function osReadiness({ os }: Plan, facts: OsFacts): Pick<OsFacts, 'staged
 
 const NO_WAY_BACK = 'there is nothing to roll back to: the previous image is in none of this machine’s slots'
 
-/** In tenths in large clusters: everybody gets each machine's progress. */
+/** Rounds download progress to 10% steps in large clusters, because every change is sent to every member. */
 export function reportedProgress(
   { fetched }: Pick<OsReport, 'fetched'>,
   plan: Plan | null,

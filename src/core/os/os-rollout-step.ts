@@ -1,4 +1,4 @@
-/** A node's part in a rollout of an OS image (rule 7). os-phase.ts has the phases. */
+/** Performs this node's step of an OS image rollout (rule 7). os-phase.ts defines the phases. */
 
 import { assertNever, type Millis, millis } from '../base/ids.ts'
 import type { Deadline, Step } from '../base/step.ts'
@@ -25,7 +25,7 @@ import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
-  // The last run may have ordered a reboot without a permit.
+  // The daemon may have ordered a rollback without a permit just before it restarted.
   if (
     os.facts === null &&
     facts?.isLeaving === true &&
@@ -49,7 +49,7 @@ export function tickOsRolloutStep(step: Step): void {
   signReboot(step)
 }
 
-/** Null while the host must not touch the slots. */
+/** Returns what the host should do with the A/B slots, or null if it must not touch them. */
 export function osOrder(step: Step): OsOrder | null {
   const { state } = step
   const plan = planOf(state)
@@ -80,7 +80,8 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
-    // Also undoes a cordon, or the machine would stay drained until the next night, and disarms the image.
+    // Both orders cancel the trial boot and uncordon the node, which would otherwise stay drained until its next
+    // window.
     case 'called-off':
     case 'declined':
       return { kind: os.state === 'aborted' ? 'rest' : 'stage' }
@@ -107,7 +108,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
 const CHANGED =
   'the repositories changed after the first machine had prepared its image: run `muster upgrade` again, or upgrade to a container image'
 
-/** The first machine that asked the same repositories got another image: a tag may have moved. */
+/** Whether this machine got a different image than the first machine with the same repositories, as if a tag moved. */
 function isOther(
   { heartbeats }: NodeState,
   { target, moved }: OsRollout,
@@ -120,7 +121,7 @@ function isOther(
   return first != null && first.offer !== own.offer
 }
 
-/** Nobody can permit an isolated server's rollback (isolated.ts). */
+/** Whether a failed image may be rolled back now. An isolated server needs no permit (isolated.ts). */
 function mayGiveUp(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
   if (state.shutdown === 'going') return false
@@ -129,16 +130,16 @@ function mayGiveUp(state: NodeState, plan: Plan, now: Millis): boolean {
   return true
 }
 
-/** An agent needs a leader, except to give up an image: that may be what isolates it. */
+/** A server needs a permit. An agent needs a leader, except for a rollback, because the image may be isolating it. */
 function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
   const act = ownLock(state)
   if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
-  // A permit for another step is void already (permits.ts).
+  // The step need not be compared, because permits.ts discards a permit that was given for another step.
   return state.acts.permitted === act.attempt
 }
 
-/** Taken back if the machine gets unhealthy. */
+/** Signs the result of this server's reboot, and withdraws the result if the machine becomes unhealthy. */
 function signReboot({ state, now, crypto }: Step): void {
   const { acts } = state
   const plan = planOf(state)

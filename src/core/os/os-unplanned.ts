@@ -1,11 +1,11 @@
 /**
- * What a node does with its A/B slots when no rollout tells it to.
+ * Manages a node's A/B slots when no rollout controls them.
  *
- * - **Blocked since its start**, perhaps by the image on trial: its kernel shows other hardware, or does not
- *   mount the disk with the state. So the node rolls back when the trial's time is over. That needs no
- *   permit: the node signs nothing, and its datastore did not start in this boot.
- * - **Reset in its turn**, and perhaps in another cluster, which had no rollout. Its trial is kept once
- *   healthy, and an armed image is disarmed, or a later power cut would boot another system.
+ * - A node that is blocked from its start rolls back when the trial expires. The trial image may be the cause, if it
+ *   reports other hardware or does not mount the state disk. No permit is needed, because the node signs nothing and
+ *   its datastore did not start in this boot.
+ * - A node that was reset during its rollout step may now be in a cluster without a rollout. It keeps a trial image
+ *   once it is healthy, and cancels a pending trial boot, or a later power cut would boot another system.
  */
 
 import type { Millis } from '../base/ids.ts'
@@ -15,7 +15,7 @@ import { DEFAULT_POLICY, type OsFacts, type OsOrder } from '../plan/os.ts'
 import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
-/** For the whole boot, or until a person decides. */
+/** The problems that block a node from its start until it reboots or an operator intervenes. */
 const SINCE_START: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
 
 export function orderUnplanned({ state, now }: Step, facts: OsFacts): OsOrder | null {

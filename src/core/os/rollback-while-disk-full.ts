@@ -1,14 +1,13 @@
 /**
- * A node whose disk refuses writes sends nothing and gives no orders, except to give up an image on trial
- * whose time is over: that may be what fills the disk. Nothing needs to be on disk first: the plan has this
- * machine's turn, and the next boot sees that another image runs than the armed one.
+ * Rolls back an expired trial image while the disk rejects writes, because the image may be what fills the disk. Such a
+ * node sends no messages and gives no other orders. Nothing has to be persisted first: the plan already has the rollout
+ * step, and the next boot detects the fallback.
  *
- * Nobody can permit it, so the others must do without this server:
- * - It was silent for {@link ISOLATED_MS}: none of its votes, signatures and permits counts any more.
- * - It is an agent, or its datastore does without it. A server whose datastore does not answer stays: it may
- *   answer the others.
+ * The node cannot request a permit, so it rolls back only if the cluster does not need it:
+ * - It has sent nothing for {@link ISOLATED_MS}, so its votes, signatures and permits have expired.
+ * - It is an agent, or the datastore does not need it. An unresponsive datastore member may still answer its peers.
  *
- * Why no other server goes down meanwhile: isolated.ts.
+ * isolated.ts explains why no other server goes down at the same time.
  */
 
 import type { Millis } from '../base/ids.ts'
@@ -23,12 +22,12 @@ import { osPhase } from './os-phase.ts'
 import { takeOsFacts } from './os-rollout-step.ts'
 
 /**
- * @param since when the disk first refused a write
- * @param waiting events for later; the host's facts among them count already
+ * @param since when the disk first rejected a write
+ * @param waiting the queued events; the host's state reports among them are applied immediately
  */
 export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readonly Event[]): OsOrder | null {
   const { state, now } = step
-  // Each has the whole state. An earlier one would restart the trial at each check.
+  // Use only the latest report of each kind. Each is complete, and an older report would restart the trial timer.
   const os = waiting.findLast((event) => event.kind === 'os')
   const distribution = waiting.findLast((event) => event.kind === 'distribution')
   const mesh = waiting.findLast((event) => event.kind === 'mesh')
@@ -39,13 +38,13 @@ export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readon
   const trial = state.os.facts?.trial ?? null
   if (plan === null || plan.os === null || trial === null || !mayGiveHostOrders(state)) return null
   watchDatastoreLeader(state, plan, now)
-  // Nobody hears this machine: it is not healthy.
+  // The machine counts as unhealthy, because it cannot send messages.
   const unwell = { ...state, os: { ...state.os, wellSince: null } }
   if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
-  // It may be going down when the disk recovers, and must permit nobody then.
+  // If the disk recovers during the reboot, this server must not permit another server to go down.
   state.os.selfRollbackAt = now
-  // The host gets its current order once the disk recovers.
+  // Clear the cached order, so that the current order is sent to the host once the disk recovers.
   state.lastOrders.os = ''
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'

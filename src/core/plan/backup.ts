@@ -1,10 +1,10 @@
 /**
- * Restores the datastore from a backup. One server has it decrypted on its disk and begins a datastore from
- * it; the others move their data aside and join. If the backup is useless, a person ends the act, and another
- * server goes on with its own data.
+ * Plans a datastore restore from a backup. One server has the decrypted backup and creates a datastore from it; the
+ * others move their data aside and join. If the backup is unusable, an operator breaks the disruption lock, and another
+ * server continues with its own data.
  *
- * k3s and k0s delete the objects that a manifest no longer has. So data and manifests change in the same entry of
- * the plan: no server ever has the one without the other.
+ * The data and the manifests change in the same plan entry, so that no server has one without the other. This matters
+ * because k3s and k0s delete the objects that a manifest no longer contains.
  */
 import type { Digest, NodeId } from '../base/ids.ts'
 import { type Manifest, manifestsOf, withManifests } from '../kubernetes/settings.ts'
@@ -24,21 +24,21 @@ export function withoutBackup({
   return datastore
 }
 
-/** In any order, and from wherever. */
+/** Whether two lists have the same manifests by name and checksum, ignoring order and URLs. */
 export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boolean =>
   a.length === b.length &&
   a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
 
 /**
- * When a restore is given up. The server that goes on may have the former data or the restored, and a manifest of
- * the other would delete objects. Without manifests they all stay.
+ * Returns the settings after a cancelled restore, without the backup's manifests. The server that continues may have
+ * the old or the restored data, and mismatched manifests would delete objects. With no manifests, all objects stay.
  */
 export const settingsAfterGivingUp = ({ settings, datastore }: Plan): Plan['settings'] =>
   datastore.hasBackupManifests && settings.k3s !== null
     ? { ...settings, k3s: withManifests(settings.k3s, []) }
     : settings
 
-/** Null if the cluster's stay as they are. */
+/** Returns the backup's manifests if they differ from the cluster's, and null otherwise. */
 export const changedManifests = (
   { settings: { k3s } }: Plan,
   manifests: readonly Manifest[] | undefined,
@@ -66,13 +66,13 @@ export function backupError(plan: Plan, node: NodeId): { fault: string; hint: st
   }
 }
 
-/** While the datastore is rebuilt it has no members. */
+/** Returns the servers that have datastore data. During a rebuild, `members` is empty and `remains` lists them. */
 const havingData = ({ datastore: { remains, members } }: Plan): readonly NodeId[] => remains?.nodes ?? members
 
-/** A backup can rescue a datastore that waits for ever to be rebuilt, or for a joiner. */
+/** Whether a restore may take the disruption lock. It may take over from a rebuild or join, which could be stuck. */
 export const isReplaceable = ({ act }: Plan): boolean => act === null || ['reset', 'join'].includes(act.kind)
 
-/** Check {@link backupError} first. */
+/** Returns the plan changes that start a restore. The caller must check {@link backupError} first. */
 export function beginFromBackup(
   plan: Plan,
   node: NodeId,

@@ -1,4 +1,4 @@
-/** What changes a plan, and the signed results that end acts, under their released names. */
+/** Defines causes (requested plan changes) and the signed results that release a disruption lock (`act`). */
 import * as z from 'zod'
 import { type Statement, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
@@ -28,7 +28,7 @@ export const outcomeSchema = z.strictObject({
 })
 export type LockOutcome = z.infer<typeof outcomeSchema>
 
-/** The holder is healthy, and never goes down for this attempt. */
+/** A signed promise that the lock holder is healthy, and will never go down for this attempt. */
 export const declineSchema = z.strictObject({
   act: ownLockKindSchema.extract(['upgrade', 'reboot']),
   node: nodeIdSchema,
@@ -39,35 +39,35 @@ export type Decline = z.infer<typeof declineSchema>
 export const ranSchema = z.strictObject({
   node: nodeIdSchema,
   attempt: countSchema,
-  /** False: it never began, and never will. */
+  /** False if the command never started and never will. */
   began: z.boolean(),
   signature: signatureSchema,
-  /** Only with `--all`: halts the rollout. */
+  /** Why the command failed. It is set only for `muster run --all`, and halts the rollout. */
   fault: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX).optional(),
 })
 export type GuardedCommandResult = z.infer<typeof ranSchema>
 
 const causeKinds = [
   z.strictObject({ kind: z.literal('lead') }),
-  /** A new cluster takes the level of its founders, and the settings that its genesis had no place for. */
+  /** Gives a new cluster the format level of its first machines, and the settings that a genesis cannot store. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
   z.strictObject({ kind: z.literal('admit'), record: signedRecordSchema }),
   z.strictObject({ kind: z.literal('initialise'), node: nodeIdSchema }),
   /** Another attempt to rebuild the datastore. */
   z.strictObject({ kind: z.literal('reset'), node: nodeIdSchema }),
-  /** From the snapshot before a rollout, on the server that has it. */
+  /** Restores the datastore from the snapshot taken before a rollout, on the server that has the snapshot. */
   z.strictObject({ kind: z.literal('restore'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('join'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('outcome'), outcome: outcomeSchema }),
   z.strictObject({ kind: z.literal('declined'), decline: declineSchema }),
   z.strictObject({ kind: z.literal('promote'), sealed: sealedSecretSchema }),
-  /** Of a dead server, or of a revoked one whose removal was broken off. */
+  /** Starts removing a dead server, or a revoked server whose removal was interrupted. */
   z.strictObject({ kind: z.literal('remove'), node: nodeIdSchema, why: z.enum(['dead', 'revoked']) }),
   /** The datastore no longer lists this server. */
   z.strictObject({ kind: z.literal('datastore-left'), node: nodeIdSchema, attempt: countSchema }),
-  /** Last step of a removal. */
+  /** Completes the removal of a server. */
   z.strictObject({ kind: z.literal('left'), node: nodeIdSchema, attempt: countSchema }),
-  /** Cancels a removal: the others cannot do without the server. */
+  /** Cancels the removal of a server that the other servers still need. */
   z.strictObject({ kind: z.literal('stay'), node: nodeIdSchema, attempt: countSchema }),
   /** A machine with a new identity gets its old name back. */
   z.strictObject({ kind: z.literal('rename'), node: nodeIdSchema }),
@@ -75,21 +75,21 @@ const causeKinds = [
     kind: z.literal('command'),
     ordered: orderedCommandSchema,
     targets: z.array(nodeIdSchema).max(2),
-    /** Of targets that are no members. */
+    /** The signed node records of targets that are not members. */
     records: z.array(signedRecordSchema).max(2),
-    /** For a promotion. */
+    /** For a promotion: the servers' secret, encrypted for the new server. */
     sealed: sealedSecretSchema.nullable(),
     /** For an upgrade: Kubernetes' version in the servers' current image. */
     before: z.string().max(64).nullable(),
-    /** For a rotation. */
+    /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
-    /** For settings. Only an entry that 0.1.0 took part in lacks it, and one may still be on a disk. */
+    /** Manifest changes apply without a rollout. Absent only in stored entries that muster 0.1.0 took part in. */
     manifestsAtOnce: z.literal(true).optional(),
   }),
   z.strictObject({ kind: z.literal('abort'), node: nodeIdSchema, attempt: countSchema }),
-  // changes/etcd-heartbeat.ts
+  // The etcd heartbeat interval (changes/etcd-heartbeat.ts).
   z.strictObject({ kind: z.literal('pace'), heartbeatMs: countSchema }),
-  // changes/settings-rollout.ts
+  // Settings rollouts (changes/settings-rollout.ts). A `turn` is an agent's rollout step.
   z.strictObject({ kind: z.literal('upgrade'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('turn'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('turned'), node: nodeIdSchema, number: countSchema }),
@@ -100,7 +100,7 @@ const causeKinds = [
     reason: z.string().min(1).max(512),
   }),
   z.strictObject({ kind: z.literal('rolled'), number: countSchema }),
-  // changes/os.ts
+  // OS image rollouts (changes/os.ts).
   z.strictObject({ kind: z.literal('reboot'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('landed'), landing: landingSchema }),
   z.strictObject({ kind: z.literal('os-turn'), node: nodeIdSchema }),
@@ -117,9 +117,9 @@ const causeKinds = [
     number: countSchema,
     reason: z.string().min(1).max(400),
   }),
-  // changes/guarded-command.ts
+  // The result of a guarded command (changes/guarded-command.ts).
   z.strictObject({ kind: z.literal('ran'), ran: ranSchema }),
-  // changes/command-rollout.ts
+  // Command rollouts (changes/command-rollout.ts). An `errand` is a guarded command.
   z.strictObject({ kind: z.literal('errand'), node: nodeIdSchema }),
   z.strictObject({
     kind: z.literal('errand-halt'),
@@ -128,11 +128,11 @@ const causeKinds = [
     reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX),
   }),
   z.strictObject({ kind: z.literal('errand-done'), number: countSchema }),
-  /** A server went down without an act, at plan index `since`. */
+  /** Records that a server rebooted without the disruption lock, at plan index `since`. */
   z.strictObject({ kind: z.literal('unguarded'), node: nodeIdSchema, since: countSchema }),
 ] as const
 
-/** `index`: of the first proposal; `at`: as in the history. */
+/** A requested plan change. `index` is the plan index of its first proposal, and `at` is the leader's wall time. */
 export const causeSchema = z.strictObject({
   what: z.discriminatedUnion('kind', causeKinds),
   by: nodeIdSchema,
@@ -232,7 +232,7 @@ export const signRebootResult = (
   signature: crypto.sign(landingStatement(era, landing)),
 })
 
-/** Rule 7: the target's digest, booted and healthy. In a rollback any other. */
+/** Validates a reboot result. Success needs the target image's digest, or in a rollback any other (rule 7). */
 function endsReboot(crypto: Crypto, { era, act, os }: Plan, landing: RebootResult): boolean {
   return (
     act?.kind === 'reboot' &&

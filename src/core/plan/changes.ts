@@ -1,4 +1,4 @@
-/** `plan × cause → plan`: a pure function that every voter computes before it signs. */
+/** Applies a cause (a requested change) to the plan. Every voter runs this pure function before it signs. */
 
 import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
@@ -26,7 +26,7 @@ import { turnAgent, turnedAgent, upgrade } from './changes/settings-rollout.ts'
 import type { OrderedCommand } from './commands.ts'
 import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
 
-/** Null: no honest voter signs it. */
+/** Returns the next plan, or null if the change is invalid, in which case no honest voter signs it. */
 export function applyCause(crypto: Crypto, plan: Plan, cause: Cause): Plan | null {
   const result = change(crypto, plan, cause)
   return result === null || isRefusal(result) ? null : result
@@ -40,7 +40,7 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     const { errand, ...changed } = { ...plan, ...changes }
     return {
       ...changed,
-      // No key for what is absent: it would change the plan's hash.
+      // Omit the key if the value is undefined, because the key would change the plan's hash.
       ...(errand !== undefined && { errand }),
       history: [...changed.history, { ...line, ...newVersion(plan, changed) }].slice(-HISTORY_MAX),
     }
@@ -140,7 +140,7 @@ const givenBy = (what: Cause['what']): Plan['history'][number]['by'] =>
     ? { who: giverOf(what.ordered), where: what.ordered.origin, why: what.ordered.why }
     : null
 
-/** For a signed command the key: the node that passes it on could claim any name. */
+/** Names a command's author. A signed command shows its key, because the forwarding node could claim any name. */
 const giverOf = ({ who, operator }: OrderedCommand): string =>
   operator === null ? who : `operator …${operator.operator.slice(-8)}`
 

@@ -1,9 +1,9 @@
-/** Who may command the cluster (rule 9): people on a server, and operators by their signature. The token is not enough. */
+/** Authorises commands (rule 9). They must come from a server or be signed by an operator; a token is not enough. */
 import type { Crypto } from '../base/crypto.ts'
 import { commandStatement, isSigned, type OrderedCommand } from './commands.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 
-/** The server where a command is given asks this, and so does each voter before it signs. */
+/** Returns why a command is unauthorised, or null. The receiving server and every voter run this check. */
 export function authorityError(
   crypto: Crypto,
   plan: Plan,

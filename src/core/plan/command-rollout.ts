@@ -1,15 +1,15 @@
-/** `muster run --all` in the plan. Absent while there is none, as in stored plans. */
+/** Defines how the plan stores `muster run --all`. The field is absent while no such rollout exists. */
 
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { redactedText } from '../base/redact.ts'
 import { shellWord } from '../base/shell-quoted.ts'
 
-/** Longer commands belong in a script on the machines. */
+/** The maximum length of a command line, in characters. Longer commands belong in a script on the machines. */
 export const WORDS_MAX = 4_096
 export const TIMEOUT_MIN_MS = 60_000
 export const TIMEOUT_MAX_MS = 86_400_000
-/** Kept of a command's last output. */
+/** The maximum length of a failed command's error, including the end of its output. */
 export const GUARDED_COMMAND_ERROR_MAX = 400
 
 export const guardedCommandSchema = z.strictObject({
@@ -26,40 +26,40 @@ export const guardedCommandSchema = z.strictObject({
   /** The command reboots the machine, and is done only after that. */
   reboots: z.boolean(),
   drains: z.boolean(),
-  /** A machine not healthy again by then halts the rollout. */
+  /** The rollout halts if a machine is not healthy again within this time. */
   timeoutMs: z.number().int().min(TIMEOUT_MIN_MS).max(TIMEOUT_MAX_MS),
-  /** Even if too few servers are left meanwhile (rule 6). */
+  /** Run the command even if the cluster loses its quorum while a server is down (rule 6). */
   acceptDowntime: z.boolean(),
 })
 
 export const commandRolloutSchema = guardedCommandSchema.extend({
-  /** Plan index of its beginning. */
+  /** The plan index at which the rollout began. */
   number: countSchema,
   state: z.enum(['running', 'paused', 'halted']),
   reason: z.string().max(512).nullable(),
-  /** Machines that have yet to run it, or failed. Later machines do not take part. */
+  /** The machines that have not run the command successfully yet. Machines that join later are not added. */
   left: z.array(nodeIdSchema).max(4_096),
-  /** Healthy after it, in order. */
+  /** The machines that ran the command and were healthy afterwards, in order of completion. */
   moved: z.array(nodeIdSchema).max(4_096),
-  /** Act of the current turn; null between turns. */
+  /** The number of the disruption lock for the current rollout step, or null between steps. */
   attempt: countSchema.nullable(),
   failed: nodeIdSchema.nullable(),
 })
 export type CommandRollout = z.infer<typeof commandRolloutSchema>
 
-/** The host asks to begin (`errand.begin`), runs the command and reports the result. */
+/** Tells the host to request permission (`errand.begin`), run the command and report the result. */
 export interface GuardedCommandOrder {
   readonly attempt: number
   readonly words: readonly string[]
   readonly reboots: boolean
   readonly drains: boolean
-  /** Null before the command began. It never begins twice for this attempt. */
+  /** Identifies the command's process; null before it starts. The command starts at most once per attempt. */
   readonly process: string | null
-  /** The machine has rebooted since. */
+  /** The machine has rebooted since the command started. */
   readonly hasBooted: boolean
 }
 
 export const commandText = (words: readonly string[]): string => words.map(shellWord).join(' ')
 
-/** For people: whoever typed the command may have put a token into it. */
+/** Formats a command line for display, and redacts any token in it. */
 export const shownCommand = (words: readonly string[]): string => redactedText(commandText(words))

@@ -1,6 +1,6 @@
 /**
- * People's commands. A server takes them on its own socket, any node those that an operator signed (rule 9:
- * the token alone commands nothing). Each runs once, and expires after {@link COMMAND_WINDOW} plan indexes.
+ * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
+ * signature (rule 9). Each command runs once, and expires after {@link COMMAND_WINDOW} plan indexes.
  */
 import * as z from 'zod'
 import { encode, type Statement, sameBytes, statement } from '../base/codec.ts'
@@ -18,10 +18,10 @@ import { clusterSettingsSchema } from './genesis.ts'
 import { limitsSchema, osReleaseSchema, policySchema } from './os.ts'
 import { resetMarkSchema } from './plan.ts'
 
-/** In plan indexes: enough for a person's pause, few enough to remember all. */
+/** For how many plan indexes a command is valid: enough for a slow operator, and few enough to detect replays. */
 export const COMMAND_WINDOW = 64
 
-/** A name, or an unambiguous start of an ID. */
+/** A node name, or an unambiguous prefix of a node ID. */
 const wordSchema = z.string().min(1).max(128)
 
 /** The leader checks the command and answers, but proposes nothing. */
@@ -33,7 +33,7 @@ type SettingsChange = {
     | (undefined extends ClusterSettings[Name] ? null : never)
 }
 
-/** Null removes a setting that may be absent. */
+/** A partial update of the cluster settings. Null removes an optional setting. */
 const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
   Object.fromEntries(
     Object.entries(clusterSettingsSchema.shape).map(([name, field]) => [
@@ -43,7 +43,7 @@ const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
   ),
 )
 
-/** Has only what differs, and the readers with the operators, because a list of operators alone replaces both. */
+/** Returns the settings that differ. `readers` is sent with `operators`, because `operators` alone replaces both. */
 export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
   const changed = names.filter((name) => !sameBytes(encode(from[name] ?? null), encode(to[name] ?? null)))
@@ -58,28 +58,29 @@ export const changedSettings = (settings: ClusterSettings, change: SettingsChang
     ),
   ) as ClusterSettings
 
+/** A cluster command. The signed field `verb` is the name of the command. */
 export const commandSchema = z.discriminatedUnion('verb', [
-  /** `server`: the node may become one; also for members. */
+  /** Admits a node. `as: 'server'` makes a new or existing member eligible to become a server. */
   z.strictObject({ verb: z.literal('approve'), node: wordSchema, as: z.enum(['agent', 'server']) }),
-  /** For ever, with its key. */
+  /** Permanently bans a node's key from the cluster. */
   z.strictObject({ verb: z.literal('revoke'), node: wordSchema }),
   z.strictObject({ verb: z.literal('remove'), node: wordSchema, reset: resetMarkSchema.optional() }),
   /** `new`, the same machine with a new identity, gets the name of `old`. */
   z.strictObject({ verb: z.literal('replace'), old: wordSchema, new: wordSchema }),
   z.strictObject({ verb: z.literal('promote'), node: wordSchema }),
-  /** The node is not promoted again by itself. */
+  /** Makes a server an agent, and excludes it from automatic promotion. */
   z.strictObject({ verb: z.literal('demote'), node: wordSchema }),
-  /** Ends an act, whatever its holder does. */
+  /** Forcibly releases a disruption lock, whatever its holder is doing. */
   z.strictObject({ verb: z.literal('act-break'), attempt: countSchema }),
-  /** On the node where the guarded command will run (rule 6). */
+  /** Requests the disruption lock. It must be sent from the node that will run the guarded command (rule 6). */
   z.strictObject({ verb: z.literal('act-run'), node: wordSchema, acceptDowntime: z.boolean() }),
   guardedCommandSchema.extend({ verb: z.literal('run-all') }),
   z.strictObject({
     verb: z.literal('config'),
     settings: settingsChangeSchema,
-    /** Rule 6. */
+    /** Restart servers even if too few remain to keep the cluster available (rule 6). */
     acceptDowntime: z.boolean(),
-    /** A person means to go back to an older k3s or k0s. */
+    /** The operator has confirmed a downgrade of k3s or k0s. */
     allowDowngrade: z.literal(true).optional(),
     dryRun: dryRunSchema,
   }),
@@ -90,7 +91,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     file: manifestFileSchema.nullable(),
     dryRun: dryRunSchema,
   }),
-  /** Changes the archives with an app's images. A member must have the file that is added. */
+  /** Adds or removes archives of an app's container images. A member must already have the file that is added. */
   z.strictObject({
     verb: z.literal('archives'),
     app: manifestNameSchema,
@@ -98,16 +99,16 @@ export const commandSchema = z.discriminatedUnion('verb', [
     drop: z.array(archiveSchema.shape.sha256).max(256),
     dryRun: dryRunSchema,
   }),
-  /** The network's token and those of k3s: what revoked nodes know is then worthless. */
+  /** Rotates the network token and the k3s tokens, which invalidates the secrets that revoked nodes know. */
   z.strictObject({ verb: z.literal('rotate'), acceptDowntime: z.boolean() }),
   /** Raises the format level. */
   z.strictObject({ verb: z.literal('raise'), level: levelSchema, dryRun: dryRunSchema }),
-  /** From a backup decrypted on this server's disk. Later writes are lost. */
+  /** Restores the datastore from a decrypted backup on the server's disk. Writes since the backup are lost. */
   z.strictObject({
     verb: z.literal('restore'),
     node: wordSchema,
     backup: digestSchema,
-    /** They replace the cluster's. Absent if those stay. */
+    /** The backup's manifests, which replace the cluster's. If absent, the cluster keeps its manifests. */
     manifests: manifestListSchema.optional(),
   }),
   z.strictObject({
@@ -119,12 +120,12 @@ export const commandSchema = z.discriminatedUnion('verb', [
   z.strictObject({
     verb: z.literal('rollout'),
     to: z.enum(['pause', 'resume', 'abort', 'rollback', 'limit']),
-    /** The image's, while another rollout is under way, too. */
+    /** Targets the OS image rollout, even if another rollout is also in progress. */
     kind: z.literal('os').optional(),
     limits: limitsSchema.optional(),
-    /** Although the older Kubernetes may not read the datastore. */
+    /** Roll back without a restore, although the older Kubernetes may be unable to read the datastore. */
     keepDatastore: z.literal(true).optional(),
-    /** Later writes are lost. */
+    /** Also restore the datastore snapshot from before the rollout. Writes since the snapshot are lost. */
     restoreSnapshot: z.literal(true).optional(),
   }),
 ])
@@ -146,9 +147,9 @@ export type SignedCommand = z.infer<typeof signedCommandSchema>
 export const orderedCommandSchema = z.strictObject({
   id: digestSchema,
   command: commandSchema,
-  /** Where the command was given. */
+  /** The node on which the command was issued. */
   origin: nodeIdSchema,
-  /** Plan index then. */
+  /** The plan index at the time the command was issued. */
   index: countSchema,
   who: z.string().max(64),
   why: z.string().max(256).nullable(),
@@ -156,13 +157,10 @@ export const orderedCommandSchema = z.strictObject({
 })
 export type OrderedCommand = z.infer<typeof orderedCommandSchema>
 
-/**
- * A command repeated under the same name and index runs once, on whichever server. Save both before the first
- * try.
- */
+/** A command retried with the same key runs only once, on any server. Save the key before the first attempt. */
 export interface IdempotencyKey {
   readonly name: string
-  /** Plan index at the first try. */
+  /** The plan index at the first attempt. */
   readonly index: number
 }
 
@@ -198,7 +196,7 @@ export const LEADER_TIMEOUT: CommandAnswer = no(
   true,
 )
 
-/** Excludes timeouts: the daemon has already waited, and the command may have been carried out. */
+/** Whether a refused command can be retried. Timeouts are excluded, because the command may have been applied. */
 export const isTemporaryRefusal = ({ later, message }: CommandAnswer): boolean =>
   later && message !== NO_LEADER.message && message !== LEADER_TIMEOUT.message
 

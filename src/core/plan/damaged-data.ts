@@ -1,4 +1,4 @@
-/** A server's datastore crashes at every start, as after a power cut. */
+/** Identifies the problem of a datastore that crashes at every start, for example after a power cut. */
 
 import type { HostProblem } from '../base/problem.ts'
 

@@ -1,4 +1,4 @@
-/** Members, servers and addresses, computed once from the founders' promises. */
+/** Computes and verifies the genesis: the initial members, servers and addresses that are agreed at bootstrap. */
 import * as z from 'zod'
 import { hashOf, type Statement, sortedBy, statement } from '../base/codec.ts'
 import type { Crypto } from '../base/crypto.ts'
@@ -23,31 +23,31 @@ import { uniqueName } from './node-names.ts'
 import { majorityOf } from './quorum.ts'
 import { chooseServers } from './server-choice.ts'
 
-/** A new field is optional, and has a row in base/levels.ts and in base/setting-keys.ts. */
+/** The cluster-wide settings. A new field must be optional, and listed in base/levels.ts and base/setting-keys.ts. */
 export const clusterSettingsSchema = z.strictObject({
   servers: z.union([z.literal('auto'), z.literal(1), z.literal(3), z.literal(5), z.literal(7)]),
   admission: z.enum(['open', 'approve']),
-  /** Agents that may become servers without a person. */
+  /** Which agents may be promoted automatically. `founders` means the initial members and approved machines. */
   promote: z.enum(['founders', 'any']),
-  /** 0: never without a person. */
+  /** How long a server may be unreachable before it is replaced automatically. 0 disables the replacement. */
   replaceAfterMs: countSchema,
   /** Ed25519 public keys, as peer IDs. */
   operators: z.array(nodeIdSchema).max(16).readonly(),
-  /** Keys that may only look. Absent if there are none. */
+  /** Public keys with read-only access. Absent if there are none. */
   readers: z.array(nodeIdSchema).max(16).readonly().optional(),
   maxNodes: z.number().int().min(1).max(4_096),
   vpnMode: z.enum(['wireguard', 'none']),
   vpnCidr: z.cidrv4(),
   distribution: z.enum(['k3s', 'k0s', 'etcd', 'none']),
-  /** Null for neither k3s nor k0s. Stored plans keep the name from before k0s. */
+  /** The settings of k3s or k0s, or null for other distributions. The stored name predates k0s support. */
   k3s: kubernetesSettingsSchema.nullable(),
-  /** One server at a time holds it. */
+  /** The cluster's shared (virtual) IP address, which one server holds at a time. */
   address: z.union([z.ipv4(), z.ipv6()]).optional(),
-  /** How long a machine may be silent until Kubernetes is told (failover/lost-machines.ts). 0 or absent: never. */
+  /** How long a machine may be unreachable before failover (failover/lost-machines.ts). 0 or absent: never. */
   failoverAfterMs: countSchema.optional(),
   /** How often local volumes are backed up (features/volumes/core/jobs.ts). 0 or absent: never. */
   volumeBackupsMs: countSchema.optional(),
-  /** Of plain etcd, if its default is too short. The leader sets it (kubernetes/etcd-heartbeat.ts). */
+  /** The heartbeat interval of plain etcd, which the leader sets if the default is too short for the latency. */
   etcdHeartbeatMs: countSchema.optional(),
 })
 
@@ -56,7 +56,7 @@ export const memberSchema = z.strictObject({
   name: z.string().regex(NAME_PATTERN),
   address: z.string().max(64),
   role: z.enum(['server', 'agent']),
-  /** Without a person: a founder, or approved as a server. */
+  /** Whether the member may be promoted automatically: it took part in bootstrap, or was approved as a server. */
   mayServe: z.boolean(),
   sealKey: keySchema,
   wireguardKey: keySchema,
@@ -93,15 +93,15 @@ export const certifiedGenesisSchema = z.strictObject({
 })
 export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
 
-/** Identities beyond `expect` that a founding tolerates. */
+/** How many node identities beyond `expect` bootstrap tolerates. */
 const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
 
-/** Any two sets of this size, out of expect + slack, share a member. */
+/** The number of nodes needed to form a cluster. Any two such quorums among `expect` + slack nodes overlap. */
 export const bootstrapQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
 
 const genesisIds = new WeakMap<Genesis, Digest>()
 
-/** The cluster's ID: without term and certificate. */
+/** Returns the cluster ID: the hash of the genesis, which excludes the term and the certificate. */
 export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
   const known = genesisIds.get(genesis)
   if (known !== undefined) return known
@@ -110,7 +110,7 @@ export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
   return id
 }
 
-/** An order that no node can influence. */
+/** Returns a node's sort key: a hash of the network ID and node ID, independent of what the node claims. */
 export const rankOf = (crypto: Crypto, networkId: Digest, id: NodeId): string =>
   crypto.hash(statement('rank', networkId, id))
 
@@ -126,7 +126,7 @@ export interface Founder {
   readonly claim: Claim
 }
 
-/** Every acceptor computes it again. */
+/** Computes the genesis deterministically, so that every node can verify a proposal before accepting it. */
 export function genesisWithoutSecrets(
   crypto: Crypto,
   network: string,

@@ -1,7 +1,6 @@
 /**
- * Counts votes for a leader, an entry of the plan, or a permit, by joint consensus (§4.3 of Ongaro's thesis):
- * while the voters change, those before and those after must each agree by a majority. Why: docs/protocol.md,
- * "When the voters change".
+ * Counts votes for a leader, a plan entry or a permit by joint consensus (§4.3 of Ongaro's thesis): while the voters
+ * change, a majority of both the old and the new voters must agree. docs/protocol.md explains why.
  */
 import type { NodeId } from '../base/ids.ts'
 import { isMajorityOf } from './quorum.ts'
@@ -19,7 +18,7 @@ export const simpleConfig = (voters: readonly NodeId[]): JointConfig => ({
 export const everyVoter = ({ outgoing, incoming }: JointConfig): readonly NodeId[] =>
   outgoing === incoming ? outgoing : [...new Set([...outgoing, ...incoming])]
 
-/** Nodes, or a map of their signatures. */
+/** The nodes that voted, as a set or as a map from node to signature. */
 type Sayers = Pick<ReadonlySet<NodeId>, 'has'>
 
 const NOBODY: Sayers = new Set()

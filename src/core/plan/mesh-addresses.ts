@@ -1,4 +1,4 @@
-/** Mesh addresses: a counter in the plan, so that none is used twice (rule 5). */
+/** Allocates mesh addresses from a counter in the plan, so that no address is ever reused (rule 5). */
 import { ipv4FromNumber, ipv4ToNumber } from '../base/ipv4.ts'
 import type { Claim } from '../base/record.ts'
 import type { ClusterSettings } from '../base/settings.ts'
@@ -9,7 +9,7 @@ export const prefixLength = (cidr: string): number => Number(cidr.split('/')[1])
 
 export const addressCapacity = (cidr: string): number => 2 ** (32 - prefixLength(cidr)) - 2
 
-/** Check `n` against {@link addressCapacity} first. */
+/** Returns the `n`th address of the CIDR. The caller must check `n` against {@link addressCapacity} first. */
 export const meshAddress = (cidr: string, n: number): string =>
   ipv4FromNumber(ipv4ToNumber(cidr.split('/')[0] ?? '') + n)
 

@@ -1,7 +1,7 @@
-/** The host name, with part of the ID if it is taken: nobody is refused for a name. */
+/** Derives unique node names from host names, so that a name collision never keeps a node from joining. */
 import type { NodeId } from '../base/ids.ts'
 
-/** @returns a DNS label */
+/** Returns the preferred name, with part of the node ID appended if the name is taken. The result is a DNS label. */
 export function uniqueName(wish: string, id: NodeId, taken: ReadonlySet<string>): string {
   if (!taken.has(wish)) return wish
   const tail = id.toLowerCase().replace(/[^a-z0-9]/g, '')

@@ -1,4 +1,4 @@
-/** An order is the whole wanted state, and idempotent. */
+/** Defines orders (the complete desired state that the core sends to the host) and facts (the observed state). */
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../base/settings.ts'
@@ -8,20 +8,20 @@ export interface MeshPeer {
   readonly id: NodeId
   readonly name: string
   readonly address: string
-  /** 32 bytes. */
+  /** The peer's WireGuard public key (32 bytes). */
   readonly wireguardKey: Uint8Array
-  /** Most promising first. */
+  /** The peer's endpoints, with the most likely to work first. */
   readonly endpoints: readonly string[]
   readonly session: string | null
 }
 
 export interface MeshOrder {
   readonly mode: VpnMode
-  /** With mode none the LAN address. */
+  /** This node's mesh address, or its LAN address if the VPN mode is `none`. */
   readonly address: string
   readonly cidr: string
   readonly network: string
-  /** Null once this node has left. */
+  /** This node's name, or null once it has left the cluster. */
   readonly name: string | null
   readonly peers: readonly MeshPeer[]
 }
@@ -31,25 +31,25 @@ export type PathKind = 'direct' | 'relayed' | 'none'
 export const RENDEZVOUS = 'rendezvous'
 
 export interface RelayFacts {
-  /** Null if the two machines have a TCP connection of their own. */
+  /** The relay, or null if the two machines have a direct TCP connection. */
   readonly via: NodeId | typeof RENDEZVOUS | null
   readonly udp?: boolean
   readonly rttMs: number | null
   /**
-   * Of the last hole punching. `blocked`: no UDP arrives. `routers`: the same, though both ends can send UDP
-   * to the relay. `one-way`: packets arrive on one side. `rendezvous`: the relay passes no UDP, and so cannot
-   * tell. `ip-version`: one has only IPv4, the other only IPv6.
+   * Why the last hole punching failed. `blocked`: no UDP arrives. `routers`: no UDP arrives, although both ends can
+   * send UDP to the relay. `one-way`: packets arrive on one side only. `rendezvous`: the relay passes no UDP, so the
+   * cause is unknown. `ip-version`: one end has only IPv4, and the other only IPv6.
    */
   readonly obstacle: 'blocked' | 'ip-version' | 'routers' | 'rendezvous' | 'one-way' | 'symmetric-nat' | null
 }
 
 export interface MeshFacts {
-  /** Always true with mode none. */
+  /** Whether the mesh interface is up. Always true if the VPN mode is `none`. */
   readonly up: boolean
   readonly peers: readonly {
     readonly id: NodeId
     readonly path: PathKind
-    /** At least 1. */
+    /** The round-trip time to the peer, at least 1 ms. */
     readonly rttMs?: number | null
     readonly relay?: RelayFacts
   }[]
@@ -58,7 +58,7 @@ export interface MeshFacts {
 
 export interface DatastoreMember {
   readonly id: NodeId
-  /** The etcd member's name is this, or begins with it. */
+  /** The node name. The etcd member's name equals it or starts with it. */
   readonly name: string
   readonly address: string
 }
@@ -68,28 +68,28 @@ export type DistributionOrder =
   | {
       readonly kind: 'etcd'
       /**
-       * initialise: once for this epoch, and only without other data. join: through `members`, first as a
-       * learner. run: never create, never join. reset: become the only member, with this disk's data, which
-       * then is of this epoch. stop: removed, or no server.
+       * `initialise` creates the datastore, once per epoch and only if no data exists. `join` joins through `members`,
+       * first as a learner. `run` never creates or joins. `reset` makes this server the only member, and moves its data
+       * to this epoch. `stop` is for agents and removed nodes.
        */
       readonly action: 'initialise' | 'join' | 'run' | 'reset' | 'stop'
-      /** From 1. The data is marked with it, and with `genesis`. */
+      /** Counts datastore initialisations and resets, from 1. The data is marked with the epoch and `genesis`. */
       readonly epoch: number
-      /** The epoch that made the datastore. No reset uses older data. */
+      /** The epoch in which the datastore was created. A reset never uses older data. */
       readonly made: number
       readonly genesis: Digest
       readonly self: DatastoreMember
       readonly members: readonly DatastoreMember[]
       readonly clusterId: string | null
-      /** To remove from the datastore, voters too. Only the leader gets this. */
+      /** The members to remove from the datastore, including voters. Only the leader's order lists them. */
       readonly gone: readonly string[]
       /** Learners left over from an aborted join. */
       readonly evict: readonly string[]
-      /** 32 bytes; the cluster's CA is derived from it. */
+      /** The 32-byte secret from which the cluster's CA is derived. */
       readonly secret: Uint8Array
-      /** As for Kubernetes. */
+      /** For a reset: the digest of the decrypted backup on this disk. */
       readonly backup?: Digest
-      /** If the servers are far apart; from etcd's next start on. */
+      /** A longer heartbeat interval for distant servers. It applies from etcd's next start. */
       readonly heartbeatMs?: number
     }
   | KubernetesOrder<'k3s'>
@@ -98,48 +98,47 @@ export type DistributionOrder =
 export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly kind: Kind
   readonly role: 'server' | 'agent'
-  /** As for etcd. An agent gets only `run`, once there is a datastore, or `stop`. */
+  /** The same actions as in the etcd order. An agent gets only `stop`, or `run` once a datastore exists. */
   readonly action: 'initialise' | 'join' | 'run' | 'reset' | 'stop'
   readonly epoch: number
-  /** A datastore keeps the tokens of the epoch that made it. */
+  /** The epoch in which the datastore was created. The datastore keeps the tokens of that epoch. */
   readonly made: number
   readonly genesis: Digest
   readonly self: DatastoreMember
-  /** In the order in which they joined. */
+  /** The datastore's members, in the order in which they joined. */
   readonly members: readonly DatastoreMember[]
-  /** With this one. Every server's certificate must name them (`tls-san`). */
+  /** All servers, including this one. Every server's certificate must list them (`tls-san`). */
   readonly servers: readonly DatastoreMember[]
-  /** Certificates must name it, too. */
+  /** The cluster's shared address, which the server certificates must also list. */
   readonly address?: string
-  /** SHA-256 of the server CA from `/cacerts`: tokens pin it. */
+  /** The SHA-256 of the server CA from `/cacerts`, which join tokens pin. */
   readonly clusterId: string | null
-  /** Their Node in Kubernetes is deleted, unless a member has the name. */
+  /** Names of removed machines. Their Kubernetes Nodes are deleted, unless a current member has the same name. */
   readonly gone: readonly string[]
   readonly evict: readonly string[]
-  /** 32 bytes, for server tokens per epoch; null on agents. */
+  /** The 32-byte secret from which each epoch's server token is derived. Null on agents. */
   readonly secret: Uint8Array | null
-  /** 32 bytes, for the agent token; null until known. */
+  /** The 32-byte secret from which the agent token is derived. Null until this node knows it. */
   readonly agentSecret: Uint8Array | null
-  /** During a rotation: what other nodes may use. The host tries it if k3s refuses `secret`. */
+  /** During a rotation, the secret that other nodes may be using. The host tries it if k3s rejects `secret`. */
   readonly otherSecret: Uint8Array | null
   readonly otherAgentSecret: Uint8Array | null
-  /** Replace k3s' tokens from the other secrets. */
+  /** Whether the host must replace the k3s tokens that were derived from `otherSecret` and `otherAgentSecret`. */
   readonly renews: boolean
-  /** Here and in `prepare` the manifests are the plan's, and none on an agent. {@link ManifestsOrder} places them. */
+  /** Here and in `prepare`, servers get the plan's manifests and agents none. {@link ManifestsOrder} applies them. */
   readonly settings: KubernetesSettings
-  /** If k3s runs with another it is restarted, unless both mean the same here. */
+  /** The settings revision. A change restarts k3s, unless both revisions are equivalent on this machine. */
   readonly revision: number
-  /** Null: whatever binary there is. */
+  /** The version to run, or null to run whichever binary is installed. */
   readonly version: string | null
   /**
-   * What this node gets next, or has. It is downloaded and verified while the old runs on: no node starts,
-   * joins or changes before its facts say `prepared`. Missing files of the current `settings`, as on an agent
-   * that came during a rollout, come first.
+   * The next or current settings, whose files are downloaded and verified while the old version runs. A node does not
+   * start, join or switch until it reports `prepared`. Missing files of the current `settings` are fetched first.
    */
   readonly prepare: { readonly revision: number; readonly settings: KubernetesSettings }
-  /** Must exist on this disk. */
+  /** The name of a datastore snapshot that the host must take, unless it is already on this disk. */
   readonly snapshot: string | null
-  /** For a reset: the snapshot on this disk; null: use the data. */
+  /** For a reset: the local snapshot to restore, or null to use the existing data. */
   readonly source: string | null
   /** For a reset: the decrypted backup on this disk. */
   readonly backup?: Digest
@@ -148,84 +147,84 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
 export interface DistributionFacts {
   readonly version: string | null
   readonly dataPresent: boolean
-  /** A datastore can run from it. */
+  /** The data on disk is complete enough for the datastore to start from it. */
   readonly dataBegun: boolean
   readonly dataEpoch: number | null
   readonly dataGenesis: Digest | null
   readonly running: boolean
-  /** It answers and has a leader, and this member is a voter. */
+  /** The local datastore member responds, has a leader and is a voter. */
   readonly healthy: boolean
-  /** Also true with an external datastore. */
+  /** The local datastore member is a voter. Also true with an external datastore. */
   readonly voter: boolean
-  /** No leader, or not running. Absent if unknown. */
+  /** Set if the local datastore member has no leader or is not running. Absent if unknown. */
   readonly leaderless?: true
-  /** For k3s also the API server, and this machine's Node. */
+  /** The distribution is ready. For k3s this includes the API server and this machine's Node. */
   readonly ready: boolean
   /** etcd's cluster ID, or the hash of k3s' server CA. */
   readonly clusterId: string | null
   readonly members: readonly { readonly name: string; readonly voter: boolean; readonly healthy: boolean }[]
-  /** The API server's list; empty on agents. */
+  /** The Nodes that the API server lists. Empty on agents. */
   readonly nodes: readonly {
     readonly name: string
     readonly ready: boolean
     readonly version: string | null
   }[]
-  /** Of k3s' last start, from the disk. */
+  /** The settings revision with which k3s last started, as recorded on disk. */
   readonly revision: number | null
-  /** Revision whose files are on disk and verified. */
+  /** The settings revision whose files are on disk and verified. */
   readonly prepared: number | null
   readonly snapshot: string | null
-  /** Last committed entry that this member knows; null also while there is a quorum. */
+  /** The last committed log index that this datastore member knows. Null if unknown, or while there is a quorum. */
   readonly logIndex: number | null
   readonly problems: readonly HostProblem[]
 }
 
-/** Which manifests k3s or k0s may see here (core/datastore/manifest-lease.ts). */
+/** Tells the host which manifests k3s or k0s may apply on this machine (core/datastore/manifest-lease.ts). */
 export interface ManifestsOrder {
   readonly kind: KubernetesKind
   readonly planned: readonly Manifest[]
-  /** Only servers fetch them. */
+  /** Whether this machine must fetch the manifests. Only servers do. */
   readonly isWanted: boolean
-  /** By name. All others are withdrawn. */
+  /** The names of the manifests to apply. All other manifests are withdrawn. */
   readonly due: readonly string[]
-  /** By the core's clock. Null while a newer plan may exist: then nothing is due, and nothing may be deleted. */
+  /** The expiry on the core's clock. Null while the plan may be stale; nothing may then be applied or deleted. */
   readonly until: Millis | null
 }
 
-/** The shared address (core/shared-address/lease.ts). */
+/** Tells the host whether to hold the cluster's shared IP address (core/shared-address/lease.ts). */
 export interface AddressOrder {
   readonly number: number
   readonly address: string | null
-  /** `until`: by the core's clock. `as-is`: what an earlier run left, while that is valid. */
+  /** `until` is on the core's clock. `as-is` keeps an address set before the daemon restarted, until it expires. */
   readonly hold: { readonly until: Millis } | 'no' | 'as-is'
-  /** No server had it lately: whoever answers for it is a stranger. */
+  /** No server has held the address recently, so any host that answers for it is outside the cluster. */
   readonly isNew: boolean
 }
 
 export interface AddressFacts {
   readonly address: string | null
-  /** In the address' network, and nobody else answers for it. */
+  /** This machine is in the shared address's subnet, and no other host answers for the address. */
   readonly canHold: boolean
   readonly isSet: boolean
-  /** Last order after which the address was dropped. */
+  /** The number of the last order after which the address was released. */
   readonly done: number
-  /** The machine's own address there is from DHCP. */
+  /** Set if the machine's own address in the shared address's subnet comes from DHCP. */
   readonly isLeased?: true
   readonly problems: readonly HostProblem[]
 }
 
-/** Whom Kubernetes is to give up (core/failover/lost-machines.ts). */
+/** Tells the host which machines to mark as failed in Kubernetes (core/failover/lost-machines.ts). */
 export interface FailoverOrder {
   readonly lost: readonly LostMachine[]
-  /** Their addresses, in case this machine's own Kubernetes does not answer. */
+  /** The addresses of the other servers, used if the local Kubernetes API does not respond. */
   readonly otherServers: readonly string[]
-  /** By the core's clock. */
+  /** When the order expires, on the core's clock. */
   readonly until: Millis
 }
 
 export interface LostMachine {
   readonly name: string
   readonly address: string
-  /** Kubernetes' leases name their holder by it. Null if another server has the same. */
+  /** The host name, which identifies the holder of a Kubernetes lease. Null if another server shares the name. */
   readonly hostName: string | null
 }

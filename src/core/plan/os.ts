@@ -1,10 +1,10 @@
-/** OS images in the plan: the rollout, reports on A/B slots, and orders to hosts (rules 6 and 7). */
+/** Defines OS image rollouts in the plan, reports about A/B slots, and orders to the host (rules 6 and 7). */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import { countSchema, levelSchema, nodeIdSchema, signatureSchema } from '../base/record.ts'
 import type { Plan } from './plan.ts'
 
-/** A SHA-256, or the system's own name of a deployment. */
+/** Identifies an OS image by its SHA-256, or by the operating system's own name for a deployment. */
 const imageIdSchema = z.string().min(1).max(256)
 
 export const VERSION_MAX = 256
@@ -15,13 +15,13 @@ export const osReleaseSchema = z.strictObject({
     .array(
       z.strictObject({
         digest: imageIdSchema,
-        /** OCI name, such as amd64; null: any. */
+        /** The OCI architecture name, such as amd64. Null matches any architecture. */
         arch: z.string().min(1).max(32).nullable(),
-        /** Bytes; null if only the system's own tool knows. */
+        /** The size in bytes, or null if only the operating system's update tool knows it. */
         size: countSchema.nullable(),
-        /** For the first machine; null: another machine has it. */
+        /** Where the first machine downloads the image from. Null if a member already has the image. */
         source: z.string().min(1).max(1_024).nullable(),
-        /** Minisign's, whole; null if none is required. */
+        /** The complete minisign signature, or null if none is required. */
         signature: z.string().max(1_024).nullable(),
       }),
     )
@@ -36,7 +36,7 @@ export function imageOf(word: string, signature: string | null): OsRelease['imag
   return source === undefined || digest === undefined ? null : { digest, arch, size: null, source, signature }
 }
 
-/** It crosses midnight if it ends earlier than it begins. */
+/** A daily maintenance window. It crosses midnight if its end is earlier than its start. */
 export const windowSchema = z
   .string()
   .regex(/^([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$/, {
@@ -46,21 +46,21 @@ export const windowSchema = z
   .refine((hours) => hours.slice(0, 5) !== hours.slice(6), 'must not begin and end at the same time')
 
 export const policySchema = z.strictObject({
-  /** They go first, one at a time. Then a person checks them, and resumes. */
+  /** How many machines are upgraded first, one at a time. The rollout then pauses for an operator to check them. */
   canary: z.number().int().min(0).max(64),
   maxUnavailable: z.number().int().min(1).max(64),
-  /** Rule 6. */
+  /** Reboot servers even if the cluster loses its quorum meanwhile (rule 6). */
   acceptDowntime: z.boolean(),
-  /** From the new image's boot. A machine not healthy by then falls back. */
+  /** A machine falls back to its previous image if it is not healthy this long after booting the new image. */
   healthDeadlineMs: z.number().int().min(30_000).max(86_400_000),
-  /** For another minor version of Kubernetes. */
+  /** Take a datastore snapshot first, for images that change the minor version of Kubernetes. */
   snapshot: z.boolean(),
-  /** On each machine's own clock; null: at any time. */
+  /** The maintenance window in each machine's local time. Null allows reboots at any time. */
   window: windowSchema.nullable(),
 })
 export type RolloutPolicy = z.infer<typeof policySchema>
 
-/** What may change during a rollout. */
+/** The parts of the policy that an operator may change during a rollout. */
 export const limitsSchema = policySchema
   .pick({ maxUnavailable: true, acceptDowntime: true, healthDeadlineMs: true, window: true })
   .partial()
@@ -80,30 +80,32 @@ const attemptSchema = z.strictObject({ node: nodeIdSchema, attempt: countSchema 
 
 export const osSchema = z.strictObject({
   number: countSchema.min(1),
-  /** Running also once every machine has the image: later ones follow. */
+  /** The state stays `running` after every machine has the image, so that machines that join later get it too. */
   state: z.enum(['running', 'paused', 'halted', 'aborted']),
   reason: z.string().max(512).nullable(),
   target: osReleaseSchema,
-  /** To the image before, which each machine's own slots know. */
+  /** True for a rollback. Each machine then boots the previous image from its own slots. */
   isBack: z.boolean(),
-  /** Kubernetes' version before the target, if part of the image. */
+  /** The Kubernetes version before this rollout, if Kubernetes is part of the OS image. */
   before: z.string().max(64).nullable(),
   policy: policySchema,
-  /** Also if there are none. */
+  /** True once the canaries have been approved, or if the rollout has no canaries. */
   isCanaryPassed: z.boolean(),
+  /** The machines that have completed their rollout step. */
   moved: z.array(nodeIdSchema).max(4_096),
+  /** The agents whose rollout step is in progress. */
   under: z.array(attemptSchema).max(64),
   failed: z.array(attemptSchema.extend({ reason: z.string().max(512) })).max(FAILED_MAX),
-  /** Of the datastore, on `node`'s disk; null until taken. */
+  /** The datastore snapshot from before the rollout. `node` stores it, and is null until it has been taken. */
   snapshot: z
     .strictObject({
       name: z.string().min(1).max(64),
       node: nodeIdSchema.nullable(),
-      /** Of the secrets: k3s reads the snapshot with no others. */
+      /** The generation of the secrets at the time. k3s can read the snapshot only with those secrets. */
       generation: countSchema,
     })
     .nullable(),
-  /** Restore the datastore, too (rollback-restore.ts). `isBegun`: the current one is given up. */
+  /** Set if a rollback also restores the snapshot. `isBegun` means that the current datastore has been abandoned. */
   restore: z
     .strictObject({ name: z.string().min(1).max(64), node: nodeIdSchema, isBegun: z.boolean() })
     .nullable(),
@@ -113,11 +115,11 @@ export type OsRollout = z.infer<typeof osSchema>
 export const isImageOf = ({ images }: OsRelease, digest: string | null): boolean =>
   digest !== null && images.some((image) => image.digest === digest)
 
-/** For an image whose tag may move. */
+/** Identifies what a machine actually received for an image with a mutable tag. */
 export interface ImageOrigin {
-  /** Only machines with equal repositories and architecture can be compared. */
+  /** Identifies the repositories and architecture. Only machines with equal values can be compared. */
   readonly repositories: string
-  /** Equal for the same image. */
+  /** A fingerprint of the content, which is equal on machines that received the same image. */
   readonly offer: string
 }
 
@@ -126,7 +128,7 @@ const ORIGIN = ' from repositories '
 export const versionFrom = (version: string, { repositories, offer }: ImageOrigin): string =>
   `${version}${ORIGIN}${repositories} ${offer}`
 
-/** Null if the target's tag cannot move. */
+/** Parses the image origin from a reported version. Returns null if it has none, as with an immutable tag. */
 export function originIn({ version }: OsRelease, told: string | null): ImageOrigin | null {
   const start = `${version ?? ''}${ORIGIN}`
   if (told?.startsWith(start) !== true) return null
@@ -135,8 +137,8 @@ export function originIn({ version }: OsRelease, told: string | null): ImageOrig
 }
 
 /**
- * In a rollback any image but the target: one without a digest was not installed by muster. But a machine
- * that does not even name its slot proves nothing.
+ * Whether a machine runs the image that the rollout wants. In a rollback, any image but the target counts, including an
+ * image without a digest, which muster did not install. The machine must at least report its slot.
  */
 export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
@@ -146,7 +148,7 @@ export function bootsWantedImage(
   return isBack ? slot !== null && !isOne : isOne
 }
 
-/** Nobody waits for a machine that cannot or need not roll back, however unhealthy. */
+/** Whether a machine can and must roll back. The rollback does not wait for other machines, even unhealthy ones. */
 export const isToRollBack = (
   os: OsRollout,
   told: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
@@ -155,7 +157,7 @@ export const isToRollBack = (
 export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
 
-/** A server's turn is the act, an agent's is listed. */
+/** Returns a node's current image rollout step: the disruption lock for a server, an `under` entry for an agent. */
 export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {
   if (plan.os === null) return null
   const { act } = plan
@@ -164,8 +166,8 @@ export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: n
 }
 
 /**
- * Cancels a rollback that can no longer restore the datastore: the image before may not read the current
- * data. Once the restore has begun, the rollout must go on: only machines that rolled back can work with it.
+ * Aborts a rollback that can no longer restore the datastore, because the previous image may not read the current data.
+ * Once the restore has begun, the rollback must continue: only rolled-back machines can use the restored data.
  */
 export const withoutRestore = (os: OsRollout | null, reason: string): OsRollout | null =>
   os?.restore?.isBegun === false ? { ...os, state: 'aborted', reason, restore: null } : os
@@ -182,65 +184,65 @@ export const osBreakText = (plan: Plan): string =>
     .map(({ attempt }) => `\`muster lock break ${attempt}\``)
     .join(' and ')
 
-/** The format levels that muster is known to read in the slots that do not run. */
+/** The format levels that the muster versions in the inactive slots are known to support. */
 export const slotLevelsSchema = z.object({
-  /** Where a fallback or a rollback leads. */
+  /** The format level of the slot that a fallback or rollback would boot. */
   fallback: levelSchema,
-  /** Null without a recovery system. */
+  /** The format level of the recovery system, or null if there is no recovery system. */
   recovery: levelSchema.nullable(),
 })
 export type SlotLevels = z.infer<typeof slotLevelsSchema>
 
 export interface OsFacts {
-  /** `kairos`, `rauc`, `exec`… */
+  /** The name of the update engine, such as `kairos`, `rauc` or `exec`. */
   readonly engine: string
   readonly booted: {
     readonly slot: string | null
     readonly digest: string | null
     readonly version: string | null
   }
-  /** Rollout whose image is verified and in the other slot, or runs. */
+  /** The number of the rollout whose image is verified and in the inactive slot, or is already running. */
   readonly staged: number | null
   readonly isReversible: boolean
   /** Absent if the slots cannot be read. */
   readonly levels?: SlotLevels
-  /** In steps. */
+  /** The progress of the image download, updated in coarse steps. */
   readonly fetched: { readonly bytes: number; readonly size: number } | null
-  /** The maintenance window, on this machine's clock. */
+  /** Whether the maintenance window is open, by this machine's clock. */
   readonly isOpen: boolean
-  /** Attempt with the image armed and the node drained. */
+  /** The attempt for which the image is set to boot next and the node is drained. */
   readonly drained: number | null
-  /** Attempt whose image boots next, also after a power cut. */
+  /** The attempt whose image boots next, even after a power cut. */
   readonly armed: number | null
   readonly armedVersion: string | null
-  /** Attempt whose image runs on trial. */
+  /** The attempt whose image is running in a trial boot, and is not confirmed yet. */
   readonly trial: number | null
-  /** False: the machine lost power while the image was armed. */
+  /** True if muster ordered the reboot into the new image, false if a power cut caused it. */
   readonly isOrdered: boolean
-  /** The trial was given up, and the image before boots next. */
+  /** The trial image was rejected, and the previous image boots next. */
   readonly isLeaving: boolean
   readonly trialForMs: number
-  /** The user's own check that fails. */
+  /** The user-defined health check (`os.health`) that is failing, if any. */
   readonly failedCheck: string | null
   readonly fallback: { readonly attempt: number; readonly reason: string } | null
   readonly problem: string | null
 }
 
-/** The holder has rebooted and is healthy, with the target or the image before. */
+/** The lock holder's signed report that it has rebooted and is healthy, on the target or the previous image. */
 export const landingSchema = z.strictObject({
   node: nodeIdSchema,
   attempt: countSchema,
-  /** Of the rollout. */
+  /** The number of the rollout. */
   number: countSchema,
-  /** Of the confirmed image. */
+  /** The digest of the confirmed image. */
   digest: imageIdSchema.nullable(),
-  /** Why the image before runs; null if the target does. */
+  /** Why the machine fell back to the previous image, or null on success. */
   fault: z.string().min(1).max(400).nullable(),
   signature: signatureSchema,
 })
 export type RebootResult = z.infer<typeof landingSchema>
 
-/** {@link OsFacts} as the leader gets them. */
+/** The form in which a node reports its {@link OsFacts} to the leader. */
 export const osFactsSchema = z.object({
   slot: z.string().max(64).nullable(),
   digest: imageIdSchema.nullable(),
@@ -250,11 +252,11 @@ export const osFactsSchema = z.object({
   fetched: z.object({ bytes: countSchema, size: countSchema }).nullable(),
   open: z.boolean(),
   trial: countSchema.nullable(),
-  /** Healthy for a while. */
+  /** The machine has been continuously healthy for `OS_STEADY_MS`. */
   healthy: z.boolean(),
   fallback: z.object({ attempt: countSchema, reason: z.string().max(400) }).nullable(),
   problem: z.string().max(400).nullable(),
-  /** From the act's holder, until the plan shows it. */
+  /** The lock holder's signed reboot result, which is repeated until the plan records it. */
   landing: landingSchema.nullable(),
   levels: slotLevelsSchema.optional(),
 })
@@ -262,27 +264,24 @@ export type OsReport = z.infer<typeof osFactsSchema>
 
 export interface OsOrder {
   readonly number: number
-  /** Null: the image before. */
+  /** The release to install, or null to roll back to the previous image. */
   readonly target: OsRelease | null
   readonly window: string | null
   readonly step:
     | { readonly kind: 'wait' }
-    /**
-     * Undo what a turn began (muster's cordon, an armed image). Then fetch, verify, and write to the other
-     * slot.
-     */
+    /** Undo an unfinished step (cordon, next-boot image), then fetch, verify and write the image to the slot. */
     | { readonly kind: 'stage' }
-    /** Only undo what a turn began. */
+    /** Only undo an unfinished rollout step: remove muster's cordon, and cancel the trial boot. */
     | { readonly kind: 'rest' }
-    /** Arm the target for one trial boot, then drain the node. */
+    /** Select the target image for one trial boot, then drain the node. */
     | { readonly kind: 'drain'; readonly attempt: number }
-    /** Disarm: the attempt ends before the reboot. */
+    /** Cancel the trial boot, so that the attempt fails before the reboot. */
     | { readonly kind: 'refuse'; readonly attempt: number; readonly reason: string }
-    /** Repeated only during the same boot. */
+    /** Reboot into the selected image. This order is never repeated after the machine has rebooted. */
     | { readonly kind: 'reboot'; readonly attempt: number }
     | { readonly kind: 'confirm'; readonly attempt: number }
-    /** The next boot takes the image before. Do not reboot now. */
+    /** Select the previous image for the next boot, but do not reboot now. */
     | { readonly kind: 'disown'; readonly attempt: number; readonly reason: string }
-    /** The same, and reboot. */
+    /** Select the previous image for the next boot, and reboot. */
     | { readonly kind: 'rollback'; readonly attempt: number; readonly reason: string }
 }

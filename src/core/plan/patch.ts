@@ -1,6 +1,6 @@
 /**
- * A plan as a patch of an earlier one: in large clusters each change would otherwise send every member to
- * every member. It needs no trust, as the signatures are over the whole plan.
+ * Encodes a plan as a patch to an earlier plan, so that a change does not send the whole member list to every member. A
+ * patch need not be trusted, because the signatures cover the complete plan.
  */
 import * as z from 'zod'
 import { encode, sameBytes, sortedBy } from '../base/codec.ts'
@@ -13,7 +13,7 @@ import { HISTORY_MAX, historySchema, type Plan, planHashOf, planSchema } from '.
 export const planPatchSchema = z.object({
   baseIndex: countSchema,
   base: digestSchema,
-  /** All that does not grow with the cluster. */
+  /** All plan fields except the members and the history. They are always sent in full. */
   rest: planSchema.omit({ members: true, history: true }),
   members: z.array(memberSchema).max(4_096),
   gone: z.array(nodeIdSchema).max(4_096),
@@ -21,7 +21,7 @@ export const planPatchSchema = z.object({
 })
 export type PlanPatch = z.infer<typeof planPatchSchema>
 
-/** Null if no patch gives exactly this plan. */
+/** Returns the patch from `base` to `plan`, or null if no patch reproduces the plan exactly. */
 export function patchBetween(crypto: Crypto, base: Plan, baseIndex: number, plan: Plan): PlanPatch | null {
   const before = new Map(base.members.map((member) => [member.id, member]))
   const after = new Set(plan.members.map((member) => member.id))
@@ -37,7 +37,7 @@ export function patchBetween(crypto: Crypto, base: Plan, baseIndex: number, plan
   return planHashOf(crypto, patched(base, patch)) === planHashOf(crypto, plan) ? patch : null
 }
 
-/** On another base than its own, a patch makes a plan that no voter signed. */
+/** Applies a patch. With the wrong base, the result is a plan that fails signature verification. */
 export function patched(base: Plan, { rest, members, gone, history }: PlanPatch): Plan {
   const changed = new Set([...gone, ...members.map((member) => member.id)])
   const kept = base.members.filter((member) => !changed.has(member.id))
@@ -51,7 +51,7 @@ export function patched(base: Plan, { rest, members, gone, history }: PlanPatch)
 const isSame = (a: Member | undefined, b: Member): boolean =>
   a === b || (a !== undefined && sameBytes(encode(a), encode(b)))
 
-/** All, if the base's last one has been dropped. */
+/** Returns the history entries after `last`, or all entries if `last` is no longer in the history. */
 function linesSince(last: Plan['history'][number] | undefined, lines: Plan['history']): Plan['history'] {
   if (last === undefined) return lines
   const bytes = encode(last)
@@ -60,7 +60,7 @@ function linesSince(last: Plan['history'][number] | undefined, lines: Plan['hist
 
 const made = new WeakMap<Plan, Map<Digest, PlanPatch | null>>()
 
-/** A node can pass on the patch that it got. */
+/** Caches a received patch, so that this node can forward it. */
 export function keepPatch(plan: Plan, patch: PlanPatch): void {
   made.set(plan, new Map([[patch.base, patch]]))
 }

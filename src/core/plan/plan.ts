@@ -1,6 +1,6 @@
 /**
- * One small document with all members and the act under way, certified by signatures. causes.ts has what
- * changes it, changes.ts how.
+ * Defines and verifies the plan: the replicated cluster state, signed by a majority of servers. causes.ts defines the
+ * possible changes, and changes.ts applies them.
  */
 import * as z from 'zod'
 import { hashOf, type Statement, statement } from '../base/codec.ts'
@@ -33,7 +33,7 @@ import { settingsRolloutSchema } from './settings-rollout.ts'
 
 export const HISTORY_MAX = 64
 
-/** Each for COMMAND_WINDOW indexes. Beyond that people must wait. */
+/** How many commands the plan remembers, each for `COMMAND_WINDOW` indexes. Further commands have to wait. */
 export const COMMANDS_MAX = 64
 
 export const stageSchema = z.enum([
@@ -47,25 +47,25 @@ export const stageSchema = z.enum([
   'leaving',
 ])
 
-/** Dangerous steps, one at a time, with a majority's permit. */
+/** The disruptive operations that a node performs only with the disruption lock and a majority's permit. */
 export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
 
-/** Random. A machine erases its data only for a removal with the mark that it was given before (rule 8). */
+/** A random factory reset ID. A machine erases its data only if its removal has the ID it was given (rule 8). */
 export const resetMarkSchema = z.string().regex(/^[0-9a-f]{8}$/)
 
 const lockSchema = z.discriminatedUnion('kind', [
   z.strictObject({
     kind: ownLockKindSchema.exclude(['run']),
     node: nodeIdSchema,
-    /** Unique in the era. */
+    /** The lock's number, which is unique within a cluster generation. */
     attempt: countSchema,
   }),
-  /** May take its node down (changes/guarded-command.ts). */
+  /** The lock for a guarded command, which may take its node down (changes/guarded-command.ts). */
   z.strictObject({
     kind: z.literal('run'),
     node: nodeIdSchema,
     attempt: countSchema,
-    /** Rule 6. */
+    /** The server may go down even if the cluster loses its quorum meanwhile (rule 6). */
     acceptDowntime: z.boolean(),
   }),
   z.strictObject({
@@ -79,37 +79,34 @@ const lockSchema = z.discriminatedUnion('kind', [
 ])
 export type DisruptionLock = z.infer<typeof lockSchema>
 export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
-/**
- * In the plan `upgrade` means new settings and `reset` rebuilding the datastore; to people another image, and
- * a machine without data.
- */
+/** Returns a lock kind's display name. Users would misread `upgrade` and `reset` as OS upgrade and data erasure. */
 export const lockWord = (kind: string): string =>
   kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
 
-/** For people. The status document and `--wait` keep the stage's own name. */
+/** Returns a stage's display name. The status document and `--wait` use the internal name. */
 export const stageWord = (stage: z.infer<typeof stageSchema>): string =>
   stage === 'distributing' ? 'starting' : stage
 
 export type OwnLock = Exclude<DisruptionLock, RemoveLock>
 
-/** Revoked nodes are never dropped. */
+/** The maximum number of former members in the plan. Revoked nodes are never dropped from the list. */
 export const DEPARTED_MAX = 256
 
 const departedSchema = z.strictObject({
   id: nodeIdSchema,
   name: z.string().max(63),
-  /** Never used again (rule 5); empty if revoked before it had one. */
+  /** The mesh address, which is never reused (rule 5). Empty if the node was revoked before it got an address. */
   address: z.string().max(64),
   why: z.enum(['removed', 'dead', 'replaced', 'revoked']),
-  /** It had the servers' secrets. */
+  /** The node was a server, and so knows the servers' secrets. */
   server: z.boolean(),
-  /** Of the agents' secret that it knows. */
+  /** The generation of the agents' secret that the node knows. */
   generation: countSchema,
-  /** Gets the name once nothing is left of this node. */
+  /** The node that takes over this node's name once the removal is complete. */
   successor: nodeIdSchema.nullable(),
-  /** The successor's earlier name. Nobody gets it again. */
+  /** The successor's previous name, which is never assigned again. */
   freed: z.string().max(63).nullable(),
-  /** It was removed for a factory reset. */
+  /** Set if the node was removed for a factory reset. */
   reset: resetMarkSchema.optional(),
 })
 export type DepartedMember = z.infer<typeof departedSchema>
@@ -117,24 +114,24 @@ export type DepartedMember = z.infer<typeof departedSchema>
 export const ABORTED_MAX = 64
 
 const datastoreSchema = z.strictObject({
-  /** Counts initialisations; 0 before. */
+  /** Counts the attempts to initialise or rebuild the datastore. 0 before the first attempt. */
   epoch: countSchema,
   initialiser: nodeIdSchema.nullable(),
-  /** The epoch that made the datastore; 0 before. A new era goes on with it. */
+  /** The epoch in which the datastore was created, or 0. A new cluster generation keeps this value. */
   made: countSchema,
-  /** The datastore's own, fixed for the era. */
+  /** The datastore's own cluster ID, which is fixed within a cluster generation. */
   clusterId: z.string().max(64).nullable(),
-  /** Voting, in the order in which they joined. */
+  /** The voting members of the datastore, in the order in which they joined. */
   members: z.array(nodeIdSchema).max(16),
-  /** Servers that failed to join, oldest first. They queue last. */
+  /** The servers that failed to join, oldest first. They are retried after all other servers. */
   aborted: z.array(nodeIdSchema).max(ABORTED_MAX),
-  /** Servers with the data, the best first, while the datastore is rebuilt. */
+  /** During a datastore rebuild, the servers that still have data, with the best source first. */
   remains: z
     .strictObject({ clusterId: z.string().max(64).nullable(), nodes: z.array(nodeIdSchema).min(1).max(8) })
     .nullable(),
-  /** Being restored (backup.ts); absent afterwards. */
+  /** The digest of the backup that is being restored (backup.ts). Absent at other times. */
   backup: digestSchema.optional(),
-  /** Meanwhile, if the manifests were changed to fit that backup. */
+  /** Set during a restore if the cluster's manifests were replaced with those of the backup. */
   hasBackupManifests: z.literal(true).optional(),
 })
 
@@ -143,22 +140,23 @@ export const historySchema = z.strictObject({
   term: countSchema,
   cause: z.string().max(32),
   node: nodeIdSchema.nullable(),
-  /** The leader's wall clock in ms: for people, never compared. */
+  /** The leader's wall clock in milliseconds. It is for display, and no consensus decision uses it. */
   at: countSchema,
   by: z
     .strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() })
     .nullable(),
-  /** Of k3s or k0s, if new settings bring another. */
+  /** The new version of k3s or k0s, if this entry changed the version. */
   version: z.string().max(64).optional(),
 })
 
 export const planSchema = z.strictObject({
-  /** Always 1. No release looks at it. */
+  /** An unused field that is always 1. */
   rules: z.number().int().min(1).max(1_000),
-  /** The format level (base/levels.ts). Absent for the first. */
+  /** The format level (base/levels.ts). Absent at the lowest level. */
   level: levelSchema.max(LEVEL).optional(),
-  /** The level before a person raised it: machines may still have that muster in a slot. */
+  /** The format level before it was last raised. An inactive OS slot may still have a muster of that level. */
   raisedFrom: levelSchema.optional(),
+  /** The ID of the cluster generation. A manual recovery starts a new generation. */
   era: digestSchema,
   settings: clusterSettingsSchema,
   /** Sorted by ID. */
@@ -168,14 +166,17 @@ export const planSchema = z.strictObject({
   departed: z.array(departedSchema).max(DEPARTED_MAX),
   nextAddress: countSchema,
   secrets: z.array(sealedSecretSchema).max(16),
+  /** Counts the disruption locks and image rollout steps granted so far, to give each a unique `attempt`. */
   acts: countSchema,
+  /** The disruption lock, which allows one disruptive operation at a time. Null while the lock is free. */
   act: lockSchema.nullable(),
   datastore: datastoreSchema,
-  /** Of the agents' secret. */
+  /** The generation of the agents' secret, which each token rotation increments. */
   agentGeneration: countSchema,
   rollout: settingsRolloutSchema.nullable(),
-  /** The last rollout of an image. */
+  /** The current or most recent OS image rollout. */
   os: osSchema.nullable(),
+  /** The unfinished rollout of a guarded command (`muster run --all`). */
   errand: commandRolloutSchema.optional(),
   archives: appArchivesSchema.optional(),
   commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(COMMANDS_MAX),
@@ -183,21 +184,21 @@ export const planSchema = z.strictObject({
 })
 export type Plan = z.infer<typeof planSchema>
 
-/** With each setting in its own field, at any level. */
+/** Returns the cluster settings in the current format, whatever the plan's format level. */
 export const settingsOf = (plan: Plan): ClusterSettings => fromOldPlan(plan).settings
 
-/** The epoch that made the datastore, or is to make it. */
+/** Returns the epoch in which the datastore was created, or is being created. */
 export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
   clusterId === null && remains === null ? epoch : made
 
 export const isThereDatastore = ({ settings, datastore }: Plan): boolean =>
   settings.distribution !== 'none' && (datastore.clusterId !== null || datastore.remains !== null)
 
-/** On the servers, so that they are its quorum. */
+/** Whether the datastore runs on the cluster's servers, so that its quorum depends on them. */
 export const isDatastoreInternal = (plan: Plan): boolean =>
   isThereDatastore(plan) && plan.settings.k3s?.external !== true
 
-/** With an entry in the history. */
+/** Builds the next plan from these changes, and adds a history entry. */
 export type NextPlan = (changes: Partial<Plan>, node: NodeId | null, name?: string) => Plan
 
 export const planSignatureSchema = z.strictObject({ node: nodeIdSchema, signature: signatureSchema })
@@ -219,14 +220,14 @@ export const certifiedPlanSchema = z.strictObject({
   base: digestSchema,
   plan: planSchema,
   signatures: z.array(planSignatureSchema).max(16),
-  /** All earlier ones of this era. */
+  /** The earlier changes of the voters in this cluster generation, which prove who may sign the plan. */
   chain: z.array(voterChangeSchema).max(256),
 })
 export type CertifiedPlan = z.infer<typeof certifiedPlanSchema>
 
 const planHashes = new WeakMap<Plan, Digest>()
 
-/** Plans never change in place. */
+/** Returns the plan's hash, which can be cached because plans are immutable. */
 export function planHashOf(crypto: Crypto, plan: Plan): Digest {
   const known = planHashes.get(plan)
   if (known !== undefined) return known
@@ -288,7 +289,7 @@ export function firstPlan(crypto: Crypto, genesis: Genesis, era: Digest): Certif
 }
 
 const membersById = new WeakMap<Plan['members'], ReadonlyMap<NodeId, Member>>()
-/** With fewer members a plain search is as fast. */
+/** Member lists of this size get an index. For shorter lists, a linear search is as fast. */
 const INDEXED_FROM = 16
 
 export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
@@ -302,7 +303,7 @@ export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
 }
 export const departedOf = (plan: Plan, id: NodeId): DepartedMember | undefined =>
   plan.departed.find((left) => left.id === id)
-/** Nothing was rotated since, or they were servers of plain etcd, whose secret is never rotated. */
+/** Returns revoked nodes whose secrets are still valid. The server secret of plain etcd is never rotated. */
 export const revokedWithSecrets = (plan: Plan): DepartedMember[] =>
   plan.departed.filter(
     ({ why, server, generation }) =>
@@ -333,7 +334,7 @@ export function signersOf(
   return signers
 }
 
-/** Proven by the genesis, or by a person (generation.ts). */
+/** The trusted first plan of a cluster generation, from the genesis or from a manual recovery (generation.ts). */
 export interface GenerationRoot {
   readonly id: Digest
   readonly first: CertifiedPlan
@@ -363,8 +364,8 @@ export function provenVoters(
 }
 
 /**
- * Detours back to the same voters prove nothing. A change is signed only over the voters before and after it,
- * so any node verifies the shorter chain as well.
+ * Shortens a chain of voter changes by removing cycles that return to the same voters. The shorter chain still
+ * verifies, because the signatures of a change depend only on the voters directly before and after it.
  */
 export function withoutDetours(
   { first }: GenerationRoot,
@@ -379,7 +380,7 @@ export function withoutDetours(
   return path
 }
 
-/** Proves the plan to anyone who knows the era's first one (rule 9). */
+/** Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9). */
 export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, certified: CertifiedPlan): boolean {
   const { id: era, first } = root
   if (certified.plan.era !== era || certified.index < first.index) return false

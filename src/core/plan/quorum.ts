@@ -1,12 +1,12 @@
 /**
- * Rule 6 in numbers: never two servers down by our hand. One may go only if the others are a healthy
- * majority, of the plan's voters and of the datastore's members.
+ * Implements the quorum arithmetic of rule 6: muster takes a server down only if the others are a healthy majority of
+ * both the plan's voters and the datastore's members.
  *
- * Example: of a, b and c, c is silent. Then a may not reboot: b alone is no majority of three. But c may be
- * removed for good: a and b are a majority of the three, and of the two that are left.
+ * Example: of the servers a, b and c, c is unreachable. Then a must not reboot, because b alone is no majority of
+ * three. But c may be removed, because a and b are a majority both of the three and of the remaining two.
  */
 
-/** With fewer, a person has to accept the downtime. */
+/** With fewer servers than this, restarting a server requires `--accept-downtime`. */
 const LEAST_SERVERS = 3
 
 export const isMajorityOf = (some: number, all: number): boolean => some * 2 > all
@@ -21,7 +21,7 @@ export interface QuorumMember {
   readonly isWell: boolean
 }
 
-/** Null if they do not count. */
+/** The two groups that must keep a healthy majority. A group that is null is not checked. */
 export interface QuorumView {
   readonly voters: readonly QuorumMember[] | null
   readonly datastore: readonly QuorumMember[] | null
@@ -34,7 +34,7 @@ export interface QuorumLack {
   readonly unwell: readonly string[]
 }
 
-/** @param isForGood it counts for the decision, but the others then need a majority of themselves alone */
+/** Returns the quorum that is lost without this server. A removal (`isForGood`) needs a majority before and after. */
 export function quorumLackWithout(name: string, picture: QuorumView, isForGood = false): QuorumLack | null {
   return (
     lackAmong('servers', name, picture.voters, isForGood) ??

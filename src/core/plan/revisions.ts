@@ -1,4 +1,4 @@
-/** Numbered settings of k3s or k0s: which node has which, and what may be rolled out. */
+/** Tracks which revision of the k3s or k0s settings each node runs, and validates new revisions. */
 import type { NodeId } from '../base/ids.ts'
 import { type KubernetesSettings, k3sVersion, sameKubernetes } from '../kubernetes/settings.ts'
 import type { DistributionFacts } from './orders.ts'
@@ -11,7 +11,7 @@ export const revisionOf = ({ rollout }: Plan): number => rollout?.number ?? 0
 export const newestSettings = (plan: Plan): Revision | null =>
   plan.settings.k3s === null ? null : { revision: revisionOf(plan), settings: plan.settings.k3s }
 
-/** Also if paused or halted. */
+/** Returns the unfinished settings rollout, even if it is paused or halted. */
 export const settingsUnderWay = ({
   rollout,
 }: Plan): (SettingsRollout & { readonly before: Revision }) | null =>
@@ -35,8 +35,8 @@ export function revisionsInUse(plan: Plan): Revision[] {
 }
 
 /**
- * A server that has yet to join the datastore starts with the newest, which may fix what keeps it from
- * joining (k3s: settings-to-join.ts). An agent must not be newer than a server.
+ * Returns the settings revision that a node should run. A server that has not joined the datastore gets the newest,
+ * which may fix its join (but see settings-to-join.ts). An agent must not be newer than a server.
  */
 export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   const target = newestSettings(plan)
@@ -45,7 +45,7 @@ export function revisionFor(plan: Plan, node: NodeId): Revision | null {
   return rollout.left.find(({ nodes }) => nodes.includes(node)) ?? rollout.before
 }
 
-/** Not yet, for a server whose act for that is under way. */
+/** Whether a node is assigned the newest settings. False for a server that still holds the lock to apply them. */
 export function hasMoved(plan: Plan, node: NodeId): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null || rollout.moved.includes(node) || rollout.under.includes(node)) return true
@@ -63,7 +63,7 @@ export function agentsLeft(plan: Plan): NodeId[] {
     .map(({ id }) => id)
 }
 
-/** Servers have gone since the rollout began, and none can be spared now. */
+/** Returns an error if servers have left since the rollout began, so that the next restart would cause downtime. */
 export function asksForDowntime(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || rollout.acceptDowntime || serversLeft(plan).length === 0) return null
@@ -108,7 +108,7 @@ export function kubernetesChangeError(
 const olderLayers = (plan: Plan, { left }: SettingsRollout): number =>
   left.filter(({ revision }) => revision !== revisionOf(plan)).length
 
-/** These nodes may run the newest settings, whatever rollouts follow. */
+/** Records that these nodes may be running the newest settings, so that later rollouts take that into account. */
 export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly NodeId[]): SettingsRollout {
   const target = newestSettings(plan)
   if (target === null) return rollout
@@ -117,19 +117,17 @@ export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly
   return { ...rollout, left: [{ ...target, nodes: [...new Set([...nodes, ...known])] }, ...others] }
 }
 
-/** Whether any node may run them already: then the next rollout must expect them. */
+/** Whether any node may already run the newest settings, in which case the next rollout must be compatible. */
 export function isNewestInUse(plan: Plan): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout === null) return true
   if (rollout.moved.length > 0 || rollout.under.length > 0 || plan.act !== null) return true
   if (rollout.left.some(({ revision }) => revision === rollout.number)) return true
-  // A server that failed to join may have started with them.
+  // A server that failed to join may have started with the newest settings.
   return plan.datastore.aborted.some((id) => isServer(plan, id))
 }
 
-/**
- * No minor version is skipped, and none goes back: the newer one may have changed the datastore's content.
- */
+/** Rejects skipping a minor version, and downgrading one, because the newer version may have migrated data. */
 function versionError(plan: Plan, wanted: string): string | null {
   const { distribution } = plan.settings
   if (k3sVersion(wanted)?.kind !== distribution) return `${wanted} is not a version of ${distribution}`
@@ -144,8 +142,8 @@ function versionError(plan: Plan, wanted: string): string | null {
 }
 
 /**
- * If settings name no version, machines run the binary that they came with. If that is 1.30, and a rollout to
- * 1.31 is halfway, 1.32 must wait: some machines may still run 1.30.
+ * Checks the version skew for settings without a version, where machines run their preinstalled binary. If that is 1.30
+ * and a rollout of 1.31 is unfinished, 1.32 must wait, because some machines may still run 1.30.
  */
 function unnamedError(plan: Plan, revision: number, wanted: string): string | null {
   const next = newestSettings(plan)?.settings.version ?? null
@@ -173,7 +171,7 @@ export function isStepBack(before: string, wanted: string): boolean {
   return from !== null && to !== null && minorStep(from, to) < 0
 }
 
-/** Another major version is never one step. */
+/** Returns the distance between two minor versions. It is infinite if the major versions differ. */
 function minorStep(
   from: { readonly major: number; readonly minor: number },
   to: { readonly major: number; readonly minor: number },

@@ -1,8 +1,7 @@
 /**
- * A rollback that also restores the datastore's snapshot from before the rollout; later writes are lost. An
- * older version must never meet newer data, nor the reverse. So the server that has the snapshot boots the
- * image before while the others serve, and rebuilds the datastore; then each other server boots that image,
- * and joins. This file decides who keeps out of the datastore meanwhile.
+ * Decides which servers stay out of the datastore during a rollback that restores the pre-rollout snapshot and loses
+ * later writes. An older version must never run on newer data, or the reverse. So the server with the snapshot rolls
+ * back while the others keep serving, and rebuilds the datastore. Then each other server rolls back and joins.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -11,8 +10,8 @@ import { bootsWantedImage, isImageOf, type OsRollout, osRolloutStepOf } from './
 import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
 /**
- * Still on the newer image after the restore. Members of the restored datastore have rolled back, even if
- * `moved` lacks them: a repeated rollback empties that list.
+ * Whether a server still runs the newer image after the restore began. Members of the restored datastore have rolled
+ * back even if `moved` does not list them, because repeating the rollback clears that list.
  */
 export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
   isToFollow(plan, id) && !plan.datastore.members.includes(id)
@@ -20,7 +19,7 @@ export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
 const isToFollow = (plan: Plan, id: NodeId): boolean =>
   plan.os?.restore?.isBegun === true && isServer(plan, id) && !plan.os.moved.includes(id)
 
-/** Not while the server keeps out of the datastore: nothing is lost, and others like it have none to show. */
+/** Whether a server may go down only with a healthy datastore. Servers outside a restored datastore are exempt. */
 export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   isThereDatastore(plan) && !isLeftBehind(plan, node)
 
@@ -30,22 +29,22 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
   const turn = osRolloutStepOf(plan, id)
-  // It had rolled back before a person repeated the command.
+  // The server may have rolled back before an operator repeated the rollback command.
   if (turn === null && !os.moved.includes(id)) return facts !== null && bootsWantedImage(os, facts.booted)
-  // Until the booted image is known, it may be one that cannot read the datastore.
+  // An unknown image, like the older image, may be unable to read the current datastore.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
-  // About to reboot: anything enabled would start with the machine, before muster can decide.
+  // Disable the distribution before the reboot, or it would start at boot before muster can prevent that.
   return turn !== null && (facts.drained === turn.attempt || facts.trial !== null)
 }
 
-/** The one with the snapshot; null if any may. */
+/** Returns the server with the snapshot, which must roll back first. Null if any server may go first. */
 export const firstToRollBack = ({ restore }: OsRollout): NodeId | null =>
   restore === null || restore.isBegun ? null : restore.node
 
 export const snapshotToTake = ({ os, datastore }: Plan): string | null =>
   os?.restore?.isBegun === true && datastore.remains !== null ? os.restore.name : null
 
-/** Some servers would run a version that cannot read the datastore. */
+/** Returns an error while a snapshot restore is unfinished, because some servers cannot read the datastore yet. */
 export function restoreError(plan: Plan): string | null {
   if (snapshotToTake(plan) !== null) return 'the datastore is being restored from a snapshot'
   const left = plan.members.filter(({ id }) => isToFollow(plan, id)).map(({ id }) => nameOf(plan, id))

@@ -1,6 +1,4 @@
-/**
- * One view of all rollouts, which the plan stores in their released forms. Their states: changes/rollout.ts.
- */
+/** Provides one view of the three kinds of rollout, which the plan stores differently. See changes/rollout.ts. */
 import type { NodeId } from '../base/ids.ts'
 import { osLeft } from './os.ts'
 import type { Plan } from './plan.ts'
@@ -11,29 +9,29 @@ export const ROLLOUT_KINDS: readonly RolloutKind[] = ['settings', 'image', 'comm
 
 interface Turn {
   readonly node: NodeId
-  /** A person can end the turn by it; 0 if not. */
+  /** The number with which `muster lock break` ends this rollout step, or 0 if the step has no number. */
   readonly attempt: number
 }
 
 export interface Rollout {
   readonly kind: RolloutKind
   readonly number: number
-  /** Paused: by a person, or after the canaries. */
+  /** A rollout is `paused` by an operator, or automatically after its canaries. */
   readonly state: 'running' | 'paused' | 'halted' | 'aborted' | 'done'
   readonly reason: string | null
-  /** Rule 6. */
+  /** Take servers down even if the cluster loses its quorum meanwhile (rule 6). */
   readonly acceptDowntime: boolean
   readonly maxUnavailable: number
   readonly canary: number
   readonly isCanaryPassed: boolean
-  /** Including those in their turn. */
+  /** The machines that are not updated yet, including those whose rollout step is in progress. */
   readonly left: readonly NodeId[]
   readonly moved: readonly NodeId[]
-  /** Of the act: a server, or any machine that runs a command. */
+  /** The machine that holds the disruption lock for this rollout: a server, or any machine that runs a command. */
   readonly holder: NodeId | null
-  /** Agents. */
+  /** The agents whose rollout step is in progress. */
   readonly under: readonly Turn[]
-  /** Since the last resume. */
+  /** The rollout steps that have failed since the rollout was last resumed. */
   readonly failed: readonly (Turn & { readonly reason: string })[]
 }
 
@@ -101,7 +99,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
   }
 }
 
-/** `left` and `holder` are derived, not stored. */
+/** Converts a rollout to its stored form. `holder` is not stored, and `left` only for a command rollout. */
 export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, 'rollout' | 'os' | 'errand'>> {
   const { kind, state, reason, acceptDowntime, isCanaryPassed, left, moved, holder, under, failed } = changed
   const { rollout, os, errand } = plan
@@ -122,7 +120,7 @@ export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, '
       }
     }
     case 'command': {
-      // A command that is done or aborted leaves the plan: older releases would not read it.
+      // A finished or aborted command rollout is removed, because older releases cannot parse those states.
       if (errand === undefined || state === 'aborted' || state === 'done') return { errand: undefined }
       const attempt = holder === null ? null : errand.attempt
       return {

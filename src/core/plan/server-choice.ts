@@ -1,3 +1,4 @@
+/** Decides how many servers a cluster has, and which machines are best suited. */
 import type { NodeId } from '../base/ids.ts'
 import type { Claim } from '../base/record.ts'
 import type { ServerTarget } from '../base/settings.ts'
@@ -10,17 +11,14 @@ export function serverTarget(target: ServerTarget, nodes: number): number {
 }
 
 const preferenceOrder = { prefer: 0, neutral: 1, avoid: 2, never: 3 } as const
-/** Roughly, so that a few MiB do not decide. */
+/** Scores a machine's CPUs and memory coarsely, so that a difference of a few MiB does not affect the choice. */
 const sizeClass = (claim: Claim): number =>
   Math.min(claim.cpus, 4) + binaryMagnitude(Math.min(claim.memoryMiB, 4096))
 
-/** Floor; -1 for 0. Math.log2 may round differently on another engine. */
+/** Returns floor(log2(value)), or -1 for 0. Math.log2 may round differently on another JavaScript engine. */
 const binaryMagnitude = (value: number): number => 31 - Math.clz32(value)
 
-/**
- * The candidate always may serve (founding.ts), so there is at least one.
- * @param ranked founders in rank order
- */
+/** Chooses servers from the initial members, given in rank order. The bootstrap candidate is always eligible. */
 export function chooseServers(
   ranked: readonly { readonly node: NodeId; readonly claim: Claim }[],
   target: ServerTarget,

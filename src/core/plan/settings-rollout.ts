@@ -1,4 +1,4 @@
-/** New settings in the plan. revisions.ts says which node has which meanwhile. */
+/** Defines how the plan stores a settings rollout. revisions.ts derives which node runs which revision. */
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../base/record.ts'
 import { kubernetesSettingsSchema } from '../kubernetes/settings.ts'
@@ -7,27 +7,29 @@ const nodesSchema = z.array(nodeIdSchema).max(4_096)
 const revisionSchema = z.strictObject({ revision: countSchema, settings: kubernetesSettingsSchema })
 export type Revision = z.infer<typeof revisionSchema>
 
-/** Earlier rollouts without an end: some nodes may still run their settings. */
+/** The maximum number of unfinished earlier rollouts whose settings some nodes may still run. */
 export const LEFT_MAX = 4
 
 export const settingsRolloutSchema = z.strictObject({
   kind: z.literal('distribution'),
-  /** Revision that every node gets. */
+  /** The settings revision that is being rolled out. */
   number: countSchema.min(1),
   state: z.enum(['running', 'paused', 'halted', 'done']),
   reason: z.string().max(512).nullable(),
-  /** New secrets, too. */
+  /** Whether the rollout also rotates the secrets. */
   rotates: z.boolean(),
-  /** Rule 6. */
+  /** Restart servers even if too few remain to keep the cluster available (rule 6). */
   acceptDowntime: z.boolean(),
   maxUnavailable: z.number().int().min(1).max(64),
-  /** For all nodes not listed below; null once the rollout is done. */
+  /** The settings of nodes that are not in `left`, `moved` or `under`. Null once the rollout is done. */
   before: revisionSchema.nullable(),
-  /** Nodes with settings of an unfinished rollout, or of this one in a turn that a person ended. */
+  /** Revisions that some nodes may run because of an unfinished rollout or a broken disruption lock. */
   left: z.array(revisionSchema.extend({ nodes: nodesSchema })).max(LEFT_MAX + 1),
+  /** The machines that have completed their rollout step. */
   moved: nodesSchema,
+  /** The agents whose rollout step is in progress. */
   under: nodesSchema,
-  /** By the first server before it changes; null if there is none to take. */
+  /** The datastore snapshot that the first server takes before its update. Null if no snapshot is needed. */
   snapshot: z.strictObject({ name: z.string().min(1).max(64), taken: z.boolean() }).nullable(),
 })
 export type SettingsRollout = z.infer<typeof settingsRolloutSchema>

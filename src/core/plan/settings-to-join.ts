@@ -1,6 +1,6 @@
 /**
- * A server that joins k3s during a rollout crashes if some settings differ from those of the server that it
- * goes through ("critical configuration value mismatch between servers"). As a member it gets the newest.
+ * Chooses the settings for a server that joins k3s during a rollout. k3s crashes with "critical configuration value
+ * mismatch between servers" if they differ from its join target's. After joining, the server gets the newest settings.
  */
 import type { NodeId } from '../base/ids.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
@@ -10,11 +10,11 @@ import type { Revision } from './settings-rollout.ts'
 
 export interface JoinSettings {
   readonly revision: Revision
-  /** Members that accept them. */
+  /** The datastore members that accept a joining server with these settings. */
   readonly through: readonly NodeId[]
 }
 
-/** The newest that a reachable member accepts; null if the newest of all will do. */
+/** Returns the newest settings that a reachable member accepts, or null if all members accept the plan's newest. */
 export function joinSettingsOf(plan: Plan, isThere: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)
   if (plan.settings.distribution !== 'k3s' || target === null) return null
@@ -28,17 +28,17 @@ export function joinSettingsOf(plan: Plan, isThere: (member: NodeId) => boolean)
   return revision === undefined ? null : { revision, through: through(revision) }
 }
 
-/** What k3s compares (`CriticalControlArgs`), except what muster sets itself. */
+/** The flags that must match between k3s servers (`CriticalControlArgs`), except those that muster sets. */
 const COMPARED =
   /^--?(cluster-cidr|service-cidr|cluster-dns|cluster-domain|disable|disable-cloud-controller|disable-helm-controller|disable-network-policy|secrets-encryption|secrets-encryption-provider|flannel-ipv6-masq|flannel-ip-masq-disable-random-fully|flannel-external-ip|egress-selector-mode|supervisor-metrics)(=|$)/
 
-/** Equal for servers that accept each other. Newer releases compare more, hence the version. */
+/** Returns a key that is equal for compatible servers. It includes the version, because newer k3s compares more. */
 function agreementOf(settings: KubernetesSettings | undefined): string {
   if (settings === undefined) return ''
   const { version, flannel, registry, server } = settings
   const said = server.args.flatMap((argument, at) => {
     const [, , end] = COMPARED.exec(argument) ?? []
-    // `--disable servicelb`: the value is the next word.
+    // Without `=`, as in `--disable servicelb`, the value is the next argument.
     return end === undefined ? [] : [end === '=' ? argument : `${argument}=${server.args[at + 1] ?? ''}`]
   })
   return JSON.stringify([version, flannel, registry, server.replaceArgs, said.sort()])

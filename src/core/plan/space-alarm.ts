@@ -1,8 +1,9 @@
+/** Recognises the alarm that etcd raises when it reaches its storage quota. */
 import type { HostProblem } from '../base/problem.ts'
 
-/** etcd's alarm is the whole datastore's, while a full disk, which has the same code, is one machine's. */
+/** The message for etcd's cluster-wide NOSPACE alarm. A full local disk has the same problem code. */
 export const SPACE_ALARM = 'the datastore has reached its quota and refuses writes (alarm NOSPACE)'
 
-/** Also as another machine tells it. */
+/** Whether a problem is etcd's NOSPACE alarm, including when another machine reported it. */
 export const isSpaceAlarm = ({ message }: Pick<HostProblem, 'message'>): boolean =>
   message.includes(SPACE_ALARM)

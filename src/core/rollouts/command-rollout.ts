@@ -1,7 +1,4 @@
-/**
- * `muster run --all`: who is next. A machine that is off runs the command once it is back, and no other
- * waits for it.
- */
+/** Schedules `muster run --all`. A machine that is off runs the command when it returns, and blocks no other. */
 
 import type { NodeId } from '../base/ids.ts'
 import { log, type Step } from '../base/step.ts'
@@ -26,7 +23,7 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     return due
   }
   if (state !== 'running') return null
-  // No agent starts while this waits (queue.ts).
+  // Ignore agents that are switching images. No further agent starts while this command waits (queue.ts).
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
   const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
   if (node === undefined) return null
@@ -48,7 +45,7 @@ export function commandRolloutStrategy(look: StateAt, plan: Plan, rollout: Rollo
     under: [],
     unasked: [],
     patienceMs: plan.errand?.timeoutMs ?? 0,
-    // The machine itself judges the result.
+    // The machine evaluates the command's result itself, and reports it in a signed message.
     errorOf: () => null,
     endOf: () => null,
   }
@@ -57,7 +54,7 @@ export function commandRolloutStrategy(look: StateAt, plan: Plan, rollout: Rollo
 function lackOf(look: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(look.state, id, look.now)) return 'is away, and follows once it is back'
   if (!isReady(look, plan, id)) return `is not ready: ${stageText(look, plan, id)}`
-  // rollout-steps.ts already names the act's holder.
+  // Ignore the disruption lock here, because rollout-steps.ts already reports its holder.
   const free = { ...plan, act: null }
   return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.fault ?? null
 }

@@ -1,9 +1,8 @@
 /**
- * Before anything began, a machine can decline its turn in a signed statement: a healthy server without
- * permits, as others wait for the act, and any machine outside its maintenance window, or whose rollout was
- * aborted.
- *
- * Time alone does not free the turn (rule 6): the holder first writes down never to go down for this attempt.
+ * Lets a machine decline a rollout step that it has not started, in a signed statement. A healthy server declines if it
+ * gets no permits, because others need the disruption lock. Any machine declines outside its maintenance window or
+ * after an abort. A timeout alone never releases the lock (rule 6): the holder first persists that it will not go down
+ * for this attempt.
  */
 
 import { type Millis, millis } from '../base/ids.ts'
@@ -43,7 +42,7 @@ export function tickDecline(step: Step): void {
     acts.waitsSince = null
     log(step, 'warn', 'act.declined', { act: act.kind, attempt })
   }
-  // An armed image is disarmed first (os-rollout-step.ts): a power cut would boot it without an act.
+  // Wait until the trial boot is cancelled (os-rollout-step.ts), or a power cut would boot the image without a lock.
   if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null)
     acts.result ??= {
       kind: 'declined',
@@ -51,7 +50,7 @@ export function tickDecline(step: Step): void {
     }
 }
 
-/** No act, but declined in the same way. */
+/** Represents an agent's rollout step as a disruption lock, so that it can be declined in the same way. */
 function agentTurn({ id }: NodeState, plan: Plan): OwnLock | null {
   const turn = osRolloutStepOf(plan, id)
   return turn === null ? null : { kind: 'reboot', node: id, attempt: turn.attempt }
@@ -61,7 +60,7 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // With the new settings it must not decline: the plan would take it for unchanged.
+  // A server that already runs the new settings must not decline, or the plan would record it as unchanged.
   if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
   return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
 }
@@ -69,7 +68,7 @@ function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): a
 const worksAsBefore = (state: NodeState, { kind }: TakesDown): boolean =>
   kind === 'upgrade' ? isDistributed(state) : state.os.wellSince !== null
 
-/** A server that still prepares for a running rollout is busy, not waiting. */
+/** Whether the lock holder is blocked by missing permits or a stopped rollout. Preparing does not count. */
 function isKeptWaiting(state: NodeState, plan: Plan, act: TakesDown): boolean {
   const { asking, permitted } = state.acts
   if (permitted === act.attempt) return false

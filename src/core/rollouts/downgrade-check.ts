@@ -1,4 +1,4 @@
-/** The leader lets no command take k3s or k0s back to an older version, unless a person says so. */
+/** Detects settings that would downgrade k3s or k0s. The leader refuses them without `--allow-downgrade`. */
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import { type Downgrade, downgradeIn } from '../kubernetes/version-change.ts'
@@ -16,7 +16,7 @@ export function downgradeError(
   const reported = plan.members.flatMap(({ id }) =>
     isAlive(state, id, now) ? (factsOf(state, id)?.distribution?.version ?? []) : [],
   )
-  // A version that no machine has begun with, such as a mistyped one, is nothing to go back from.
+  // Ignore a version that no machine has started to run, such as a mistyped version.
   const named = revisionsInUse(plan)
     .filter(({ revision }) => revision !== revisionOf(plan) || isNewestInUse(plan))
     .flatMap(({ settings }) => settings.version ?? [])

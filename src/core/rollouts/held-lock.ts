@@ -1,4 +1,4 @@
-/** The act that this node holds: asks for permits, and signs the result for datastore and settings. */
+/** Runs on the disruption lock holder: requests permits, and signs the result of datastore and settings changes. */
 
 import type { Millis } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
@@ -30,7 +30,7 @@ export function tickHeldLock(step: Step): void {
     acts.permitted = null
     return
   }
-  // A server that changed before its daemon restarted reports that without a permit.
+  // A server that applied the settings before its daemon restarted needs no new permit to report the result.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
   if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
     report(step, plan, act, act.kind)
@@ -40,7 +40,7 @@ export function tickHeldLock(step: Step): void {
 }
 
 function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
-  // A machine that is to power off must not reboot instead.
+  // A machine that is shutting down must not reboot instead.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
   if (act.kind === 'reboot') return stepToPermit(state, plan, now)
@@ -48,7 +48,7 @@ function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): Lo
   return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
 }
 
-/** Before it goes down: the binary, and for a rollout's first change the datastore's snapshot. */
+/** Whether the server has the binary, and for a rollout's first step the datastore snapshot, so it may go down. */
 function isPrepared(state: NodeState, plan: Plan, act: OwnLock): boolean {
   const { prepared, snapshot } = state.distribution
   if (!isKubernetes(plan.settings.distribution)) return true

@@ -1,3 +1,4 @@
+/** Lets the leader time out a server that is initialising or joining the datastore. */
 import { assertNever, type NodeId } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { log, type Step } from '../base/step.ts'
@@ -15,8 +16,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     state.acts.heldSince = null
     return
   }
-  // Time alone ends no act that takes a server down (rule 6). In a new era a person chooses whose data the
-  // datastore continues from.
+  // A lock that takes a server down never times out (rule 6). Nor does a rebuild: in a new cluster generation, an
+  // operator chooses which server's data to use.
   if (act.kind !== 'initialise' && act.kind !== 'join') return
   const { heldSince } = state.acts
   if (heldSince === null || heldSince.attempt !== act.attempt) {
@@ -25,7 +26,7 @@ export function watchHolder(step: Step, plan: Plan): void {
     return
   }
   const fault = watchJoiner(step, plan, act)
-  // The next machine may be able to join.
+  // Abort a failing join early if another server is waiting, because that server may succeed.
   const isInTheWay = act.kind === 'join' && fault !== null && othersWait(step, plan, act.node)
   if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return
   state.acts.heldSince = null
@@ -45,7 +46,7 @@ export function watchHolder(step: Step, plan: Plan): void {
 const othersWait = (step: Step, plan: Plan, holder: NodeId): boolean =>
   joinersReady(step, plan).some(({ id }) => id !== holder)
 
-/** More time for a working holder than for one that is silent, or waits for a person. */
+/** Returns the lock's timeout. A working holder gets more time than an unreachable or blocked holder. */
 function patienceWith({ state, now }: Step, plan: Plan, act: DisruptionLock): number {
   const deadline = act.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
   if (!isReporting(state, act.node, now)) return deadline

@@ -1,6 +1,6 @@
 /**
- * The leader knows the others by their reports, everybody else by the leader's view, which is older and has
- * less. So status shows what the leader does.
+ * Provides the state of other nodes to both rollout decisions and the status, so that the two agree. The leader uses
+ * each node's own report. Other nodes use the leader's summary, which is older and less detailed.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -20,7 +20,7 @@ export interface NodeReport extends Pick<NodeFacts, 'stage' | 'datastore'> {
   readonly os: Omit<OsReport, 'landing' | 'reversible'> | null
 }
 
-/** Undefined: stale, or no report to this leader yet. */
+/** Returns a node's latest report, or undefined if it is stale or the node has not reported to this leader. */
 export function nodeReport(look: StateAt, plan: Plan, id: NodeId): NodeReport | undefined {
   const { state, now } = look
   if (isLeader(state)) return factsOf(state, id)
@@ -37,7 +37,7 @@ export function stageText(look: StateAt, plan: Plan, id: NodeId): string {
   return stage === undefined ? 'it has just begun' : stageWord(stage)
 }
 
-/** It may have its turn soon, even if it has not reported yet. */
+/** Whether a rollout should wait for this node, which may be able to go soon even if it has not reported yet. */
 export const isAwaited = ({ state, now }: StateAt, id: NodeId): boolean =>
   isReporting(state, id, now) && state.heartbeats.view.nodes.get(id)?.stage !== 'blocked'
 

@@ -1,3 +1,4 @@
+/** Derives this node's lifecycle stage, from `discovering` to `ready`. */
 import type { Millis } from '../base/ids.ts'
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isMember, planOf } from '../consensus/voters.ts'

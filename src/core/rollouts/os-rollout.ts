@@ -1,6 +1,6 @@
 /**
- * Rollout of an OS image: who is next, and what is in the way. A machine gets its turn only once the image is
- * staged there. Time never takes an act away: a lost holder halts the rollout, and a person decides.
+ * Schedules an OS image rollout. A machine's step starts only once the image is staged there. The disruption lock never
+ * times out: an unreachable holder halts the rollout, and an operator decides what to do.
  */
 
 import { compareText, type NodeId } from '../base/ids.ts'
@@ -26,13 +26,13 @@ import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, type StateAt, stageText } from './node-reports.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
-/** The leader's last priority: nothing waits for it. */
+/** Starts the next step of the image rollout. Returns null, because no lower-priority work exists to block. */
 export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
   if (os === null || rollout?.state !== 'running') return null
   const course = imageStrategy(step, plan, rollout)
-  // A rollback halts only if no remaining machine can go.
+  // A rollback halts only if none of the remaining machines can roll back.
   const canGo = (id: NodeId): boolean => systemOf(step, plan, id)?.problem === null
   if (!(os.isBack && rollout.left.some(canGo)) && haltForUnprepared(step, plan, course)) return null
   const first = firstToRollBack(os)
@@ -48,7 +48,7 @@ export function nextImage(step: Step, plan: Plan): null {
   return null
 }
 
-/** The next leader gives this one its turn. */
+/** Transfers leadership, so that the next leader can start this server's rollout step. */
 function handOver(step: Step, plan: Plan): void {
   const { state, now } = step
   const [successor] = livingVoters(state, plan, now)
@@ -57,7 +57,7 @@ function handOver(step: Step, plan: Plan): void {
   if (successor !== undefined) transferLeadership(step, successor)
 }
 
-/** For a dry run. */
+/** Describes what would delay or limit an OS upgrade, for a dry run. */
 export function osOutlook(look: StateAt, plan: Plan, { acceptDowntime }: RolloutPolicy): string {
   const { act, members, voters } = plan
   const without = members.filter(({ id }) => isSlotless(look.state, id)).length
@@ -73,7 +73,7 @@ export function osOutlook(look: StateAt, plan: Plan, { acceptDowntime }: Rollout
   return said.length === 0 ? 'nothing stands in the way of the upgrade' : said.join('; ').slice(0, 512)
 }
 
-// --- who is next -------------------------------------------------------------------------------------------
+// --- choosing the next machine -----------------------------------------------------------------------------
 
 export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { os } = plan
@@ -83,7 +83,7 @@ export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): Roll
   const lacks = lacksFor(look, plan, os)
   // Agents do not wait for a server that is off.
   const servers = left.filter((id) => isServer(plan, id) && isToCome(look, plan, os, id))
-  // An agent's failure costs least, so no server is a canary while a healthy agent may still stage the image.
+  // Prefer agents as canaries, because their failure costs least. Wait for a healthy agent that is still staging.
   const isCanary = (id: NodeId): boolean =>
     !isServer(plan, id) && (lacks(id) === null || isCanaryToCome(look, plan, id))
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
@@ -91,12 +91,12 @@ export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): Roll
   return {
     rollout,
     next: areAgentsNext ? 'agents' : 'servers',
-    // Machines that fell back from their last image go last, so that one which always does holds up no other.
+    // Machines whose last upgrade failed go last, so that a machine that always fails does not block the others.
     order: [...waiting].sort((a, b) => hasFallen(a) - hasFallen(b)),
     servers: firstToRollBack(os) === null ? servers : [],
     lacks,
     under: os.under.map(({ node }) => node),
-    // Installed from the image, or upgraded by a person.
+    // These machines may already run the image, after a fresh installation or a manual upgrade.
     unasked: waiting.filter((id) => plan.act?.node !== id),
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
     // The machine may have fallen back, and be unhealthy with the old image, too.
@@ -113,14 +113,14 @@ export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): Roll
 const systemOf = (look: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
   isAlive(look.state, id, look.now) ? (nodeReport(look, plan, id)?.os ?? null) : null
 
-/** One that has not reported to a new leader yet counts, too. */
+/** Whether the rollout should wait for this server. That includes a server that has not reported to a new leader. */
 function isToCome(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
   if (!isAwaited(look, id)) return false
   const told = nodeReport(look, plan, id)?.os
   return told == null || !os.isBack ? told !== null : isToRollBack(os, told)
 }
 
-/** As {@link isToCome}, but an agent has to be well, too. */
+/** Whether to wait for this agent as a canary: it is ready and has A/B slots, or has not reported yet. */
 function isCanaryToCome(look: StateAt, plan: Plan, id: NodeId): boolean {
   const told = nodeReport(look, plan, id)
   return told === undefined ? isAwaited(look, id) : told.os !== null && isReady(look, plan, id)
@@ -139,14 +139,14 @@ function lacksFor(look: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   return (id) => {
     const told = systemOf(look, plan, id)
     if (told === null) return 'has not reported which image it runs'
-    // In a rollback a node need not be healthy: the image that is given up may be the cause.
+    // A node need not be healthy to roll back, because its current image may be what makes it unhealthy.
     if (!isBack && told.trial === null && !isReady(look, plan, id))
       return `is not ready: ${stageText(look, plan, id)}`
     if (!told.open)
       return policy.window === null
         ? 'has just started'
         : `waits for its maintenance window, ${policy.window}`
-    // Left from a turn that a person ended: kept if it becomes healthy, else given up in another turn.
+    // A trial image from a cancelled step is kept if it becomes healthy. Otherwise a new step rolls it back.
     if (told.trial !== null && told.healthy) return 'keeps the image that it has on trial'
     if (told.trial === null && (told.staged !== number || (isBack && bootsWantedImage(os, told))))
       return 'is not prepared yet'
@@ -154,10 +154,7 @@ function lacksFor(look: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   }
 }
 
-/**
- * A server that rolled back after the datastore's restore, and has yet to join. One that already failed to
- * join is not waited for.
- */
+/** Names a rolled-back server that has yet to join the restored datastore. Servers whose join failed are ignored. */
 const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
   plan.os?.restore?.isBegun === true
     ? plan.members.find(
@@ -170,7 +167,7 @@ const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
       )?.name
     : undefined
 
-// --- who is done -----------------------------------------------------------------------------------------
+// --- detecting finished machines ---------------------------------------------------------------------------
 
 function endOf(look: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
   if (isThrough(look, plan, os, node)) return { kind: 'os-moved', node, number: os.number }

@@ -1,7 +1,6 @@
 /**
- * What the leader does next, in the order of {@link PRIORITIES}: all that takes a server down, adds or
- * removes one needs the plan's one act. Removals and people's commands take the act themselves; their lines
- * only hold back those below.
+ * Chooses the leader's next operation by {@link PRIORITIES}, because all changes to servers share one disruption lock.
+ * Removals and guarded commands take the lock elsewhere; their entries here only block lower priorities.
  */
 
 import type { Step } from '../base/step.ts'
@@ -23,20 +22,20 @@ import { forgetRolloutSteps } from './rollout-steps.ts'
 import { nextSettings } from './settings-rollout.ts'
 import { watchRollout } from './strategies.ts'
 
-/** Each proposes what is due, and returns it as text after 'waits for': the lines below wait. */
+/** Each function proposes its pending work and describes it (to follow "waits for"), which blocks those below. */
 const PRIORITIES: readonly ((step: Step, plan: Plan) => string | null)[] = [
-  // Before the datastore starts, a new heartbeat restarts nothing.
+  // The etcd heartbeat comes first, because changing it before the datastore starts needs no restart.
   followLatency,
-  // Without a datastore no node proves healthy, so no other act would end.
+  // Without a datastore no node becomes healthy, so no other operation could release the lock.
   beginDatastore,
-  // Until lost servers are replaced, no other can join the datastore, and too few are left to spare one.
+  // Until lost servers are replaced, no server can join the datastore or safely go down.
   serversChange,
-  // A server that the datastore lacks comes before one that leaves it for a while.
+  // Add missing servers to the datastore before taking any server down.
   nameJoiner,
-  // A person waits for a command; a rollout can wait.
+  // Guarded commands come before rollouts, because an operator is waiting for them.
   guardedCommandDue,
   nextGuardedCommand,
-  // New settings are for the running version. An image may bring another, which may need others.
+  // Settings come before images: they were written for the running version, which a new image may change.
   nextSettings,
   nextImage,
 ]
@@ -54,14 +53,14 @@ export function tickPriorities(step: Step): void {
   watchReboots(step, plan)
 }
 
-/** While another change is pending: decide on the next plan. */
+/** Whether a plan change is pending, in which case the leader defers decisions until the next plan. */
 const isChanging = (state: NodeState): boolean =>
   isProposed(state, ({ kind }) => kind !== 'lead' && kind !== 'admit')
 
 function proceed(step: Step, plan: Plan): void {
   if (takeLockResult(step, plan)) return
   if (step.state.shutdown !== null) {
-    // No turn begins, and one that has begun gets its whole time again afterwards.
+    // During a cluster shutdown no rollout step starts, and the timeouts of running steps are reset.
     for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(step.state.rollouts[kind])
     step.state.acts.heldSince = null
     return

@@ -1,6 +1,6 @@
 /**
- * Without a version in the settings, Kubernetes is part of the image, and an older minor version may not read
- * what a newer one wrote.
+ * Checks whether an OS rollback is safe. If the settings name no version, Kubernetes is part of the image, and an older
+ * minor version may be unable to read what a newer version wrote.
  */
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { savedText } from '../os/os-problems.ts'
@@ -9,7 +9,7 @@ import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { stepError } from '../plan/revisions.ts'
 import type { StateAt } from './node-reports.ts'
 
-/** Of Kubernetes, if part of the images. */
+/** Returns the Kubernetes versions of the reachable servers, if Kubernetes is part of the OS image. */
 export function servingVersions({ state, now }: StateAt, { settings, datastore }: Plan): string[] {
   if (settings.k3s === null || settings.k3s.version !== null) return []
   const there = datastore.members.filter((id) => isAlive(state, id, now))

@@ -1,7 +1,6 @@
 /**
- * Who is next in a rollout, and what halts it. Servers go one by one, the leader's own last, only while the
- * others are a healthy majority (rule 6). Then the agents; but canaries for an image may be agents, and go
- * first.
+ * Chooses the next machine of a rollout, and halts the rollout on failure. Servers go one at a time, the leader last,
+ * and only while the others are a healthy majority (rule 6). Agents follow, unless they are canaries for an image.
  */
 
 import type { Millis, NodeId } from '../base/ids.ts'
@@ -20,24 +19,24 @@ import type { StateAt } from './node-reports.ts'
 
 export interface RolloutStrategy {
   readonly rollout: Rollout
-  /** The other role waits. */
+  /** The role that is updated next. Machines of the other role wait. */
   readonly next: 'servers' | 'agents'
-  /** Without a turn yet. */
+  /** The machines that are waiting for their rollout step, in order of preference. */
   readonly order: readonly NodeId[]
-  /** Before the leader's own. */
+  /** The servers that must be updated before the leader. */
   readonly servers: readonly NodeId[]
   readonly lacks: (id: NodeId) => string | null
-  /** Agents whose result can be judged. */
+  /** The agents whose rollout step is in progress and can be evaluated now. */
   readonly under: readonly NodeId[]
-  /** May be done without a turn. */
+  /** The machines that may turn out to be up to date without a rollout step. */
   readonly unasked: readonly NodeId[]
   readonly patienceMs: number
   readonly errorOf: (id: NodeId) => string | null
-  /** Null while an agent's turn lasts. */
+  /** Returns the plan change that ends an agent's rollout step, or null while the step is in progress. */
   readonly endOf: (id: NodeId) => Cause['what'] | null
 }
 
-// --- who is next -------------------------------------------------------------------------------------------
+// --- choosing the next machine -----------------------------------------------------------------------------
 
 export function nextOf(look: StateAt, plan: Plan, course: RolloutStrategy): NodeId | undefined {
   if (othersFirst(plan, course, course.next === 'servers') !== null) return undefined
@@ -69,9 +68,9 @@ function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers:
   return `waits for ${under.map(({ node }) => nameOf(plan, node)).join(', ')}`
 }
 
-// --- who fails ---------------------------------------------------------------------------------------------
+// --- detecting failures ------------------------------------------------------------------------------------
 
-/** A leader's: when each turn, and each fault, began. */
+/** The leader's record of when each machine's rollout step began, and when its current error first appeared. */
 export interface RolloutStepTimes {
   readonly since: Map<NodeId, Millis>
   readonly faulty: Map<NodeId, Millis>
@@ -79,19 +78,19 @@ export interface RolloutStepTimes {
 
 export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), faulty: new Map() })
 
-/** A new leader starts afresh: it does not know what its predecessor saw. */
+/** Resets the rollout timers, for example because a new leader does not know what its predecessor saw. */
 export function forgetRolloutSteps({ since, faulty }: RolloutStepTimes): void {
   since.clear()
   faulty.clear()
 }
 
-/** @returns whether a turn is about to end, or the rollout to halt */
+/** Checks the running rollout steps. Returns true if it proposed to end a step or to halt the rollout. */
 export function watchRolloutSteps(step: Step, plan: Plan, course: RolloutStrategy): boolean {
   const { rollout, under, unasked, endOf } = course
   const { holder } = rollout
   const { since } = step.state.rollouts[rollout.kind]
   for (const id of since.keys()) if (id !== holder && !under.includes(id)) since.delete(id)
-  // An act's holder ends its turn by a signed result (lock-result.ts).
+  // Check the lock holder only for failure. It reports success in a signed result (lock-result.ts).
   if (holder !== null && haltIfFailed(step, plan, course, holder)) return true
   for (const id of [...under, ...unasked]) {
     const end = endOf(id)
@@ -102,9 +101,7 @@ export function watchRolloutSteps(step: Step, plan: Plan, course: RolloutStrateg
   return false
 }
 
-/**
- * While the rollout is paused or halted no time counts: after a resume a machine has its whole time again.
- */
+/** Halts the rollout if a machine fails or times out. Pausing or halting a rollout resets the machine's timeout. */
 function haltIfFailed(step: Step, plan: Plan, course: RolloutStrategy, id: NodeId): boolean {
   const { state, now } = step
   const { patienceMs, rollout } = course
@@ -141,7 +138,7 @@ function haltIfFaulty(step: Step, plan: Plan, course: RolloutStrategy, id: NodeI
   return fault !== null && halt(step, plan, course, id, fault)
 }
 
-/** Many faults pass by themselves while something starts. */
+/** Returns an error only after it has lasted for `UPGRADE_ERROR_MS`, because many start-up errors are transient. */
 export function lastingError(
   { now }: Step,
   { faulty }: RolloutStepTimes,

@@ -1,7 +1,4 @@
-/**
- * Checks new settings against what the machines run, and what programs can do with existing data. The plan's
- * own rules: plan/revisions.ts.
- */
+/** Validates new settings against the running versions and existing data. plan/revisions.ts has further checks. */
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapValue } from '../kubernetes/bootstrap-flags.ts'
 import { etcdError } from '../kubernetes/releases.ts'
@@ -28,8 +25,8 @@ const ONWARDS =
   'an older minor version may not be able to read what the newer one wrote. Go forward instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
 
 /**
- * Halfway through an upgrade, the machines that still wait show what settings without a version would go back
- * to. Otherwise only each machine knows that, and refuses an older minor version itself.
+ * Returns the preinstalled version that settings without a version would revert to. It is known only while some
+ * machines have not been upgraded yet. Otherwise each machine rejects an older minor version by itself.
  */
 function ownVersion({ state }: StateAt, plan: Plan, { artefacts }: KubernetesSettings): string | null {
   if (plan.settings.k3s?.version == null || artefacts.length > 0) return null
@@ -41,7 +38,7 @@ function ownVersion({ state }: StateAt, plan: Plan, { artefacts }: KubernetesSet
   return versions[0] ?? null
 }
 
-/** Settings may name no version, so those of the nodes count. */
+/** Checks an upgrade against the versions that the nodes report, because the settings may name no version. */
 function versionError({ state, now }: StateAt, plan: Plan, wanted: string): SettingsIssue | null {
   for (const { id, name } of plan.members) {
     const isHere = isAlive(state, id, now)
@@ -59,9 +56,9 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
 }
 
 /**
- * k3s takes these flags only at founding. With another pod range it crashes again and again, and with
- * encryption each server makes its own key, so that Secrets become unreadable. The way back stays open: to
- * settings that some node still has, and if servers are unhealthy, to those of the founding.
+ * Rejects changes to flags that k3s accepts only at bootstrap. A new pod CIDR causes a crash loop, and enabling
+ * encryption gives each server its own key, which makes Secrets unreadable. Reverting is allowed: to values that some
+ * node still uses, or to the bootstrap values if a server is unhealthy.
  */
 function bootstrapError(
   { state }: StateAt,

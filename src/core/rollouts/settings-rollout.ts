@@ -1,6 +1,6 @@
 /**
- * Rollout of new settings: who is next, and what is in the way. A node gets its turn only once binary and
- * images are on its disk. The leader's k3s restarts, not its muster, so leadership stays.
+ * Schedules a settings rollout. A node's step starts only once the binary and images are on its disk. The leader keeps
+ * its leadership, because only k3s restarts and muster keeps running.
  */
 
 import type { NodeId } from '../base/ids.ts'
@@ -50,7 +50,7 @@ export function settingsStrategy(look: StateAt, plan: Plan, rollout: Rollout): R
   return {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
-    // Healthy agents go first: they show best what the change does.
+    // Healthy agents go before unhealthy agents, because they show best whether the change breaks something.
     order: [...servers, ...agents.filter(works), ...agents.filter((id) => !works(id))],
     servers,
     lacks: (id) => {
@@ -75,10 +75,7 @@ function isThrough({ state, now }: StateAt, node: NodeId, { revision, settings }
   return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version
 }
 
-/**
- * A joining server starts with the new settings, unless k3s would not let it in. If they do not work there,
- * no other node gets them.
- */
+/** Returns a joining server's persistent error. If the server uses the new settings, this also halts the rollout. */
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
   const problem = factsOf(state, node)?.distribution?.problem ?? null

@@ -1,3 +1,4 @@
+/** Maps each kind of rollout to its scheduling strategy. */
 import type { Step } from '../base/step.ts'
 import type { Plan } from '../plan/plan.ts'
 import { type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
@@ -20,11 +21,11 @@ export function strategyOf(look: StateAt, plan: Plan, kind: RolloutKind): Rollou
   return rollout === null ? null : STRATEGIES[kind](look, plan, rollout)
 }
 
-/** @returns whether the plan is about to change */
+/** Checks a rollout's running steps. Returns true if it proposed a plan change. */
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const course = strategyOf(step, plan, kind)
   if (course !== null) return watchRolloutSteps(step, plan, course)
-  // A joining server's times stay until its act ends.
+  // Keep the timers while a disruption lock is held, because a joining server also uses them.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false
 }

@@ -1,4 +1,4 @@
-/** After a shutdown the first machine to boot has no quorum. That is no error, and no reason for `muster recover`. */
+/** Downgrades quorum problems to `info` after a cluster shutdown, when the first machine to boot has no quorum. */
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import type { NodeState } from '../state.ts'
 

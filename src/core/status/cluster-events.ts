@@ -1,6 +1,6 @@
 /**
- * Events for people, such as a halted rollout or a lost quorum. All members give an event the same `id`, to
- * drop duplicates; a minute in it may be one off.
+ * Derives notification events, such as a halted rollout or a lost quorum, from the status and history. All members give
+ * an event the same `id` so that duplicates can be dropped; a timestamp in the ID may differ by one minute.
  */
 import * as z from 'zod'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
@@ -35,47 +35,44 @@ export const clusterEventSchema = z.object({
   ]),
   severity: z.enum(['info', 'warning', 'error']),
   message: z.string().max(MESSAGE_MAX),
-  /** Empty: a person can do nothing. */
+  /** What an operator can do about the event. Empty if there is nothing to do. */
   hint: z.string().max(HINT_MAX),
-  /** False: only this machine sees it. */
+  /** True if every member sees the event, false if only this machine does. */
   isShared: z.boolean(),
 })
 export type ClusterEvent = z.infer<typeof clusterEventSchema>
 
 const standingSchema = z.object({
-  /**
-   * `quorum`, `server ID`, `agent ID`, `cluster CODE` for everyone's problem, `problem CODE` for this
-   * machine's.
-   */
+  /** `quorum`, `server ID`, `agent ID`, `cluster CODE` (a cluster-wide problem) or `problem CODE` (a local one). */
   key: z.string().max(256),
   id: z.string().max(256),
   since: z.string().max(64),
-  /** Without a leader: perhaps only this machine was cut off. */
+  /** The event was raised without a leader, so it is a false alarm if only this machine was disconnected. */
   isDoubtful: z.boolean(),
-  /** Text for its end. */
+  /** The message to send when the condition ends. */
   about: z.string().max(256),
 })
 
-/** A restart repeats nothing. */
+/** The stored record of reported events, which keeps a restarted daemon from repeating them. */
 export const toldSchema = z.object({
-  /** Last history entry processed. */
+  /** The cluster generation (`era`) and index of the last history entry that was processed. */
   era: z.string().max(128).nullable(),
   index: z.number().int().min(0),
-  /** Told as done. */
+  /** The rollouts that have been reported as complete. */
   rollouts: z.array(z.string().max(64)).max(64),
-  /** Begun, not over. */
+  /** The reported conditions that have not ended yet. */
   standing: z.array(standingSchema).max(128),
 })
 export type DeliveredEvents = z.infer<typeof toldSchema>
 type Standing = z.infer<typeof standingSchema>
 
-/** Far above an election. */
+/** How long the cluster must be leaderless before `quorum.lost` is raised. An election is much shorter. */
 export const QUORUM_PATIENCE_MS = 60_000
-/** Above a lost connection, or a restart of the daemon. */
+/** How long a machine must be unreachable before it is reported. A reconnect or daemon restart is shorter. */
 export const SILENCE_PATIENCE_MS = 60_000
-/** Machines in their turn should reboot. A rollout halts after as long. */
+/** How long a machine may be down in its rollout step before it is reported. A rollout halts after the same time. */
 export const TURN_PATIENCE_MS = 10 * 60_000
-/** Most problems at a start or during a change pass by themselves. */
+/** How long a problem must last before it is reported, because most start-up and rollout problems are transient. */
 export const PROBLEM_PATIENCE_MS = 3 * 60_000
 const STANDING_MAX = 128
 const STANDING_AGENTS_MAX = 64
@@ -83,7 +80,7 @@ const ROLLOUTS_KEPT = 16
 const AGENTS_APART_MAX = 4
 const IS_BACK = ' is back'
 
-/** They have events of their own. */
+/** Problem codes that have their own event type, and so raise no `problem.appeared`. */
 const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
   'leader.none',
   'rollout.halted',
@@ -91,21 +88,21 @@ const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
   'errand.halted',
 ])
 
-/** Seen by every member. */
+/** Matches the codes of cluster-wide problems, which every member sees. */
 const OF_ALL =
   /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit)\..+)$/
 
-/** These are no errors, since the cluster works, but people must hear of them before they need the backup. */
+/** Volume backup problems raise events although they are not errors: operators must know before they restore. */
 const DATA_AT_RISK = /^volume\.(?:late|damaged|unfit)\./
 
 export interface ClusterEventUpdate {
   readonly told: DeliveredEvents
   readonly notices: readonly ClusterEvent[]
-  /** IDs of false alarms: only this machine was cut off. */
+  /** The IDs of events that were false alarms, because only this machine was disconnected. */
   readonly mistaken: readonly string[]
 }
 
-/** @param told null: the past stays untold */
+/** Returns the events that are new since `told`. If `told` is null, past events are skipped. */
 export function clusterEventsOf(
   told: DeliveredEvents | null,
   status: StatusDocument,
@@ -114,7 +111,7 @@ export function clusterEventsOf(
 ): ClusterEventUpdate {
   const at = new Date(wallMs).toISOString()
   const { era } = status.cluster
-  // The past is not news to a new member either.
+  // A machine that has just joined also skips past events.
   const isFirst = told === null || (told.era === null && era !== null)
   const through = [status.rollout, status.beside].flatMap((rollout) =>
     rollout?.state === 'done' ? [{ rollout, key: `${rolloutKind(rollout)}:${rollout.number}` }] : [],
@@ -175,14 +172,14 @@ export function clusterEventsOf(
   }
 }
 
-/** A problem that a bug keeps out of the status is not over. */
+/** Whether a bug in the status code may be hiding the problem, in which case it must not be reported as resolved. */
 const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolean =>
   (key === 'quorum' ? cluster.leader === null : /^(?:problem|cluster) /.test(key)) &&
   problems.some(({ code }) => code.startsWith('bug.status.problems.'))
 
 const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('agent ')
 
-/** Agents that are off never use up all the room. */
+/** Caps the tracked conditions. Agents have their own quota, so powered-off agents cannot displace other events. */
 function withRoom(before: readonly Standing[], begun: readonly Lasting[]): Lasting[] {
   const agents = before.filter(isAgent).length
   const rest = STANDING_MAX - STANDING_AGENTS_MAX - (before.length - agents)
@@ -192,10 +189,7 @@ function withRoom(before: readonly Standing[], begun: readonly Lasting[]): Lasti
   ]
 }
 
-/**
- * Many agents that go or come back together are one event, with the first one's ID: a switch was off, or a
- * shop.
- */
+/** Merges the events of many agents that go down or return at once, as after a switch failure, under the first ID. */
 function together(
   all: readonly { readonly key: string; readonly about: string; readonly notice: ClusterEvent }[],
   what: string,
@@ -216,7 +210,7 @@ const fitting = (notice: ClusterEvent): ClusterEvent => ({
 
 export const endOf = (id: string): string => `${id}:over`
 
-/** Other members' IDs for the same event: by their clocks it began some seconds sooner or later. */
+/** Returns the IDs that other members may give the same event: their timestamps can differ by one minute. */
 export function idsOfSame(id: string): string[] {
   const [, what, minute, end = ''] = /^(.*:)(\d{4}-\d\d-\d\dT\d\d:\d\d)(:over)?$/.exec(id) ?? []
   const at = timeOf(`${minute}Z`)
@@ -226,30 +220,30 @@ export function idsOfSame(id: string): string[] {
 
 const timeOf = (moment: string): number => new Date(moment).getTime()
 
-/** Reported after a minute or more, so nothing begins twice in one minute. */
+/** Truncates a time to the minute. Event IDs stay unique, because a reported condition lasts at least a minute. */
 const minuteOf = (since: string): string => since.slice(0, 16)
 
-/** A new era may start at an earlier index than this machine had seen. */
+/** Returns where to resume reading the history. A new cluster generation may start below the last index seen. */
 const beginOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
 /**
- * A node that has just started, or is blocked, reports no lost quorum, and knows no leader either. The
- * leader's plan comes after its first heartbeat, and shows when it began to lead.
+ * Whether a leader is known and its term appears in the history, which arrives after its first heartbeat. The absence
+ * of `leader.none` is not enough, because a starting or blocked node does not report that problem.
  */
 const isLed = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
   cluster.leader !== null && (history.at(-1)?.term ?? 0) >= cluster.term
 
 /**
- * Then the next leader began later than an election takes. A machine that was cut off finds the old leader,
- * or one that was elected at once.
+ * Whether the cluster really had no leader from `since`: the next leader took over much later than an election takes. A
+ * machine that was merely disconnected finds the old leader, or a leader that was elected immediately.
  */
 function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean {
   const next = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
   return next?.at != null && timeOf(next.at) - timeOf(since) >= QUORUM_PATIENCE_MS
 }
 
-/** A silent machine that was removed or replaced is not back. */
+/** Whether an unreachable machine was removed or replaced, in which case it must not be reported as back. */
 const hasLeft = (key: string, { nodes }: StatusDocument): boolean => {
   const [, lost] = /^(?:server|agent) (.*)$/.exec(key) ?? []
   return lost !== undefined && !nodes.some(({ id, alive }) => alive && id === lost)
@@ -290,7 +284,7 @@ function ofHistory(entry: HistoryEntry, known: Known, at: string): ClusterEvent[
 
 const PROMOTIONS = ['promote', 'promoted']
 
-/** A person has put a server in another's place. Where muster does that, `replace-dead` has told of it. */
+/** Whether a promotion completes a manual server replacement. Automatic ones are reported at `replace-dead`. */
 function isSuccession({ index, cause }: HistoryEntry, { history, before }: Known): boolean {
   if (!PROMOTIONS.includes(cause)) return false
   const changes = ['remove', 'replace-dead', ...PROMOTIONS]
@@ -301,8 +295,8 @@ function isSuccession({ index, cause }: HistoryEntry, { history, before }: Known
 const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
 
 /**
- * While all servers are off, nobody can tell of it. Afterwards a majority of them report an unannounced boot
- * as soon as they have elected a leader. The entry that completes this majority is the event.
+ * Detects the end of a full power outage, which no server could report at the time. Right after the next election, the
+ * servers record their unannounced boots. Returns true for the history entry that makes these servers a majority.
  */
 function endsBlackout({ index, term, cause, at }: HistoryEntry, { status, history, before }: Known): boolean {
   if (cause !== 'unguarded' || at === null || before.some(({ key }) => key === 'quorum')) return false
@@ -361,7 +355,7 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
     ...errors.map((problem) => {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
-      // Before there is a plan, others cannot be asked what they sent.
+      // Events are shared only after the cluster has formed: before that, peers cannot be asked what they sent.
       if (cluster.era !== null && OF_ALL.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
         const notice = clusterEventOf(problem, 'problem.appeared', id, true)
@@ -376,7 +370,7 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
 
 const GOES_DOWN: ReadonlySet<string> = new Set(['reboot', 'upgrade', 'run'])
 
-/** Names of the machines that may be down because it is their turn. */
+/** Returns the names of the machines that may be down on purpose, for a rollout step or a guarded command. */
 export const machinesInTurn = ({ act, turns }: StatusDocument): string[] =>
   [act, ...turns].flatMap((turn) => (turn !== null && GOES_DOWN.has(turn.kind) ? [turn.node] : []))
 
@@ -389,7 +383,7 @@ function unreachableMachines(
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Lasting => {
-      // Without a quorum there is no such problem: `leader.none` names the silent servers.
+      // Without a quorum this problem is not raised, because `leader.none` lists the unreachable servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
@@ -408,7 +402,7 @@ function unreachableMachines(
     })
 }
 
-/** Agents may be laptops, or tills that are off at night: no emergency. */
+/** An unreachable agent is only a warning, because agents may be laptops or be switched off at night. */
 const asleep = (
   message: string,
   cluster: StatusDocument['cluster'],
@@ -425,7 +419,7 @@ const clusterEventOf = (
   isShared: boolean,
 ): Omit<ClusterEvent, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
 
-/** Ends the event of a silent machine that will not be back in its role. */
+/** Returns the closing event for an unreachable machine that has left the cluster or changed its role. */
 function isGone(standing: Standing, { nodes }: StatusDocument, at: string): ClusterEvent {
   const [role, id] = standing.key.split(' ')
   const what = nodes.some((node) => node.id === id)

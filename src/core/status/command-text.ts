@@ -1,3 +1,4 @@
+/** Builds the confirmation message for each cluster command. */
 import { assertNever, type NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import type { SignedRecord } from '../base/record.ts'
@@ -23,7 +24,7 @@ function takenOverText(plan: Plan, { manifests }: Extract<Command, { verb: 'rest
     : `; the manifests are the backup’s now: ${joinNames(names)}`
 }
 
-/** With k0s the same restore is tried again. */
+/** Returns the warning that cancelling a restore has cleared the manifests. k0s retries the restore instead. */
 function givenUpText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
   return '. The backup’s manifests may not fit the data that goes on, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'

@@ -1,4 +1,4 @@
-/** Compares what this machine's own files say with the cluster's settings, which count. */
+/** Reports differences between this machine's configuration and the cluster's settings, which take precedence. */
 
 import type { HostProblem } from '../base/problem.ts'
 import { PLAIN_SETTINGS, SETTINGS, settingsWhere, writtenValue } from '../base/setting-keys.ts'
@@ -15,9 +15,9 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
     return name === undefined || unsaid.includes(name) ? null : SETTINGS[name].keys[0]
   }
   const list = PLAIN_SETTINGS
-    // Without keys in the configuration, `muster operator` manages them, also for `muster config apply`.
+    // If the configuration lists no operator keys, `muster operator` manages them and they are not compared.
     .filter((name) => !unsaid.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0))
-    // They are written among the operators.
+    // The configuration lists read-only keys under `operators`.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {
       const [here, there] = [cluster, inPlan].map((all) => String(writtenValue(all, name) ?? '') || 'none')
@@ -28,7 +28,7 @@ export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): H
   return [
     {
       code: 'config.differs',
-      // True on all machines but one after a `muster config apply` that changes what their files say.
+      // Differences are normal on all other machines after `muster config apply` has changed a setting.
       severity: 'info',
       message: `this machine’s configuration differs from the cluster’s settings: ${list.join('; ')}`,
       hint: 'the cluster’s settings count, and nothing needs to be done; to end this note, take these keys out of this machine’s file and restart muster',

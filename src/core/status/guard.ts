@@ -1,13 +1,12 @@
 /**
- * What only describes must not kill. Each part of a status, a page or the metrics is made under a guard: an
- * exception there costs that part, and is reported as a bug. Nothing that decides may run under a guard,
- * because the state cannot be trusted after its exception.
+ * Contains exceptions in display code. An exception in one part of the status, dashboard or metrics loses only that
+ * part, and is reported as a bug. Never wrap decision logic: the state cannot be trusted after it throws.
  */
 
-/** @param part such as `status.rollout` or `page.machines`; it ends up in the code of a problem */
+/** Reports an exception. `part`, such as `status.rollout` or `page.machines`, is included in the problem code. */
 export type OnBug = (part: string, error: unknown) => void
 
-/** For all but the daemon: tests and the simulator fail at a bug, wherever it is. */
+/** The bug handler outside the daemon. It rethrows, so that tests and the simulator fail on any exception. */
 export const rethrow: OnBug = (_part, error) => {
   throw error
 }

@@ -1,7 +1,4 @@
-/**
- * Not in the plan: members ask each other while a person is looking (host/health). Null never counts as
- * a problem.
- */
+/** Defines machine and app health, which members query from each other on demand. Null is never a problem. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { joinNames } from '../base/join-names.ts'
@@ -10,14 +7,14 @@ import type { StatusDocument } from './status.ts'
 const diskSchema = z.object({
   /** Mount point. */
   path: z.string(),
-  /** Share of space or inodes, whichever is higher. */
+  /** The fraction of space or of inodes in use, whichever is higher. */
   used: z.number(),
 })
 export type DiskHealth = Inferred<typeof diskSchema>
 
 const machineSchema = z.object({
   id: z.string(),
-  /** Load average of a minute per core. */
+  /** The one-minute load average divided by the number of cores. */
   load: z.number(),
   memory: z.number(),
   disks: z.array(diskSchema),
@@ -25,9 +22,9 @@ const machineSchema = z.object({
 export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
 export const riskSchema = z.object({
-  /** It runs all ready pods of the app. */
+  /** The machine that runs all ready pods of the app. */
   machine: z.string().max(253),
-  /** Why that is so, and what a person can do. */
+  /** Why the app runs on only one machine, and how to fix that. */
   hint: z.string().max(1_024),
 })
 
@@ -36,16 +33,16 @@ const appSchema = z.object({
   namespace: z.string(),
   name: z.string(),
   ready: z.number(),
-  /** 0: scaled down on purpose. */
+  /** The desired number of replicas. 0 means that the app was scaled down on purpose. */
   wanted: z.number(),
   why: z.string().nullable(),
-  /** Its pods are ready, but its Ingress has no controller that is. */
+  /** The app has ready pods, but cannot be reached through its Ingress. */
   isUnreachable: z.boolean().optional(),
-  /** It is not up, as is usual during a first start or an update. */
+  /** The app is not up yet, which is normal during a first start or an update. */
   isStarting: z.boolean().optional(),
-  /** For how long it has had no ready pod, as far as its pods tell. */
+  /** How long the app has had no ready pod, estimated from its pods' timestamps. */
   downMs: z.number().optional(),
-  /** Null: it runs on several machines. Absent if that cannot be told now, or does not matter. */
+  /** Set if the app runs on one machine, null if it runs on several, and absent if unknown or irrelevant. */
   risk: riskSchema.nullable().optional(),
 })
 export type AppHealth = Inferred<typeof appSchema>
@@ -53,13 +50,13 @@ export type AppHealth = Inferred<typeof appSchema>
 const linesSchema = z.array(z.string().max(8_192)).max(16)
 
 export const appWarningsSchema = z.object({
-  /** What runs but does not answer from outside, with the cause and the cure. */
+  /** Warnings about running apps that are unreachable from outside, each with its cause and fix. */
   unanswered: linesSchema,
-  /** What the failure of one machine would take away. */
+  /** Warnings about apps that would go down if one machine failed. */
   risks: linesSchema,
   /** How many volumes there are. */
   volumes: z.number(),
-  /** How many of them have a backup, and those whose backups are the oldest. Absent if none has. */
+  /** The number of volumes with a backup, and the volumes with the oldest backups. Absent if there are none. */
   saved: z
     .object({
       count: z.number(),
@@ -69,23 +66,23 @@ export const appWarningsSchema = z.object({
 })
 export type AppWarnings = Inferred<typeof appWarningsSchema>
 
-/** `GET /v1/health`. */
+/** The response of `GET /v1/health`. */
 export const healthSchema = z.object({
   apiVersion: z.literal('muster/v1'),
-  /** Older releases do not answer. */
+  /** The machines that reported their health. Machines with an older muster release do not report it. */
   machines: z.array(machineSchema),
-  /** Null: no server answers, or no Kubernetes. */
+  /** Null if no server responds, or if the cluster does not run Kubernetes. */
   apps: z.array(appSchema).nullable(),
-  /** Absent if no server can tell. */
+  /** Warnings about the apps. Absent if no server can provide them. */
   remarks: appWarningsSchema.optional(),
-  /** `at` is null before the first. */
+  /** `at` is the time of the latest backup, or null if there is no backup yet. */
   backup: z.object({ at: z.string().nullable() }).nullable(),
 })
 export type ClusterHealth = Inferred<typeof healthSchema>
 
-/** The kubelet evicts pods at less than a tenth free. */
+/** The kubelet evicts pods when less than 10% of the disk is free. */
 const DISK_NEARLY_FULL = 0.9
-/** Beyond, Linux reclaims memory all the time, and soon kills processes. */
+/** Above this usage Linux reclaims memory constantly, and soon kills processes. */
 const MEMORY_NEARLY_FULL = 0.95
 const LOAD_HIGH = 2
 
@@ -95,7 +92,7 @@ export const isDiskNearlyFull = ({ used }: DiskHealth): boolean => used >= DISK_
 export const isMemoryNearlyFull = ({ memory }: MachineHealth): boolean => memory >= MEMORY_NEARLY_FULL
 export const isBusy = ({ load }: MachineHealth): boolean => load >= LOAD_HIGH
 
-/** As text after "the": `disk / is 96 % full`. */
+/** Describes a machine's resource pressure in phrases that follow "the", such as `disk / is 96 % full`. */
 export const overloads = (machine: MachineHealth): string[] => [
   ...machine.disks.filter(isDiskNearlyFull).map(({ path, used }) => `disk ${path} is ${percent(used)} full`),
   ...(isMemoryNearlyFull(machine) ? [`memory is ${percent(machine.memory)} full`] : []),
@@ -104,7 +101,7 @@ export const overloads = (machine: MachineHealth): string[] => [
 
 export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app)
 
-/** No client gets an answer. */
+/** Whether the app should be running, but cannot serve any client. */
 export const isDown = ({ ready, wanted, isUnreachable }: AppHealth): boolean =>
   wanted > 0 && (ready === 0 || isUnreachable === true)
 
@@ -120,11 +117,11 @@ export function appsBy({
 
 export interface HealthVerdict {
   readonly tone: 'good' | 'warn' | 'bad'
-  /** One plain sentence: can the shop open? */
+  /** A plain-language summary of the cluster's health, for non-technical readers. */
   readonly text: string
 }
 
-/** @param mayName the reader may know the apps' names */
+/** Summarises the cluster's health. `mayName` says whether the reader is allowed to see app names. */
 export function verdictOf(
   status: StatusDocument,
   health: ClusterHealth | null,
@@ -154,7 +151,7 @@ export function verdictOf(
   const isRunning = apps !== null && apps.people.length > 0
   const fault = silence ?? errorOf(status) ?? kubernetesError(apps?.kubernetes ?? [])
   if (fault !== null) {
-    // A machine's name is not capitalised.
+    // Do not capitalise a sentence that starts with a machine name.
     const alone = fault === silence ? fault : capital(fault)
     return { tone: 'bad', text: isRunning ? `All apps are up, but ${fault}.` : `${alone}.` }
   }

@@ -1,3 +1,4 @@
+/** Describes a machine's progress in an OS image rollout. */
 import type { NodeId } from '../base/ids.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isLeftover } from '../os/os-phase.ts'
@@ -26,7 +27,7 @@ export function imageStepText(look: StateAt, plan: Plan, os: OsRollout, id: Node
   return 'is being drained, then reboots'
 }
 
-/** Before its turn; null once the image is in its slot. */
+/** Describes how a machine is preparing for its rollout step. Returns null once the image is staged in its slot. */
 export function imagePreparation(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): string | null {
   const seen = nodeReport(look, plan, id)?.os
   if (seen == null) return 'has not reported which image it runs; if that lasts, its log says why'

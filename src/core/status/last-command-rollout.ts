@@ -1,4 +1,4 @@
-/** The last command for all machines. The plan drops it when it is done or aborted, the history does not. */
+/** Rebuilds the status of the last `muster run --all` from the history, because the plan drops it when it ends. */
 import { sortedBy } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
 import { redactedText } from '../base/redact.ts'
@@ -7,7 +7,7 @@ import type { StatusRollout } from './status.ts'
 
 type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
 
-/** Null if another rollout came later. */
+/** Returns the last finished command rollout, or null if there is none or another rollout followed it. */
 export function lastCommandRollout({ history, members }: Plan): StatusRollout | null {
   const begin = history.findLastIndex(({ cause }) => cause === 'run-all')
   const order = history[begin]
@@ -16,7 +16,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   const done = since.findIndex(({ cause }) => cause === 'errand-done')
   const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
   if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
-  // A machine that was running the command at the abort ends its turn afterwards.
+  // A machine that was running the command at the abort records its result after the abort.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const turns = since.slice(0, next < 0 ? undefined : next)
   const machineOf = (id: NodeId): Machine | null => {
@@ -41,7 +41,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
 
 const NOT_RUN: Machine = { state: 'waiting', detail: 'stays as it is' }
 
-/** By a machine's last entry in the history. */
+/** Maps the cause of a machine's last history entry to the machine's state in the rollout. */
 const ENDS: Readonly<Record<string, Machine>> = {
   run: { state: 'changing', detail: 'had begun before the abort' },
   ran: { state: 'done', detail: null },
@@ -50,7 +50,7 @@ const ENDS: Readonly<Record<string, Machine>> = {
   returned: NOT_RUN,
 }
 
-/** People mean the last of these. */
+/** History causes that show activity of another rollout. The status shows the most recent rollout. */
 const ROLLOUTS: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',

@@ -1,3 +1,4 @@
+/** Reports high network latency between servers, and to machines that could become servers. */
 import type { NodeId } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -23,7 +24,7 @@ export function latencyProblems(state: NodeState, plan: Plan): HostProblem[] {
   ]
 }
 
-/** Before there is a plan. */
+/** Reports high latency to the other machines during bootstrap, before a plan exists. */
 export function farFounders(state: NodeState, founders: readonly NodeRecord[]): HostProblem[] {
   const far = founders.flatMap(({ id, claim }) => {
     const ms = state.latencies.get(id) ?? 0
@@ -59,7 +60,7 @@ function farSpares(plan: Plan, away: readonly LatencyBetween[]): HostProblem {
   }
 }
 
-/** What it costs to make this machine a server. */
+/** Returns a warning about slower writes if a distant machine becomes a server, or an empty string. */
 export function latencyText(state: NodeState, plan: Plan, id: NodeId): string {
   const most = longestLatency(latenciesFrom(state, id, plan.voters).filter(isTooFar))
   return most === null

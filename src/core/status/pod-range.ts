@@ -1,4 +1,4 @@
-/** Kubernetes gives each machine 256 pod addresses. Machines beyond the range never become ready. */
+/** Warns when the pod CIDR is nearly used up. Each machine needs a /24 from it, or never becomes ready. */
 
 import type { HostProblem } from '../base/problem.ts'
 import { isKubernetes } from '../base/settings.ts'
@@ -18,9 +18,9 @@ export function podRangeProblems({
 }): HostProblem[] {
   const { distribution, k3s } = settings
   const args = k3s?.server.args ?? []
-  // `--kube-controller-manager-arg=node-cidr-mask-size=25` changes the size.
+  // Skip the check if `--kube-controller-manager-arg=node-cidr-mask-size` changes the subnet size per node.
   if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
-  // k0s' range is as large as k3s'.
+  // The pod CIDR of k0s has the same size as the default of k3s.
   const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((each) => !each.includes(':'))
   const room = range === undefined ? Number.POSITIVE_INFINITY : 2 ** (LENGTH_OF_MACHINE - prefixLength(range))

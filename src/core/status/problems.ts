@@ -1,3 +1,4 @@
+/** Collects the problems and pending conditions that a node's status shows, and tracks when each began. */
 import { sortedBy } from '../base/codec.ts'
 import { type Millis, millis } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
@@ -49,10 +50,10 @@ import { noteSeen, sinceOf } from './since.ts'
 
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
-/** A key of the clock, for a datastore without a quorum. */
+/** The key in `state.since` that records when the datastore lost its quorum. */
 const QUORUMLESS = 'waiting.quorum'
 
-/** In the order in which they are shown. A bug in one source hides only its own problems. */
+/** The sources of problems, in display order. A bug in one source hides only that source's problems. */
 const SOURCES: Readonly<Record<string, ProblemSource>> = {
   own: ownProblems,
   release: releaseProblems,
@@ -83,7 +84,7 @@ export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostPro
     .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
     .map((problem) => excusedByShutdown(state, problem))
 
-/** Other nodes have no path in the mesh, and no say in settings. */
+/** Restricts a problem source to cluster members, because mesh paths and settings do not apply to other nodes. */
 function ofMember(
   source: (state: NodeState, plan: Plan, now: Millis) => readonly HostProblem[],
 ): ProblemSource {
@@ -128,7 +129,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
   return problems
 }
 
-/** Nothing is deleted. */
+/** Returns a hint on how to move leftover datastore data aside without deleting it. */
 function asideText({ settings }: NodeState, where: 'here' | 'there'): string {
   switch (settings.cluster.distribution) {
     case 'k3s':
@@ -216,14 +217,14 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   return problems
 }
 
-/** Only long waiting is a problem. */
+/** Returns a warning if this node has waited unusually long to form or find a cluster. */
 function loneliness(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
   const { key, text } = waitingToFound(state, now)
-  // Whichever others come and go.
+  // A wait for more machines is timed from the daemon's start, so peers that come and go do not reset it.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
-  // With `expect` 1 the machine looks for others for as long, too.
+  // With `expect` 1, the machine also spends the settle time looking for other machines.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
   switch (key) {
@@ -270,13 +271,13 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
   }
 }
 
-/** Perhaps it is this machine that was moved to another site. */
+/** An extra hint for a machine that reaches no other member, and so may itself have been moved to another site. */
 const ALONE =
   ', or this machine if the servers are fine: machines at several sites need `muster.discovery`, set on all of them'
 
 function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  // Recovery listens to nobody.
+  // The recovery system ignores messages from peers, so every peer would look unreachable.
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
   const problems: HostProblem[] = []
   const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
@@ -285,11 +286,11 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
   const isIn = memberOf(plan, state.id) !== undefined
   const silent = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
   const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
-  // A leader talks to members only. Others go by the answers to their requests to join.
+  // Only members get the leader's heartbeats. Other nodes learn of a leader from replies to their join requests.
   const mayKnow = isIn || now - state.admission.ledAt >= LEADERLESS_MS
   if (leader === null && isLeaderless && state.blocked === null && mayKnow) {
     const needed = majorityOf(plan.voters.length)
-    // There are enough servers, and an election takes seconds.
+    // If a majority of servers is reachable, an election should finish within seconds.
     const isElecting = isIn && plan.voters.length - silent.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
     const mendSilent = `; power on or reconnect the silent servers${isAlone ? ALONE : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
@@ -320,7 +321,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
 
 function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const problems: HostProblem[] = []
-  // A relayed path takes some seconds, and a machine that has just lost power looks the same at first.
+  // Delay the warning: a relayed path takes seconds to set up, and the peer may just have lost power.
   const unreachable = unreachablePeers(state, now).filter(
     (id) => now - sinceOf(state.since, pathless(id), now) >= MESH_PATIENCE_MS,
   )
@@ -337,7 +338,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   return problems
 }
 
-/** Each with a stable key, for its "since". */
+/** Lists what this node is waiting for. Each item has a stable key under which its start time is tracked. */
 export function waitingFor(state: NodeState, now: Millis): { readonly key: string; readonly text: string }[] {
   const plan = planOf(state)
   if (state.admission.returns) return [{ key: 'admission', text: 'a server to take this node back' }]
@@ -408,7 +409,7 @@ function waitingToFound(state: NodeState, now: Millis): { key: string; text: str
   return { key: 'founding', text: 'the founding to complete' }
 }
 
-/** Kept out of the founding until a person mends something. */
+/** Returns the names of machines that cannot take part in bootstrap until an operator fixes a problem on them. */
 const heldFounders = (state: NodeState, now: Millis): string[] =>
   freshUnordered(state, now)
     .filter(
@@ -425,12 +426,12 @@ export function tickProblems(step: Step): void {
   if (now < state.problemsAt) return
   state.problemsAt = after(step, PROBLEMS_MS)
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
-  // The part's name is in the code of its bug, which stays as released.
+  // Do not rename `status.troubles`: it is part of a released problem code.
   guarded(onBug, 'status.troubles', () => tickSharedProblems(step), undefined)
   guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
 }
 
-/** Tells the clock what the core sees, and logs the problems that came or went. */
+/** Records the start time of each current problem and wait, and logs the problems that appeared or ended. */
 function noteProblems(step: Step, onBug: OnBug): void {
   const { state, now } = step
   const problems = problemsOf(state, now, onBug)
@@ -450,7 +451,7 @@ function noteProblems(step: Step, onBug: OnBug): void {
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 
-/** The silence may have begun before this run of the daemon. */
+/** Returns when a new problem began. A member may have been unreachable since before this daemon started. */
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
   const member = name === undefined ? undefined : planOf(state)?.members.find((one) => one.name === name)

@@ -1,13 +1,13 @@
 /**
- * Status and history for whoever reaches the open page, which every pod does. A command of `run --all`
- * may hold a password of any shape, so neither its words nor its output are there.
+ * Redacts the status and history for the unauthenticated dashboard, which every pod can reach. The command line and
+ * output of `muster run --all` are removed completely, because they may contain passwords in any format.
  */
 import { mapTexts } from '../base/redact.ts'
 import type { HistoryEntry, StatusDocument, StatusProblem, StatusRollout } from './status.ts'
 
 const A_COMMAND = 'a command'
 
-/** How host/os/guarded-commands/runner.ts says that a command failed, and then the command's last output. */
+/** Matches a failure message of host/os/guarded-commands/runner.ts, which ends with the command's last output. */
 const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
 
 /** The cause of a failed serving check may name an app, or quote Kubernetes about it. */
@@ -19,13 +19,13 @@ export function publicStatus(status: StatusDocument): StatusDocument {
   return mapTexts(shown, (text) => text.replace(OUTPUT, '$1').replace(CHECK_CAUSE, '$1'))
 }
 
-/** Kubernetes quotes the values that it refuses, and a manifest may hold Secrets. */
+/** Hides why a manifest was rejected: Kubernetes quotes the rejected values, which may come from Secrets. */
 const withoutManifest = (problem: StatusProblem): StatusProblem =>
   problem.code.startsWith('app.refused.')
     ? { ...problem, message: 'Kubernetes refuses a manifest: `muster status` says why' }
     : problem
 
-/** cp and restic name the files of an app that they fail on. */
+/** Hides the details of volume problems, because errors from cp and restic contain an app's file names. */
 const withoutFiles = (problem: StatusProblem): StatusProblem =>
   /^volume\.[\w-]+\./.test(problem.code)
     ? { ...problem, message: 'a volume needs attention: `muster status` says why' }
@@ -34,7 +34,7 @@ const withoutFiles = (problem: StatusProblem): StatusProblem =>
 const withoutWords = (rollout: StatusRollout | null): StatusRollout | null =>
   rollout?.command === undefined ? rollout : { ...rollout, command: A_COMMAND, target: A_COMMAND }
 
-/** The history keeps a command's words in its reason. */
+/** Removes the command line of `muster run --all`, which a history entry stores as its reason. */
 export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] =>
   history.map((entry) => {
     const { cause, text, by } = entry

@@ -1,3 +1,4 @@
+/** Builds the status document and the readable history from a node's state. */
 import { compareText, type Millis, type NodeId } from '../base/ids.ts'
 import { LEVEL, levelOf } from '../base/levels.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
@@ -22,7 +23,7 @@ import { rolloutsOf } from './rollout-status.ts'
 import { sinceOf } from './since.ts'
 import type { HistoryEntry, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
-/** Others by the leader's view. */
+/** Returns the OS image that a node runs. For other nodes, the data comes from the leader's heartbeats. */
 function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
   const { facts } = state.os
   const own = facts && { ...facts.booted, levels: facts.levels }
@@ -36,14 +37,14 @@ const NO_OS = { slot: null, version: null, digest: null } as const
 
 /** What the host adds to the status. */
 export interface HostReport {
-  /** Of store and network, not of mesh and distribution. */
+  /** Problems of the state store and the network. The core already knows those of the mesh and distribution. */
   readonly problems: readonly HostProblem[]
   readonly onBug: OnBug
 }
 
 const NO_HOST: HostReport = { problems: [], onBug: rethrow }
 
-/** Where a part fails, its stand-in claims nothing good: not ready, not healthy, degraded. */
+/** Builds the status document. A part that throws gets a pessimistic default, such as unhealthy or degraded. */
 export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
   const part = <T>(name: string, make: () => T, instead: T): T =>
     guarded(host.onBug, `status.${name}`, make, instead)
@@ -105,7 +106,7 @@ const NO_TIME = '1970-01-01T00:00:00.000Z'
 const NO_DATASTORE = { version: null, healthy: false, members: [] } as const
 const NO_ROLLOUT = { rollout: null, beside: null } as const
 
-/** Backups and the names for pods go by the list of members, so it must not be empty because of a bug. */
+/** A minimal member list, used if building the full list throws. Backups and pod DNS names depend on the list. */
 const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
   (plan?.members ?? [])
     .map(
@@ -148,7 +149,7 @@ function clusterState(
   }
   const servers = plan.members.filter((member) => member.role === 'server')
   const isIn = memberOf(plan, state.id) !== undefined
-  // The leader talks to members only.
+  // Only members get the leader's heartbeats, so other nodes rely on the `leader.none` problem.
   const isLeaderless = isIn
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')
@@ -247,13 +248,13 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
   const relay = meshRelayTo(state.mesh, id)
   if (relay === null) return {}
   const { via } = relay
-  // No machine's name has two words.
+  // "a rendezvous" cannot be mistaken for a machine name, because names contain no spaces.
   return {
     relay: { ...relay, via: via === RENDEZVOUS ? 'a rendezvous' : via === null ? null : nameOf(plan, via) },
   }
 }
 
-/** An agent has the leader's facts. */
+/** Returns the datastore's status. An agent has no datastore member, and shows what the leader reports. */
 function datastore(
   state: NodeState,
   plan: Plan | null,
@@ -362,14 +363,14 @@ const TEXTS: Readonly<Record<string, string>> = {
 const byText = ({ who, why }: NonNullable<Plan['history'][number]['by']>): string =>
   `, by ${who}${why === null ? '' : `: ${why}`}`
 
-/** A removed machine's name may be another's now. */
+/** Returns a machine's name, with an ID suffix if the machine was removed and another machine has the same name. */
 function tellingName(plan: Plan, id: NodeId): string {
   const name = nameOf(plan, id)
   const isShared = [...plan.members, ...plan.departed].some((other) => other.name === name && other.id !== id)
   return isShared && memberOf(plan, id) === undefined ? `${name} (the former, …${id.slice(-6)})` : name
 }
 
-/** Oldest first, as far back as the plan goes. */
+/** Returns the history that the plan still retains, oldest entry first. */
 export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []

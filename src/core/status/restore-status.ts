@@ -1,4 +1,4 @@
-/** A restore lasts from its command until the servers have joined the restored datastore. */
+/** Reports the progress of a datastore restore, which lasts until the servers have joined the restored datastore. */
 
 import type { Millis } from '../base/ids.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -6,16 +6,14 @@ import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 import type { StatusDocument } from './status.ts'
 
-/**
- * Servers that are off do not count: the cluster is then degraded, and the restore as complete as it can be.
- */
+/** Lists the servers that a restore waits for. Once the datastore is rebuilt, unreachable servers are ignored. */
 export function restoreOf(state: NodeState, plan: Plan, now: Millis): Pick<StatusDocument, 'restore'> {
   const { datastore, history, members } = plan
   const begunAt = history.findLastIndex(({ cause }) => cause === 'restore')
   if (begunAt < 0 && datastore.backup === undefined) return {}
   const since = history.slice(begunAt + 1)
   if (since.some(({ cause }) => cause === 'recovered')) return {}
-  // A server that has joined since, or has become a server since, is outside for another reason.
+  // Ignore servers that joined or were promoted after the restore began: they are missing for another reason.
   const settled = new Set(since.filter(({ cause }) => SETTLES.has(cause)).map(({ node }) => node))
   const waitsFor = members
     .filter(({ id, role }) => role === 'server' && !datastore.members.includes(id) && !settled.has(id))

@@ -1,3 +1,4 @@
+/** Reports halted and paused rollouts, and what running rollouts are waiting for. */
 import type { NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
@@ -18,7 +19,7 @@ export const rolloutProblems = (look: StateAt, plan: Plan): HostProblem[] =>
     return rollout?.state === 'paused' && left.length > 0 ? [paused(plan, rollout, left.length)] : []
   })
 
-/** No image without A/B slots. */
+/** Returns the machines that the rollout has yet to update. An image rollout skips machines without A/B slots. */
 const leftIn = ({ state }: StateAt, { kind, left }: Rollout): NodeId[] =>
   left.filter((id) => kind !== 'image' || !isSlotless(state, id))
 
@@ -66,7 +67,7 @@ function wayOut(plan: Plan, kind: RolloutKind): string {
 }
 
 function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string {
-  // Its words are only in the status' `rollout`, where the open page leaves them out (public-view.ts).
+  // The command line may appear only in the `rollout` field, which public-view.ts redacts for the dashboard.
   if (kind === 'command') return 'the command'
   if (kind === 'image') return os === null ? '' : osTargetText(os)
   return `${settings.k3s?.version ?? `${settings.distribution}’ settings`} (revision ${rollout?.number ?? 0})`
@@ -84,7 +85,7 @@ export function waitingForRollouts(
     const under = rollout.under.map(({ node }) => node)
     const turns =
       under.length === 0 ? [] : [{ key: `${kind}.turn`, text: `${named(under)} to be healthy with ${what}` }]
-    // Nobody waits for an absent machine to run a command.
+    // A command rollout does not wait for unreachable machines.
     const left = leftIn(look, rollout).filter(
       (id) => !under.includes(id) && (kind !== 'command' || isAlive(look.state, id, look.now)),
     )

@@ -1,4 +1,4 @@
-/** What each machine of a rollout does, or waits for. */
+/** Builds the rollout status: what each machine is doing or waiting for. */
 
 import { sortedBy } from '../base/codec.ts'
 import type { NodeId } from '../base/ids.ts'
@@ -18,9 +18,7 @@ import type { StatusDocument, StatusRollout } from './status.ts'
 
 type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
 
-/**
- * The current rollout; else the last image's, which later machines still follow, unless a command came since.
- */
+/** Selects the rollout to show: the current one, or else the last image or command rollout, whichever is newer. */
 export function rolloutsOf(look: StateAt, plan: Plan): Pick<StatusDocument, 'rollout' | 'beside'> {
   const image = rolloutStatus(look, plan, 'image')
   const other = rolloutStatus(look, plan, 'command') ?? rolloutStatus(look, plan, 'settings')
@@ -36,7 +34,7 @@ function rolloutStatus(look: StateAt, plan: Plan, kind: RolloutKind): StatusRoll
   if (course === null) return null
   const { number, state, reason, left, moved } = course.rollout
   const nodes = sortedBy(plan.members, ({ name }) => name)
-    // Later machines do not run the command.
+    // Machines that joined after the rollout began do not run the command.
     .filter(({ id }) => kind !== 'command' || left.includes(id) || moved.includes(id))
     .map(({ id, name, role }) => ({ name, role, ...machineIn(look, plan, course, id) }))
   const isOver = nodes.every((node) => node.state === 'done' || node.state === 'skipped')
@@ -60,7 +58,7 @@ function machineIn(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeI
   const { kind, left, holder, under, failed } = course.rollout
   if (holder === id || under.some(({ node }) => node === id))
     return { state: 'changing', detail: rolloutStepText(look, plan, kind, id) }
-  // The status line begins with the machine's name.
+  // Strip the machine's name from the reason, because the status line already begins with it.
   const failure = failed.findLast(({ node }) => node === id)?.reason.replace(`${nameOf(plan, id)}: `, '')
   if (failure !== undefined) return { state: 'failed', detail: failure }
   if (!left.includes(id)) return { state: 'done', detail: null }
@@ -96,7 +94,7 @@ function waitText(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId
   const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
   const waits = waitsFor(look, plan, course, id)
   if (waits !== null) return `${has}${waits}`
-  // Only the leader knows what goes before an image (priorities.ts).
+  // Only the leader knows which work has priority over the image rollout (priorities.ts).
   const { ahead } = look.state.heartbeats.view
   if (image !== null && ahead !== null) return `${has}waits for ${ahead}`
   const next = nextOf(look, plan, course)

@@ -1,4 +1,4 @@
-/** Shows what blocks one machine in everyone's status. */
+/** Sends a machine's most serious problem to its peers, so that every machine's status shows it. */
 
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId } from '../base/ids.ts'
@@ -23,7 +23,7 @@ export interface SharedProblemsState {
     NodeId,
     { readonly problem: SharedProblem; readonly inRecovery: boolean; readonly at: Millis }
   >
-  /** Empty: none. */
+  /** The problem last sent to the peers, as JSON. Empty if there was no problem. */
   told: string
   tellAt: Millis
 }
@@ -34,14 +34,14 @@ export const startSharedProblems = (now: Millis): SharedProblemsState => ({
   tellAt: now,
 })
 
-/** More than a person reads. */
+/** The maximum number of peers whose problems are kept. A longer list would not be read. */
 const OTHERS_MAX = 64
 const TEXT_MAX = 400
 
 function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const { blocked, mesh, distribution } = state
   const plan = planOf(state)
-  // Others ignore removed nodes.
+  // A removed node shares nothing, because the members ignore its messages.
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
   const found =
     blocked ??
@@ -69,7 +69,7 @@ export function tickSharedProblems(step: Step): void {
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
 
-/** Such a machine cannot read the plan, so its own status has no other way to know why nobody answers. */
+/** Notifies peers whose muster is too old for the format level. They cannot read the plan to find that out. */
 function tellBelowLevel(step: Step): void {
   const { state } = step
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))

@@ -1,22 +1,19 @@
 /**
- * The one clock for "since": when each problem and each wait began. The core and the host each say what they
- * see, and a thing lasts while either of them does. Nothing is decided by these times.
+ * Tracks when each problem and each wait began, for display only. The core and the host each report what they observe,
+ * and an entry lasts as long as either of them reports it.
  */
 import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 
 type Observer = 'core' | 'host'
 
-/** By the code of a problem, or the key of a thing waited for. */
+/** Start times, by problem code or by the key of a pending condition. */
 export type SinceClock = Map<string, { readonly at: Millis; readonly seenBy: Set<Observer> }>
 
-/** What nobody has noted yet begins now. */
+/** Returns when the condition began, or `now` if it has not been recorded yet. */
 export const sinceOf = (clock: SinceClock, key: string, now: Millis): Millis => clock.get(key)?.at ?? now
 
-/**
- * @param keys all that the observer sees now
- * @returns what it did not see the last time, and what it no longer sees
- */
+/** Records all keys that an observer sees now, and returns those that appeared or disappeared since its last call. */
 export function noteSeen(
   clock: SinceClock,
   observer: Observer,
@@ -37,7 +34,7 @@ export function noteSeen(
   return { appeared, gone }
 }
 
-/** This is no event, because the core gets none while the disk refuses its state, and that is a problem too. */
+/** Records the host's problems directly, because the core receives no events while its state cannot be written. */
 export function noteHostProblems(clock: SinceClock, problems: readonly HostProblem[], now: Millis): void {
   noteSeen(clock, 'host', new Set(problems.map(({ code }) => code)), () => now)
 }

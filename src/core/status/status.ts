@@ -10,7 +10,7 @@ export type NodeStage = z.infer<typeof stageSchema>
 const roleSchema = z.enum(['server', 'agent', 'pending'])
 
 const problemSchema = z.object({
-  /** Any text, because another release has other codes. */
+  /** Any string is accepted, because other muster releases have other problem codes. */
   code: z.string(),
   severity: z.enum(['info', 'warning', 'error']),
   /** RFC 3339, by this machine's clock. */
@@ -20,13 +20,13 @@ const problemSchema = z.object({
 })
 export type StatusProblem = Inferred<typeof problemSchema>
 
-/** Why a path is not direct. */
+/** Describes a relayed mesh path, and why a direct path is not possible. */
 const relaySchema = z.object({
-  /** A name, or `a rendezvous`; null: the two machines have a TCP connection of their own. */
+  /** The relay's machine name, or `a rendezvous`. Null if the two machines have a direct TCP connection. */
   via: z.string().nullable(),
   udp: z.boolean().optional(),
   rttMs: z.number().nullable(),
-  /** See `RelayFacts`. It is null during the first hole punching, and for what only a later release knows. */
+  /** Why hole punching failed (see `RelayFacts`). Null during the first attempt, and for unknown values. */
   obstacle: z
     .enum(['blocked', 'ip-version', 'routers', 'rendezvous', 'one-way', 'symmetric-nat'])
     .nullable()
@@ -41,19 +41,19 @@ const nodeSchema = z.object({
   role: roleSchema,
   stage: stageSchema.nullable(),
   alive: z.boolean(),
-  /** Its recovery system reports in its place. Such a machine is not alive. */
+  /** Set if the machine has booted its recovery system. The machine then does not count as alive. */
   inRecovery: z.literal(true).optional(),
-  /** The state of its serving checks. Absent if there is nothing to report. */
+  /** The state of the checks that the machine can run and expose pods. Absent if there is nothing to report. */
   serving: servingReportSchema.optional(),
-  /** Null: none since this daemon started. */
+  /** The time since the machine's last message, or null if none has arrived since this daemon started. */
   lastSeenMs: z.number().nullable(),
   path: z.enum(['direct', 'relayed', 'none', 'self']),
-  /** At least 1; absent until measured. */
+  /** The round-trip time to the machine, at least 1 ms. Absent until it has been measured. */
   rttMs: z.number().optional(),
   relay: relaySchema.optional(),
-  /** Of muster there, as 0.2.0+1a2b3c4d. Absent until this daemon has heard of the machine. */
+  /** The machine's muster version, such as 0.2.0+1a2b3c4d. Absent until this daemon has the machine's record. */
   version: z.string().optional(),
-  /** The highest format level that muster there knows. Absent like `version`. */
+  /** The highest format level that the machine's muster supports. Absent whenever `version` is. */
   level: z.number().optional(),
   os: z.object({
     slot: z.string().nullable(),
@@ -69,16 +69,16 @@ const rolloutSchema = z.object({
   number: z.number(),
   state: z.enum(['running', 'paused', 'halted', 'aborted', 'done']),
   reason: z.string().nullable(),
-  /** Version; null if only settings change. */
+  /** The version or command being rolled out, or null if only settings change. */
   target: z.string().nullable(),
-  /** For all machines (`kind` is `os` then). */
+  /** The command line of `muster run --all`. Such a rollout has the `kind` `os`. */
   command: z.string().optional(),
   isBack: z.boolean(),
   nodes: z.array(
     z.object({
       name: z.string(),
       role: z.enum(['server', 'agent']),
-      /** Skipped: no A/B slots, and no other machine waits for it. */
+      /** `skipped` means that the machine has no A/B slots, so the rollout does not wait for it. */
       state: z.enum(['waiting', 'changing', 'done', 'failed', 'skipped']),
       detail: z.string().nullable(),
     }),
@@ -86,7 +86,7 @@ const rolloutSchema = z.object({
 })
 export type StatusRollout = Inferred<typeof rolloutSchema>
 
-/** Released programs would not read a new `kind` in the document. */
+/** Derives the kind `command`, which the status document omits because released clients would reject a new kind. */
 export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['kind'] | 'command' =>
   command === undefined ? kind : 'command'
 
@@ -104,7 +104,7 @@ const lockSchema = z.object({
   node: z.string(),
   attempt: z.number(),
   ageMs: z.number(),
-  /** Null if no person asked for it. */
+  /** Who requested the disruption lock and why, or null if muster took the lock automatically. */
   by: z.object({ who: z.string(), why: z.string().nullable() }).nullable(),
 })
 export type StatusLock = Inferred<typeof lockSchema>
@@ -125,32 +125,34 @@ export const statusSchema = z.object({
     networkId: z.string().optional(),
     state: z.enum(['discovering', 'founding', 'formed', 'degraded', 'conflict']),
     expect: z.number(),
+    /** The ID of the cluster generation. */
     era: z.string().nullable(),
     term: z.number(),
     leader: z.string().nullable(),
     planIndex: z.number().nullable(),
-    /** The plan's format level. Absent before the founding. */
+    /** The plan's format level. Absent before the cluster has formed. */
     level: z.number().optional(),
     address: z.object({ address: z.string(), holder: z.string().nullable() }).optional(),
   }),
-  /** By name, then ID; self included. */
+  /** All known nodes including this one, sorted by name and then by ID. */
   nodes: z.array(nodeSchema),
   distribution: z.object({
     kind: z.string(),
     version: z.string().nullable(),
     healthy: z.boolean(),
     members: z.array(z.object({ name: z.string(), voter: z.boolean(), healthy: z.boolean() })),
-    /** The datastore was formed, but does not answer now. */
+    /** True if the datastore has been initialised, but is unreachable now. */
     silent: z.boolean().optional(),
   }),
+  /** The disruption lock, or null while the lock is free. */
   act: lockSchema.nullable(),
-  /** Agents changing to another image. People end these turns like acts. */
+  /** The rollout steps of agents that are switching OS images. `muster lock break` can end them. */
   turns: z.array(lockSchema),
-  /** Current or last; null before the first. */
+  /** The current or most recent rollout, or null if there has been none. */
   rollout: rolloutSchema.nullable(),
-  /** An image's, while `rollout` shows settings or a command. */
+  /** The OS image rollout, while `rollout` shows a settings or command rollout. */
   beside: rolloutSchema.nullable(),
-  /** Only while the datastore is being restored: the servers that do not have the restored one yet. */
+  /** Present during a restore. Lists the servers that have not joined the restored datastore yet. */
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
   waitingFor: z.array(z.string()),
   problems: z.array(problemSchema),
@@ -160,9 +162,9 @@ export type StatusDocument = Inferred<typeof statusSchema>
 export const historyEntrySchema = z.object({
   index: z.number(),
   term: z.number(),
-  /** RFC 3339, by the leader's clock; null for the founding. */
+  /** RFC 3339, by the leader's clock. Null for the first entry, which records the bootstrap. */
   at: z.string().nullable(),
-  /** Stable: `founded`, `admitted`, `initialise`, `initialised`, `joined`, … */
+  /** A stable identifier of the change, such as `founded`, `admitted`, `initialised` or `joined`. */
   cause: z.string(),
   node: z.string().nullable(),
   text: z.string(),

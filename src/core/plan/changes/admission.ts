@@ -1,4 +1,4 @@
-/** Each newcomer gets its name and address once, for ever (rule 5). */
+/** Admits nodes to the plan. Each new node is assigned its name and address once, permanently (rule 5). */
 
 import { sortedBy } from '../../base/codec.ts'
 import type { Crypto } from '../../base/crypto.ts'
@@ -18,7 +18,7 @@ export function admit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: Ne
   return changes === null ? null : next(changes, signed.record.id, 'admitted')
 }
 
-/** A server that was taken for dead is no newcomer, and needs no approval. */
+/** Whether the node is a server that was removed as dead and may rejoin, which needs no approval. */
 export function mayComeBack(plan: Plan, id: NodeId): boolean {
   const left = departedOf(plan, id)
   return (
@@ -32,8 +32,8 @@ export function mayComeBack(plan: Plan, id: NodeId): boolean {
 }
 
 /**
- * As an agent, which may serve again only after its first return: where machines are switched off every
- * evening, the servers would change every night.
+ * Readmits, as an agent, a server that was removed as dead. Only its first return makes it eligible for promotion
+ * again. Otherwise a site that switches machines off every evening would change its servers every night.
  */
 function takeBack(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
   const { id, claim } = signed.record
@@ -67,7 +67,7 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null
 }
 
-/** Always as an agent: no claim earns the servers' secrets (rule 9). */
+/** Adds a member, always as an agent: nothing a node says about itself may earn it the servers' secrets (rule 9). */
 export function admitMember(
   plan: Plan,
   { record }: SignedRecord,

@@ -1,9 +1,10 @@
+/** Applies changes to the container image archives of apps. */
 import { appArchivesSchema } from '../../kubernetes/app-archives.ts'
 import type { Command } from '../commands.ts'
 import type { Plan } from '../plan.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 
-/** An archive that is added again becomes the newest. */
+/** Adds and removes an app's image archives in the plan. An archive that is added again becomes the newest. */
 export function changeArchives(
   { settings, archives = [] }: Plan,
   { app, add, drop }: Extract<Command, { verb: 'archives' }>,

@@ -1,4 +1,4 @@
-/** `muster run --all`: each machine holds the act in its turn (guarded-command.ts). */
+/** Applies `muster run --all` to the plan. The machines take the disruption lock one at a time. */
 import type { NodeId } from '../../base/ids.ts'
 import type { GuardedCommandResult } from '../causes.ts'
 import { type CommandRollout, commandText, shownCommand } from '../command-rollout.ts'
@@ -19,7 +19,7 @@ type RunAll = Extract<Command, { verb: 'run-all' }>
 
 export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandFault | null {
   const { errand, voters } = plan
-  // The same command, given again while some machines are away, begins anew for all.
+  // Repeating the same command while the rollout waits for absent machines restarts it on all machines.
   const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
   if (errand !== undefined && !isAgain)
     return {
@@ -74,7 +74,7 @@ export const endGuardedCommand = (plan: Plan, ran: GuardedCommandResult, next: N
   return next({ act: null, ...guardedCommandAfter(plan, ran) }, ran.node, name)
 }
 
-/** An unused turn comes again later. */
+/** Updates the command rollout with a machine's result. A machine that never started the command is retried. */
 function guardedCommandAfter(plan: Plan, ran: GuardedCommandResult): Pick<Plan, 'errand'> {
   const { errand } = plan
   const rollout = rolloutOf(plan, 'command')

@@ -1,4 +1,4 @@
-/** What a person's command does to the plan, and who may give it (rule 9). */
+/** Checks that an operator's command is authorised (rule 9), and applies it to the plan. */
 
 import type { Crypto } from '../../base/crypto.ts'
 import { assertNever, type NodeId } from '../../base/ids.ts'
@@ -75,7 +75,7 @@ export function applyCommand(
   proposed: Pick<Cause, 'by' | 'index'>,
   next: NextPlan,
 ): Plan | CommandRefusal {
-  // Never older than the last history entry, or a command that the plan has forgotten could be replayed.
+  // The index is at least that of the last history entry. Otherwise an expired command could be replayed.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
   const unlawful = authorityError(crypto, plan, ordered)
@@ -262,7 +262,7 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, fault: string): CommandRe
       : 'if it was in the cluster before, run `muster reset` on it: it comes back as a new node',
   )
 
-/** From now on newcomers need approval: the machine may come back with another key (rule 10). */
+/** Revokes a node. New nodes then need approval, because the machine could return with another key (rule 10). */
 function revoke(
   crypto: Crypto,
   plan: Plan,
@@ -290,7 +290,7 @@ function revoke(
   return { changes: { ...freed, ...removal, ...departed, settings }, node: id, name: 'revoked' }
 }
 
-/** A removal under way goes on, now as revoked. */
+/** Starts removing a revoked server. A removal that is already in progress continues with the reason `revoked`. */
 function revokedRemoval(plan: Plan, id: NodeId): Partial<Pick<Plan, 'acts' | 'act'>> | CommandRefusal {
   const { act } = plan
   if (act?.kind === 'remove' && act.node === id) return { act: { ...act, why: 'revoked' } }
@@ -373,7 +373,7 @@ function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
     : refusal('the node is already a server', 'nothing needs to be done')
 }
 
-/** What the holder still does, it does without the plan. */
+/** Forcibly releases a disruption lock or ends an agent's rollout step. This does not stop the holder's work. */
 function breakLock(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   const { act, datastore } = plan
   const turn = breakRolloutStep(plan, attempt)
@@ -381,8 +381,8 @@ function breakLock(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   if (act === null || act.attempt !== attempt)
     return refusal(`act ${attempt} is not under way`, 'see `muster lock list`')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
-  // Only this server has the snapshot, so it tries again. A backup is given up for another server's own data,
-  // except with k0s: older releases compute it that way.
+  // A snapshot restore is retried, because only this server has the snapshot. A backup restore falls back to another
+  // server's data, except with k0s, where it is retried so that older releases compute the same plan.
   const isKept = plan.settings.distribution === 'k0s' && backupToTake(plan) !== null
   const isElsewhere = act.kind === 'reset' && snapshotToTake(plan) === null && !isKept
   const remains = isElsewhere ? otherSources(datastore.remains) : datastore.remains
@@ -393,7 +393,7 @@ function breakLock(plan: Plan, attempt: number): Obeyed | CommandRefusal {
   return { changes, node: act.node, name: 'act-broken' }
 }
 
-/** A failed server is tried again only if no other is left. */
+/** Drops the failed server from the data sources for a datastore rebuild, unless it is the last source. */
 function otherSources(remains: Plan['datastore']['remains']): Plan['datastore']['remains'] {
   const others = remains?.nodes.slice(1) ?? []
   return remains === null || others.length === 0 ? remains : { ...remains, nodes: others }
@@ -403,7 +403,7 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
-/** The manifests change first, so that only the other settings can call for a rollout. */
+/** Applies new settings. The manifests are changed first, so that only the other settings can trigger a rollout. */
 function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Obeyed | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
@@ -423,7 +423,7 @@ function configure(
       'create a new cluster with the other setting, and move to it',
     )
   const written = changedSettings(plan.settings, changed)
-  // People's settings lack etcd's heartbeat, which stays as it is.
+  // Keep the current etcd heartbeat interval, which settings from an operator do not include.
   const settings = settingsWithHeartbeat(plan, written, heartbeatIn(settingsOf(plan))) ?? written
   if ((settings.k3s !== null) !== isKubernetes(settings.distribution))
     return refusal(
@@ -474,7 +474,7 @@ const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
     true,
   )
 
-/** The plan brings the new secret to each server; k3s takes it in the server's turn. */
+/** Rotates the secrets. The plan delivers the new secret to each server, and k3s adopts it during a rollout. */
 function rotate(
   plan: Plan,
   rotated: readonly SealedSecret[],
@@ -483,7 +483,7 @@ function rotate(
   const { distribution } = plan.settings
   const agentGeneration = plan.agentGeneration + 1
   const obeyed = (changes: Partial<Plan>): Obeyed => ({ changes, node: null, name: 'rotated' })
-  // etcd's CA is derived from the servers' secret, and a running member takes no other.
+  // Plain etcd keeps the servers' secret: its CA is derived from it, and a running member accepts no other CA.
   if (distribution === 'etcd') return obeyed({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())

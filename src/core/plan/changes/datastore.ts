@@ -1,4 +1,4 @@
-/** Who initialises the datastore, who joins, and how these acts end (rule 4). */
+/** Grants and releases the disruption locks for initialising, rebuilding and joining the datastore (rule 4). */
 
 import { assertNever, type NodeId } from '../../base/ids.ts'
 import { withoutBackup } from '../backup.ts'
@@ -8,7 +8,7 @@ import { ABORTED_MAX, isServer, type NextPlan, type Plan } from '../plan.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
 import { movedBy, withSnapshot } from './settings-rollout.ts'
 
-/** Another initialiser may replace one that never finished. */
+/** Assigns a server to initialise the datastore. It may replace an earlier server that never finished. */
 export function initialise(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node))
     return null
@@ -18,7 +18,7 @@ export function initialise(plan: Plan, node: NodeId, next: NextPlan): Plan | nul
   return next({ acts, act: { kind: 'initialise', node, attempt: acts }, datastore }, node)
 }
 
-/** Each attempt has its own epoch (rule 4). */
+/** Assigns a server to rebuild the datastore from its data. Each attempt gets a new epoch (rule 4). */
 export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { datastore } = plan
   if (plan.act !== null || datastore.remains?.nodes[0] !== node || !isServer(plan, node)) return null
@@ -27,7 +27,7 @@ export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   return next({ acts, act: { kind: 'reset', node, attempt: acts }, datastore: begun }, node)
 }
 
-/** The others keep their data: if the snapshot is useless, one of them goes on. */
+/** Starts restoring the pre-rollout snapshot. The other servers keep their data, in case the snapshot is unusable. */
 export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { datastore, os } = plan
   if (os?.state !== 'running' || os.restore === null || os.restore.isBegun || os.restore.node !== node)
@@ -55,7 +55,7 @@ export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   )
 }
 
-/** Another member goes on with its own data. */
+/** Abandons a snapshot restore, so that another server rebuilds the datastore from its own data. */
 export function giveUpSnapshot(plan: Plan): Pick<Plan, 'act' | 'datastore'> | null {
   const { datastore, act, os } = plan
   if (snapshotToTake(plan) === null || os === null || datastore.remains === null) return null
@@ -109,7 +109,7 @@ export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan 
   }
 }
 
-/** The holder gets another act or turn later. */
+/** Releases a disruption lock or rollout step that its holder declined. The machine is scheduled again later. */
 export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
   const { node, attempt } = decline
   if (plan.act?.attempt === attempt) return next({ act: null }, node)

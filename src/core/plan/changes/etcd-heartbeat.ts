@@ -1,4 +1,4 @@
-/** Changes etcd's heartbeat in the plan: for k3s and k0s by a rollout, for plain etcd with the next start. */
+/** Changes etcd's heartbeat interval. k3s and k0s apply it in a rollout, and plain etcd at its next start. */
 
 import { has } from '../../base/levels.ts'
 import type { ClusterSettings } from '../../base/settings.ts'
@@ -17,7 +17,7 @@ import { settingsOf } from '../plan.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { changeKubernetes } from './settings-rollout.ts'
 
-/** Null if the settings have no room left. */
+/** Returns the settings with this etcd heartbeat interval, or null if they would exceed their size limit. */
 export function settingsWithHeartbeat(
   plan: Plan,
   settings: ClusterSettings,

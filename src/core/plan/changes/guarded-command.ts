@@ -1,6 +1,6 @@
 /**
- * Errands are guarded commands (`muster run`): a person's reboot or system update takes the same lock as
- * a rollout. Only the holder's signed result ends the act (rule 6).
+ * Grants the disruption lock to guarded commands (`muster run`), so that a manual reboot or system update takes the
+ * same lock as a rollout. Only the holder's signed result releases the lock (rule 6).
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -10,6 +10,7 @@ import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 
 export interface GuardedCommandFault {
+  /** The reason why the command is refused. */
   readonly fault: string
   readonly hint: string
   readonly later: boolean
@@ -42,7 +43,7 @@ export function guardedCommandError(
     return never(few, 'accept that with --accept-downtime, or add servers first')
   if (act !== null)
     return waitError(`${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})`)
-  // Without a datastore no node is proven healthy, and to make one needs the act.
+  // This would deadlock: no node is healthy without a datastore, and creating the datastore needs the lock.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null)
     return waitError('there is no datastore yet')
   const changing = [
@@ -58,15 +59,15 @@ export function guardedCommandError(
 }
 
 /**
- * A leader hands over first: while it is down it cannot watch its own turn. The only server keeps its act
- * through its reboot.
+ * Refuses the lock to the leader, which cannot monitor its own reboot and must first transfer leadership. A sole server
+ * is exempt, and keeps the lock through its reboot.
  */
 export const leaderError = (plan: Plan, node: NodeId, leader: NodeId): GuardedCommandFault | null =>
   node === leader && plan.voters.length > 1
     ? waitError(`${nameOf(plan, node)} is the leader, and hands over first`)
     : null
 
-/** From before the command begins until the node is proven healthy. */
+/** Grants the disruption lock, which the node holds from before its command starts until it is healthy again. */
 export function grantCommandLock(
   plan: Plan,
   node: NodeId,
@@ -76,7 +77,7 @@ export function grantCommandLock(
   return { acts, act: { kind: 'run', node, attempt: acts, acceptDowntime } }
 }
 
-/** An agent that leaves takes its act with it: no quorum needs it. */
+/** Releases the command lock of an agent that leaves the cluster. This is safe, because agents are in no quorum. */
 export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
   act?.kind === 'run' && act.node === node ? { act: null } : {}
 

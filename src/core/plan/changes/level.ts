@@ -1,4 +1,4 @@
-/** Raises the plan's format level (base/levels.ts). It never goes down again. */
+/** Raises the plan's format level (base/levels.ts). The level is never lowered. */
 import { LEVEL, levelNeeded, levelOf } from '../../base/levels.ts'
 import { fromOldPlan } from '../../old-formats/plan.ts'
 import type { Cause } from '../causes.ts'
@@ -6,7 +6,7 @@ import { isOsUnderWay, osBreakText, osLeft } from '../os.ts'
 import type { Plan } from '../plan.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 
-/** At a person's command. */
+/** Applies `muster level raise`. */
 export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   const { os } = plan
   if (level <= levelOf(plan))
@@ -27,7 +27,7 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
 }
 
-/** This completes the founding, so the history gets no line. It must undo no command of a person. */
+/** Sets a new cluster's format level, without a history entry. Refused after any command, which it could undo. */
 export function beginAtLevel(
   plan: Plan,
   { level, settings }: Extract<Cause['what'], { kind: 'level' }>,
@@ -35,7 +35,7 @@ export function beginAtLevel(
   const isKnown = level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level
   if (!isKnown || plan.level !== undefined || plan.commands.length > 0) return null
   const read = fromOldPlan(plan)
-  // What the founders agreed on wins over the leader's own file.
+  // The settings agreed at bootstrap take precedence over the leader's own configuration.
   return { ...read, level, settings: { ...settings, ...read.settings } }
 }
 

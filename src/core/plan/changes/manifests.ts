@@ -1,6 +1,6 @@
 /**
- * Manifests belong to the cluster, not to a server's turn: a change is one entry of the plan, without a rollout.
- * Only those of `plan.settings` count. What the earlier settings of a rollout name is never applied.
+ * Changes the cluster's manifests in a single plan entry, without a rollout. Only the manifests in `plan.settings` are
+ * applied, never those in a rollout's earlier settings.
  */
 import {
   kubernetesSettingsSchema,
@@ -14,7 +14,7 @@ import type { Command } from '../commands.ts'
 import type { Plan } from '../plan.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 
-/** A manifest that is replaced keeps its place in the list. */
+/** Adds, replaces or removes one manifest. A replaced manifest keeps its position in the list. */
 export function changeManifest(
   plan: Plan,
   { name, file }: Extract<Command, { verb: 'manifest' }>,
@@ -29,10 +29,7 @@ export function changeManifest(
   )
 }
 
-/**
- * For a command that has all settings as its giver saw them at plan `seen`. If somebody has changed one manifest
- * since, it would bring the former one back.
- */
+/** Replaces all manifests. Refused if a manifest changed after plan index `seen`, as that change would be lost. */
 export function changeManifests(
   plan: Plan,
   manifests: readonly Manifest[],

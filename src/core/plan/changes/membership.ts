@@ -1,6 +1,6 @@
 /**
- * Promotes and removes servers: one voter, one act at a time (rules 3 and 6). First the datastore drops a
- * server, then the voters and the plan do. A revoked one leaves the plan first, so that nobody serves it.
+ * Promotes and removes servers, one at a time (rules 3 and 6). A server leaves the datastore first, and then the voters
+ * and the member list. A revoked server leaves the member list first, so that peers stop serving it.
  */
 import { sortedBy } from '../../base/codec.ts'
 import { compareText, type NodeId } from '../../base/ids.ts'
@@ -21,14 +21,14 @@ import {
 import { rolloutOf, storeRollout, withoutNode } from '../rollout.ts'
 import { resumedIfComplete } from './rollout.ts'
 
-/** More would make etcd slow. */
+/** More servers would make etcd slow. */
 export const SERVERS_MAX = 7
 
-/** It joins the datastore afterwards, in an act of its own. */
+/** Makes an agent a server. The server joins the datastore later, under a separate disruption lock. */
 export function promote(plan: Plan, sealed: SealedSecret): Partial<Plan> | null {
   const member = memberOf(plan, sealed.node)
   if (plan.act !== null || member?.role !== 'agent' || plan.voters.length >= SERVERS_MAX) return null
-  // About to reboot: as a server it would do so during another's act.
+  // This agent is about to reboot. As a server, it could then be down while another server holds the lock.
   if (osRolloutStepOf(plan, sealed.node) !== null) return null
   return {
     members: replaceMember(plan, { ...member, role: 'server', mayServe: true }),
@@ -37,7 +37,7 @@ export function promote(plan: Plan, sealed: SealedSecret): Partial<Plan> | null 
   }
 }
 
-/** Without a person. */
+/** Promotes an agent automatically, if the agent is eligible to become a server. */
 export function promoteSpare(plan: Plan, sealed: SealedSecret, next: NextPlan): Plan | null {
   const mayServe = plan.settings.promote === 'any' || memberOf(plan, sealed.node)?.mayServe === true
   const changes = mayServe ? promote(plan, sealed) : null
@@ -76,8 +76,8 @@ const removalOf = (plan: Plan, node: NodeId, attempt: number): RemoveLock | null
 }
 
 /**
- * In its removal; or that was broken off too late, and the server joins again. `attempt` is then the last
- * act's: the change is void once anything else has happened.
+ * Records that the datastore has dropped a server. If the removal was cancelled too late, the server joins again.
+ * `attempt` must then be the number of the latest lock, so that any newer lock invalidates this change.
  */
 export function leaveDatastore(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
   const { act, acts, datastore } = plan
@@ -107,13 +107,13 @@ export function endRemoval(plan: Plan, node: NodeId, attempt: number, next: Next
   return departed === null ? null : next({ ...changes, ...departed }, node)
 }
 
-/** If the datastore has dropped the server, it joins again. */
+/** Cancels a server's removal. If the datastore has already dropped the server, the server joins again. */
 export function keepServer(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
   const act = removalOf(plan, node, attempt)
   return act === null || act.why === 'revoked' ? null : next({ act: null }, node)
 }
 
-/** Null if the list is full of revoked nodes. */
+/** Moves a member to the `departed` list. Returns null if that list is full of revoked nodes. */
 export function removeMember(
   plan: Plan,
   { id, name, address, role }: Pick<Member, 'id' | 'name' | 'address' | 'role'>,
@@ -134,7 +134,7 @@ export function removeMember(
   }
   const all = [...plan.departed, left]
   const spare = all.filter((one) => one.why !== 'revoked')
-  // A machine that is to erase its data may not have heard of it yet.
+  // Prefer to keep entries for factory resets, because the machine may not have seen its entry yet.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]
   const forgotten = all.length > DEPARTED_MAX ? oldest : null
   if (forgotten === undefined) return null
@@ -157,17 +157,14 @@ export function removeMember(
 const withoutHolder = (os: Plan['os'], { id, name }: Pick<Member, 'id' | 'name'>): Plan['os'] =>
   os?.restore?.node === id ? withoutRestore(os, `${name} has the snapshot, and serves no more`) : os
 
-/** Also those under which others may still know a machine. */
+/** Returns the names that a new node cannot get, including former names that peers may still use. */
 export const takenNames = (plan: Plan): Set<string> =>
   new Set([
     ...[...plan.members, ...plan.departed].map(({ name }) => name),
     ...plan.departed.flatMap(({ freed }) => freed ?? []),
   ])
 
-/**
- * Probably the removed machine with a new identity: its host name is the same, so its name had to be
- * extended.
- */
+/** Whether a member is probably a removed machine with a new identity: it has that name plus a collision suffix. */
 export const wantsNameOf = (
   { id, name }: Member,
   left: Pick<DepartedMember, 'name' | 'why' | 'successor'>,

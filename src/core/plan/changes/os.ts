@@ -1,6 +1,6 @@
 /**
- * Rollout of an OS image: canaries, then one server at a time, then agents (rules 6 and 7). It never ends, so
- * that later machines follow.
+ * Applies an OS image rollout to the plan: canaries first, then one server at a time, then agents (rules 6 and 7). The
+ * rollout stays active, so that machines that join later also get the image.
  */
 
 import type { NodeId } from '../../base/ids.ts'
@@ -73,8 +73,8 @@ export function beginOs(plan: Plan, { target, policy }: ImageUpgrade, before: st
 }
 
 /**
- * The last rollout may have ended halfway, with some machines on these images: the way back is to the one
- * before them.
+ * Whether the target repeats the last rollout, which may have stopped halfway. If so, a rollback still leads to the
+ * image from before that rollout.
  */
 const isSameAgain = ({ target: { images }, isBack }: OsRollout, target: OsRelease): boolean =>
   !isBack && images.every(({ digest }) => isImageOf(target, digest))
@@ -83,9 +83,8 @@ const hasSnapshots = ({ settings, datastore }: Plan): boolean =>
   isKubernetes(settings.distribution) && settings.k3s?.external !== true && datastore.clusterId !== null
 
 /**
- * Without canaries: the image before is known to work. Given again, it retries machines that are not back
- * yet.
- * @param withDatastore also restore its snapshot
+ * Starts a rollback, without canaries because the previous image is known to work. Repeating the command retries the
+ * machines that have not rolled back. `withDatastore` also restores the datastore snapshot.
  */
 export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout | string {
   const { os } = plan
@@ -109,7 +108,7 @@ export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPla
   const { os } = plan
   if (os?.state !== 'running' || plan.act !== null || settingsUnderWay(plan)?.state === 'running') return null
   if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
-  // A leader hands over first (guarded-command.ts).
+  // The leader must transfer leadership before it reboots (guarded-command.ts).
   if (node === by && plan.voters.length > 1) return null
   if (downtimeError(plan, os.policy) !== null) return null
   if (!os.isCanaryPassed && os.under.length > 0) return null
@@ -145,7 +144,7 @@ export function endReboot(plan: Plan, landing: RebootResult, next: NextPlan): Pl
     : next({ act: null, ...storeRollout(saved, failedAt(saved, rollout, landing, fault)) }, node, 'fell-back')
 }
 
-/** No server drains before there is a snapshot, so the first one whose turn ended has taken it. */
+/** Records which server has the snapshot. It is the first to finish, because no server drains without a snapshot. */
 function withOsSnapshot(plan: Plan, node: NodeId): Plan {
   const snapshot = plan.os?.snapshot ?? null
   if (plan.os === null || snapshot === null || snapshot.node !== null) return plan

@@ -1,7 +1,8 @@
+/** Defines the result of a command that the plan refuses. */
 export interface CommandRefusal {
   readonly refused: string
   readonly hint: string
-  /** The reason will pass by itself. */
+  /** True if the reason is temporary, so that a retry may succeed. */
   readonly later: boolean
 }
 

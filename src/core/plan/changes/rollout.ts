@@ -1,9 +1,9 @@
 /**
- * What can happen to any rollout. Who may have a turn is in settings-rollout.ts, os.ts and command-rollout.ts.
+ * Implements the state transitions of all rollouts. settings-rollout.ts, os.ts and command-rollout.ts start steps.
  *
  *     running ◀──▶ paused          running ──▶ done      every machine is done (an image's rollout keeps running)
  *     running, paused ──▶ halted ──resume──▶ running     a machine failed
- *     any ──▶ aborted                                    a person gave it up
+ *     any ──▶ aborted                                    an operator aborted it
  */
 import type { NodeId } from '../../base/ids.ts'
 import { FAILED_MAX } from '../os.ts'
@@ -13,13 +13,13 @@ import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf, storeRollout 
 
 const REASON_MAX = 512
 
-/** Current turns still end. Also from paused, so that whoever resumes hears of the failure first. */
+/** Halts a rollout; steps in progress still finish. A paused rollout halts too, so that the failure is seen. */
 export function halted(rollout: Rollout, node: NodeId, why: string): Rollout {
   const { kind, state } = rollout
-  // Released plans keep an image's first reason, and otherwise the last.
+  // As in released versions, an image rollout keeps its first halt reason, and other rollouts keep the latest.
   if (state === 'aborted' || (kind === 'image' && state === 'halted')) return rollout
   const reason = why.slice(0, REASON_MAX)
-  // With an image only machines that fell back count.
+  // An image rollout lists a machine as failed only if the machine fell back to its previous image.
   const failed = kind === 'image' ? rollout.failed : [{ node, attempt: 0, reason }]
   return { ...rollout, state: 'halted', reason, failed }
 }
@@ -27,11 +27,11 @@ export function halted(rollout: Rollout, node: NodeId, why: string): Rollout {
 export const paused = (rollout: Rollout): Rollout | null =>
   rollout.state === 'running' ? { ...rollout, state: 'paused', reason: null } : null
 
-/** Failed machines try again. */
+/** Resumes a paused or halted rollout. Failed machines are retried. */
 export function resumed(rollout: Rollout): Rollout | null {
   const { state, canary, moved } = rollout
   if (state !== 'paused' && state !== 'halted') return null
-  // Whoever resumes has checked the canaries, if all are healthy.
+  // If all canaries have been updated, resuming counts as approving them.
   const isCanaryPassed = rollout.isCanaryPassed || moved.length >= canary
   return { ...rollout, state: 'running', reason: null, failed: [], isCanaryPassed }
 }
@@ -44,7 +44,7 @@ const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
 
 export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   const { kind, moved, left, failed } = rollout
-  // In released plans an agent that became a server in its turn is listed twice.
+  // As in released versions, a settings rollout lists an agent twice if it was promoted during its step.
   const isNamed = kind === 'image' && moved.includes(node)
   return afterCanaries(
     plan,
@@ -57,7 +57,7 @@ export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
   )
 }
 
-/** The machine that halted the image's rollout has completed or left: nothing is left to decide. */
+/** Resumes a halted image rollout once no machine is failed or waiting, as there is nothing left to decide. */
 export const resumedIfComplete = (rollout: Rollout): Rollout =>
   rollout.kind === 'image' &&
   rollout.state === 'halted' &&
@@ -66,11 +66,11 @@ export const resumedIfComplete = (rollout: Rollout): Rollout =>
     ? { ...rollout, state: 'running', reason: null, isCanaryPassed: true }
     : rollout
 
-/** For a person to check them. */
+/** Pauses the rollout once the canaries are updated, so that an operator can check them. */
 function afterCanaries(plan: Plan, rollout: Rollout): Rollout {
   const { state, canary, isCanaryPassed, moved, left } = rollout
   if (isCanaryPassed || state !== 'running' || moved.length < canary) return rollout
-  // All machines were canaries: nothing to ask.
+  // If every machine was a canary, there is no reason to pause.
   if (left.length === 0) return { ...rollout, isCanaryPassed: true }
   const names = moved.map((id) => nameOf(plan, id)).join(', ')
   return { ...rollout, state: 'paused', reason: `${names} run it and are healthy: look at them, then resume` }
@@ -87,7 +87,7 @@ export function failedAt(
   return halted({ ...withoutRolloutStep(rollout, node), failed }, node, reason)
 }
 
-// --- what the leader proposes ------------------------------------------------------------------------------
+// --- changes that the leader proposes ----------------------------------------------------------------------
 
 interface Halt {
   readonly node: NodeId
@@ -99,7 +99,7 @@ export function haltRollout(plan: Plan, kind: RolloutKind, halt: Halt, next: Nex
   const { node, number, reason } = halt
   const rollout = rolloutOf(plan, kind)
   if (rollout?.number !== number || rollout.state !== 'running') return null
-  // For the other kinds the leader already names the machine.
+  // For settings and command rollouts, the leader already names the machine.
   const why = kind === 'image' ? `${nameOf(plan, node)}: ${reason}` : reason
   return next(storeRollout(plan, halted(rollout, node, why)), node)
 }
@@ -110,9 +110,9 @@ export function endRollout(plan: Plan, kind: RolloutKind, number: number, next: 
   return next(storeRollout(plan, { ...rollout, state: 'done', reason: null }), null)
 }
 
-// --- without the holder's result -------------------------------------------------------------------------
+// --- ending a rollout step without the lock holder's result ------------------------------------------------
 
-/** If the act was a turn of a rollout, that halts. */
+/** Halts the rollout, if any, whose disruption lock is being broken. */
 export function haltedWithoutLock(plan: Plan, why: string): ReturnType<typeof storeRollout> {
   const { act } = plan
   const rollout = ROLLOUT_KINDS.map((kind) => rolloutOf(plan, kind)).find(

@@ -1,4 +1,4 @@
-/** Rollout of new settings: one server at a time, the leader's own last, then agents. */
+/** Applies a settings rollout to the plan: one server at a time with the leader last, then the agents. */
 import type { NodeId } from '../../base/ids.ts'
 import { sameKubernetes } from '../../kubernetes/settings.ts'
 import type { NextPlan, Plan } from '../plan.ts'
@@ -18,8 +18,8 @@ import type { Revision, SettingsRollout } from '../settings-rollout.ts'
 import { completed } from './rollout.ts'
 
 /**
- * A server in the middle of the previous rollout may be down already. It keeps its act, and needs a new
- * permit for the new settings.
+ * Starts a rollout of new Kubernetes settings. A server that holds the lock for the previous rollout may be down
+ * already, so it keeps the lock, but needs a new permit for the new settings.
  */
 export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
   const target = newestSettings(plan)
@@ -27,7 +27,7 @@ export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<
   return sameKubernetes(change.settings, target.settings) ? null : begin(plan, target, change, false)
 }
 
-/** Nothing else may be under way: a node can tell only two secrets apart. */
+/** Starts a secret rotation. No other change may be in progress, because a node handles only two secrets at once. */
 export function rotateK3s(plan: Plan, acceptDowntime: boolean): Partial<Plan> | null {
   const target = newestSettings(plan)
   if (target === null || settingsUnderWay(plan) !== null || plan.act !== null) return null
@@ -51,7 +51,7 @@ function begin(plan: Plan, target: Revision, change: KubernetesChange, rotates: 
     snapshot: null,
   }
   const changed = { settings: { ...plan.settings, k3s: settings } }
-  // Nothing runs yet: every node starts with these settings.
+  // There is no datastore yet, so every node starts with these settings and needs no rollout step.
   if (plan.datastore.clusterId === null) return { ...changed, rollout }
   const held = plan.act?.kind === 'upgrade' ? plan.act : null
   const acts = held === null ? plan.acts : plan.acts + 1
@@ -95,7 +95,7 @@ export function movedBy(rollout: SettingsRollout | null, node: NodeId): Settings
   return { ...rollout, moved: [...rollout.moved, node] }
 }
 
-/** No server changes before there is a snapshot, so the first one that did has taken it. */
+/** Marks the snapshot as taken after a server was updated, because no server is updated without a snapshot. */
 export const withSnapshot = (rollout: SettingsRollout | null): SettingsRollout | null =>
   rollout === null || rollout.snapshot === null
     ? rollout

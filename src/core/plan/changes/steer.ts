@@ -1,6 +1,6 @@
 /**
- * `muster rollout`. Only an image's rollout has all verbs: other settings are a new rollout, and a command
- * cannot be undone.
+ * Applies the `muster rollout` subcommands to the plan. Only image rollouts support all of them: settings are reverted
+ * by a new rollout, and a command cannot be undone.
  */
 
 import { assertNever } from '../../base/ids.ts'
@@ -60,7 +60,7 @@ export function steer(
 
 const refuse = (fault: string): CommandRefusal => refusal(fault, 'see `muster rollout status`')
 
-/** The rollout that was named, or the one that status shows. */
+/** Returns the rollout that a command targets: the image rollout with `--os`, or else the one the status shows. */
 function kindMeant(plan: Plan, named: Steering['kind']): RolloutKind {
   if (named === 'os') return 'image'
   if (plan.errand !== undefined) return 'command'
@@ -95,7 +95,7 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   if (rollout.state === 'aborted') return refuse('the rollout was already aborted')
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
-  // A snapshot that cannot be restored may be given up.
+  // Aborting is allowed while the snapshot is being restored, because the snapshot may be unusable.
   const fault = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (fault !== null) return refuse(fault)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }

@@ -1,4 +1,4 @@
-/** Why all ready pods of an app are on one machine, and whether muster can change that. */
+/** Explains why all ready pods of an app run on one machine, and whether muster can spread them. */
 import { acceptsPod, isTemporary } from '../../kubernetes/tolerations.ts'
 import type { AppNode, NotSpread, Workload, WorkloadIndex } from './workloads.ts'
 
@@ -21,7 +21,7 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
   const places = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
   if (places.length === 0) return 'no-place'
-  // A machine that has become ready since is worth another try.
+  // Spreading the app is tried again if another suitable machine has become ready since the last attempt.
   const isTried = pods.some(
     ({ notSpread, createdAt }) =>
       notSpread === 'came-back' && places.every(({ changedAt }) => changedAt <= createdAt),
@@ -30,7 +30,7 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   return pods.some(({ notSpread }) => notSpread === 'refused') ? 'refused' : 'chance'
 }
 
-/** Affinities and free resources are the scheduler's knowledge: they show when a pod comes back. */
+/** Whether the node's taints and labels allow the workload. Only the scheduler checks affinities and resources. */
 export const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload): boolean =>
   !node.taints.some(isTemporary) &&
   acceptsPod(node, tolerations) &&

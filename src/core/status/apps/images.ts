@@ -1,22 +1,22 @@
-/** Which machines lack the images of an app that may move there. A power cut often takes the line to the registry, too. */
+/** Finds machines that lack the images an app needs after a failover, when the registry may be unreachable too. */
 import { hasPlace } from './crowding.ts'
 import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
-/** A kubelet lists only this many, the largest first. */
+/** A kubelet lists at most this many images in its Node status, largest first. */
 const LISTED_MAX = 50
-/** In a small cluster these are all. A large one would download every image hundreds of times. */
+/** At most this many machines are checked, or a large cluster would download every image hundreds of times. */
 const PLACES_MAX = 5
 
 export interface MissingImage {
-  /** One that runs it. */
+  /** A pod that runs the image. */
   readonly pod: AppPod
   readonly image: PodImage
   readonly machine: string
-  /** False if the machine has more images than it lists. */
+  /** False if the kubelet's image list may be truncated, so the machine may have the image after all. */
   readonly isCertain: boolean
 }
 
-/** Returns the newest pod that serves, if a failover would move it. */
+/** Returns the newest ready pod of a Deployment that a failover could move to another machine. */
 export const movablePodOf = (app: Workload, index: WorkloadIndex): AppPod | undefined =>
   (app.kind === 'Deployment' ? index.podsOf(app) : [])
     .filter((pod) => pod.isMovable && index.isServing(pod))
@@ -31,7 +31,7 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
     .filter((node) => hasPlace(node, app))
     .take(PLACES_MAX)
   return [...places].flatMap(({ name: machine, images }) => {
-    // A kubelet may be told to list none.
+    // An empty list proves nothing: a kubelet can be configured to report no images.
     if (running.has(machine) || images.length === 0) return []
     const names = new Set(images.flat())
     return pod.images
@@ -40,7 +40,7 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
   })
 }
 
-/** As containerd writes it: `nginx` is `docker.io/library/nginx:latest`, and a digest takes the place of the tag. */
+/** Normalises a name like containerd: `nginx` is `docker.io/library/nginx:latest`, and a digest replaces the tag. */
 export function fullImageName(image: string): string {
   const [, path = '', tag = ':latest', digest] = /^(.*?)(:[^:/@]+)?(@.*)?$/.exec(image) ?? []
   const hosted = /^(localhost|[^/]*[.:][^/]*)\//.test(path) ? path : `docker.io/${path}`

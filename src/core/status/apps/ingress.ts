@@ -1,4 +1,4 @@
-/** Which workloads serve the cluster's Ingresses, and which stand behind them. */
+/** Finds the Ingress controllers and the backend workloads of the cluster's Ingresses. */
 import {
   type AppIngress,
   fullName,
@@ -9,8 +9,8 @@ import {
 } from './workloads.ts'
 
 /**
- * Kubernetes does not record which workload implements an IngressClass. So the common controllers are known by
- * their class and by their image or name, and nothing is claimed about the Ingresses of any other.
+ * Patterns that recognise common Ingress controllers by class and by image or name, because Kubernetes does not record
+ * which workload implements an IngressClass. Ingresses of other controllers are not evaluated.
  */
 const CONTROLLERS: readonly { readonly ofClass: RegExp; readonly ofImage: RegExp }[] = [
   { ofClass: /traefik/, ofImage: /(^|[/-])traefik$/ },
@@ -18,13 +18,13 @@ const CONTROLLERS: readonly { readonly ofClass: RegExp; readonly ofImage: RegExp
   { ofClass: /haproxy/, ofImage: /haproxy.*ingress/ },
 ]
 
-/** The Ingresses of one class. */
+/** The Ingresses of one class, with their controllers and backend apps. */
 export interface Entrance {
   readonly className: string | null
   readonly ingresses: readonly AppIngress[]
-  /** Empty if none is found. */
+  /** Empty if no Ingress controller was found for the class. */
   readonly controllers: readonly Workload[]
-  /** False if their IngressClass is of a controller that muster does not know. */
+  /** False if the IngressClass names a controller that muster does not recognise. */
   readonly isKnown: boolean
   readonly apps: ReadonlySet<Workload>
 }
@@ -47,7 +47,7 @@ export function entrancesOf(index: WorkloadIndex): Entrance[] {
   }
   return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, own]) => {
     const fitting = classesOf(name)
-    // Controllers also take Ingresses without an IngressClass: those that name them, or nobody.
+    // Without an IngressClass object, a controller still serves Ingresses that name it or that name no class.
     const words = fitting.length > 0 ? fitting.map(({ controller }) => controller) : [name]
     const isMeant = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
     const backends = own.flatMap(({ namespace, services: names }) =>

@@ -1,4 +1,4 @@
-/** Whether each app is up, as its clients would find it, and if not, why. */
+/** Determines whether each app is up from its clients' point of view, and if not, why. */
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isDown, isUp } from '../health.ts'
 import { type Entrance, entrancesOf } from './ingress.ts'
@@ -9,7 +9,7 @@ import { type AppPod, fullName, type Workload, type WorkloadIndex } from './work
 export const START_MS = 10 * 60_000
 const WHY_MAX = 300
 
-/** The first of these that applies to any of an app's pods explains the app. */
+/** The reasons why a pod is not serving, by priority. The first that applies to any pod is shown for the app. */
 const CAUSES = ['lost', 'stuck', 'starting', 'left-behind', 'over'] as const
 
 interface Reason {
@@ -17,7 +17,7 @@ interface Reason {
   readonly text: string
 }
 
-/** Apps that are down come first, then those that lack some pods. */
+/** Returns the health of every app. Apps that are down come first, then apps with too few ready pods. */
 export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
   const apps = new Map(index.read.workloads.map((workload) => [workload, byPods(workload, index, wallMs)]))
   const entrances = entrancesOf(index)
@@ -64,7 +64,7 @@ function byPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHe
 const lastServedAt = (pods: readonly AppPod[], { silent }: WorkloadIndex): number =>
   pods.reduce((last, { machine, changedAt }) => Math.max(last, silent.get(machine ?? '') ?? changedAt), 0)
 
-/** The kubelet's words for a volume of the type `local`, and for a `hostPath` that must exist. */
+/** Matches the kubelet's errors for a missing directory of a `local` or `hostPath` volume. */
 const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
 
 function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
@@ -76,7 +76,7 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const fault = pod.machine === null ? null : machineError(pod.machine, index)
   if (fault !== null) {
     const text = `on ${pod.machine}, which ${fault}${outlookOf(pod, kind, index, wallMs)}`
-    // The pod that takes its place says more.
+    // A terminating pod of a Deployment has low priority, because its replacement pod explains more.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
   if (pod.isLeaving) return null
@@ -95,7 +95,7 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   return { cause: isYoung ? 'starting' : 'stuck', text: mount ?? 'it is starting' }
 }
 
-/** Returns words that follow "which", or null for a machine that works. */
+/** Describes what is wrong with a machine, as text that follows "which". Returns null for a working machine. */
 function machineError(name: string, { silent, nodes }: WorkloadIndex): string | null {
   if (silent.has(name)) return 'is silent'
   const node = nodes.get(name)
@@ -103,13 +103,13 @@ function machineError(name: string, { silent, nodes }: WorkloadIndex): string | 
   return node.isReady ? null : 'Kubernetes calls not ready'
 }
 
-/** Says only what the Node's taint and the pod's tolerations make certain. */
+/** Describes what happens next to a pod on a failed machine, based on the Node's taint and the pod's tolerations. */
 function outlookOf(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
   if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
   const taint = nodes.get(pod.machine ?? '')?.taint ?? null
   if (kind === 'DaemonSet' || pod.isLeaving || taint === null) return ''
   const fitting = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
-  // Kubernetes takes the first toleration that fits.
+  // Kubernetes applies the first matching toleration.
   const [{ seconds } = { seconds: 0 }] = fitting
   if (seconds === null) return '; its toleration keeps it there'
   const minutes = Math.ceil((taint.addedAt + 1_000 * seconds - wallMs) / 60_000)

@@ -1,4 +1,4 @@
-/** The event for apps that stay on one machine. It is kept and copied among the outages, and so is told once. */
+/** Raises an event for apps that stay on a single machine. It is replicated as an outage, so it is sent once. */
 import { joinNames } from '../../base/join-names.ts'
 import { type ClusterEvent, endOf, MESSAGE_MAX, machinesInTurn } from '../cluster-events.ts'
 import type { AppHealth } from '../health.ts'
@@ -6,14 +6,14 @@ import type { StatusDocument } from '../status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
 import { fullName, groupBy, keyOf } from './workloads.ts'
 
-/** Twice the time in which muster spreads an app. */
+/** How long an app is at risk before the event is raised: twice the time that muster needs to spread an app. */
 const RISK_PATIENCE_MS = 10 * 60_000
-/** A risk may last for years, and must leave room for the apps that are down. */
+/** Risks can last for years, so they may fill only half of the outage list. The rest is for apps that are down. */
 const RISKS_MAX = OUTAGES_MAX / 2
 
 export interface RiskState {
   readonly outages: readonly Outage[]
-  /** By app: since when it is at risk, if that has not been told. */
+  /** The time since which each app has been at risk, for risks that have not been reported yet. */
   readonly untold: ReadonlyMap<string, number>
 }
 
@@ -25,7 +25,7 @@ export function watchRisks(
 ): RiskState {
   const at = new Date(wallMs).toISOString()
   const byKey = new Map(apps.map((app) => [keyOf(app), app]))
-  // An app that is down has no `risk`, and is not safe either.
+  // An app that is down has an undefined `risk`, which must not count as safe.
   const isOver = (key: string): boolean => {
     const app = byKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0

@@ -1,6 +1,6 @@
 /**
- * The events `app.down` and `app.up`. The leader decides them, and the other servers copy its outages, so that a
- * new leader goes on with the same ones.
+ * Raises the events `app.down` and `app.up`. The leader detects outages, and the other servers copy its list, so that a
+ * new leader continues with the same outages.
  *
  *     up ──down──▶ suspect ──for a minute; for ten while it starts──▶ outage ──up for a minute──▶ ended
  */
@@ -18,17 +18,17 @@ import type { StatusDocument } from '../status.ts'
 import { START_MS } from './judge.ts'
 import { fullName, keyOf } from './workloads.ts'
 
-/** Above a failover, and a pod's restart. */
+/** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000
-/** A new leader counts the time before its first look, too. But it needs a second look, because clocks differ. */
+/** Limits the downtime counted from before a leader's first check. Clocks differ, so an outage needs two checks. */
 const UNSEEN_MAX_MS = 50_000
-/** An app that keeps crashing is ready for moments. */
+/** How long an app must stay up to end its outage, because an app in a crash loop is briefly ready. */
 export const UP_PATIENCE_MS = 60_000
 /** Ended outages stay for this long, so that the other servers see the end. */
 const ENDED_KEPT_MS = 10 * 60_000
-/** More apps than this that go down together are one event: a machine is off, or the Ingress. */
+/** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
 const APART_MAX = 3
-/** An outage must fit into one frame of an inquiry. */
+/** The maximum number of apps in one outage, which must fit into one peer RPC frame. */
 export const TOGETHER_MAX = 100
 export const OUTAGES_MAX = 128
 
@@ -36,27 +36,27 @@ export const outageSchema = z.object({
   apps: z.array(z.string().max(600)).max(TOGETHER_MAX),
   down: clusterEventSchema,
   up: clusterEventSchema.nullable(),
-  /** These apps are not down, but at risk (lasting-risks.ts). */
+  /** Set if the apps are not down, but at risk because they run on a single machine (lasting-risks.ts). */
   isRisk: z.literal(true).optional(),
 })
 export type Outage = z.infer<typeof outageSchema>
 
 export interface OutageState {
   readonly outages: readonly Outage[]
-  /** By app: since when it is down, and since when without an excuse. */
+  /** For each unreported app that is down: since when, and since when no start-up or maintenance explains that. */
   readonly suspects: ReadonlyMap<string, { readonly since: number; readonly unexcusedSince: number }>
-  /** By outage: since when all of its apps are up. */
+  /** For each outage ID, the time since which all of its apps have been up. */
   readonly mending: ReadonlyMap<string, number>
 }
 
-/** All waiting begins anew. */
+/** Returns a state that has these outages and no running timers. */
 export const outageStateOf = (outages: readonly Outage[]): OutageState => ({
   outages,
   suspects: new Map(),
   mending: new Map(),
 })
 
-/** @param isWhole false if the list was cut short, which leaves out only apps that are up */
+/** Updates the outages. `isWhole` is false if the app list was truncated, which omits only apps that are up. */
 export function watchApps(
   before: OutageState,
   { apps, isWhole }: { readonly apps: readonly AppHealth[]; readonly isWhole: boolean },
@@ -106,7 +106,7 @@ export function watchApps(
 }
 
 function downClusterEvent(apps: readonly AppHealth[], id: string, at: string): ClusterEvent {
-  // An app that is only cut off is not the cause.
+  // An app that is down only because of its Ingress is not the root cause.
   const cause = apps.find(({ isUnreachable }) => isUnreachable !== true) ?? apps[0]
   const whose = cause === undefined || apps.length === 1 ? ':' : `. ${fullName(cause)}:`
   const why = cause?.why == null ? '' : `${whose} ${cause.why}`
@@ -130,7 +130,7 @@ export const nameIn = (key: string): string => key.replace(/ .*/, '')
 export const subjectOf = (names: readonly string[]): string =>
   `${joinNames(names)} ${names.length === 1 ? 'is' : 'are'}`
 
-/** What any of several servers knows. An end outweighs its absence. */
+/** Merges the outage lists of several servers. An ended copy of an outage wins over an open copy. */
 export function mergeOutages(all: readonly Outage[]): Outage[] {
   const merged = new Map<string, Outage>()
   for (const outage of all) if (merged.get(outage.down.id)?.up == null) merged.set(outage.down.id, outage)

@@ -1,4 +1,4 @@
-/** What the failure of a single machine would take away, said while there is time to add a replica. */
+/** Warns about single points of failure: the apps that would go down if one machine failed. */
 import { compareText } from '../../base/ids.ts'
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isKubernetesOwn } from '../health.ts'
@@ -13,11 +13,11 @@ const CAUSES_NAMED = 5
 interface Loss {
   readonly machine: string
   readonly what: string
-  /** Other apps depend on it. */
+  /** True for a service that other apps depend on, such as DNS or the Ingress controller. */
   readonly isShared: boolean
 }
 
-/** Returns a line for each machine, the worst first. With one machine for apps nothing could be done. */
+/** Returns warnings about single points of failure, worst machine first. Empty if only one machine accepts apps. */
 export function risksOf(index: WorkloadIndex): string[] {
   if (!index.hasSecondMachine) return []
   const lossOf = (workloads: readonly Workload[], what: string, isShared: boolean): Loss[] => {
@@ -74,14 +74,14 @@ function needingRegistry(apps: readonly Workload[], index: WorkloadIndex): strin
 
 const isDns = (app: Workload): boolean => isKubernetesOwn(app) && app.name === 'coredns'
 
-/** For a single replica or a volume, the machine's line says enough. */
+/** Explains why an app runs on only one machine, unless the cause is obvious, such as a single replica. */
 function whyNotSpread(app: Workload, index: WorkloadIndex): string[] {
   const cause = crowdingOf(app, index)?.cause
   if (cause === undefined || ['single', 'volume', 'short'].includes(cause)) return []
   return [`${fullName(app)}: ${CROWDING_HINTS[cause]}`]
 }
 
-/** Of Kubernetes' own, only DNS and the Ingress matter to clients. */
+/** Reports whether an app depends on one machine. In kube-system, only DNS and Ingress controllers are checked. */
 export function riskOf(
   app: Workload,
   index: WorkloadIndex,

@@ -1,4 +1,4 @@
-/** Why apps that run do not answer from outside: at the shared address, through an Ingress, or a load balancer. */
+/** Explains why running apps are unreachable through the shared address, an Ingress or a load balancer. */
 import { joinNames } from '../../base/join-names.ts'
 import { parseFlags } from '../../kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../kubernetes/settings.ts'
@@ -20,7 +20,7 @@ export function unansweredOf(
   const unserved = entrancesOf(index).filter(
     ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
   )
-  // k3s' load balancer withdraws the address while its pods are down, which their DaemonSet shows.
+  // Skip Services of k3s' load balancer. They lose their address while its DaemonSet is down, which is shown already.
   const balanced = balancedByK3s(index)
   const unbalanced = index.read.services.filter(
     (service) =>
@@ -80,7 +80,7 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
   ]
 }
 
-/** k0s always runs kube-proxy in the mode iptables, which opens NodePorts at every address. */
+/** Explains why these k3s arguments close NodePorts on the shared address. k0s (iptables mode) is not affected. */
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
   if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))

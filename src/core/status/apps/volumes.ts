@@ -1,4 +1,4 @@
-/** Kubernetes' volumes, and what commands do to them, for the person who is about to confirm one. */
+/** Describes how a command affects Kubernetes volumes, for the command's confirmation prompt. */
 
 import * as z from 'zod'
 import type { Inferred } from '../../base/inferred.ts'
@@ -6,16 +6,16 @@ import type { AppWarnings } from '../health.ts'
 
 export const volumeSchema = z.object({
   name: z.string().max(253),
-  /** As `namespace/name`. Null if no claim uses it. */
+  /** The PersistentVolumeClaim as `namespace/name`, or null if the volume is unclaimed. */
   claim: z.string().max(512).nullable(),
-  /** The one machine that has its data. Null if several reach it. */
+  /** The machine that stores the volume's data, or null if several machines can access the volume. */
   machine: z.string().max(253).nullable(),
   path: z.string().max(4_096).nullable(),
   /** In milliseconds since 1970. */
   createdAt: z.number(),
-  /** Absent if it has no backup. */
+  /** The age of the volume's newest backup. Absent if there is no backup. */
   backupAgeMs: z.number().optional(),
-  /** Of a volume of Longhorn: the machines that have a good replica. */
+  /** For a Longhorn volume, the machines that have a healthy replica. */
   replicas: z.array(z.string().max(253)).max(64).optional(),
 })
 export type Volume = Inferred<typeof volumeSchema>
@@ -25,12 +25,12 @@ const LISTED_MAX = 20
 
 export interface VolumeAge {
   readonly claim: string
-  /** Of its newest backup; null before the first. */
+  /** The time of the volume's newest backup, or null if there is no backup yet. */
   readonly at: number | null
   readonly isLate: boolean
 }
 
-/** The status names so many. */
+/** The status lists this many of the volumes with the oldest backups. */
 const OLDEST_MAX = 8
 
 export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved'> {
@@ -52,7 +52,7 @@ const FATES: Readonly<Record<Departure, string>> = {
   erase: 'they are erased with it',
 }
 
-/** Returns no lines if the machine has no volumes. */
+/** Returns warnings about the volumes that exist only on a machine that is about to leave the cluster. */
 export function departureLines(volumes: readonly Volume[], machine: string, how: Departure): string[] {
   const own = volumes.filter((volume) => volume.machine === machine)
   const last = volumes.filter(
@@ -68,7 +68,7 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
   ]
 }
 
-/** The volumes of which this is the only living machine with a good replica. */
+/** Returns the volumes for which `machine` is the only reachable machine with a healthy replica. */
 export const lastReplicasOn = (
   volumes: readonly Volume[],
   machine: string,

@@ -1,6 +1,6 @@
 /**
- * What muster reads from Kubernetes to judge the apps (host/observe/health/read-workloads.ts), and what it knows
- * better: which machines are silent. Times are milliseconds since 1970.
+ * Defines and indexes the Kubernetes objects from which app health is computed (host/observe/health/read-workloads.ts),
+ * combined with muster's own view of unreachable machines. Times are milliseconds since 1970.
  */
 import { acceptsPod, type Taint, type Toleration } from '../../kubernetes/tolerations.ts'
 import type { AppHealth } from '../health.ts'
@@ -11,12 +11,12 @@ export type Labels = Readonly<Record<string, string>>
 
 export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' | 'ready' | 'wanted'> {
   readonly createdAt: number
-  /** These four are of its pods. */
+  /** The labels, images, node selector and tolerations come from the workload's pod template. */
   readonly labels: Labels
   readonly images: readonly string[]
   readonly nodeSelector: Labels
   readonly tolerations: readonly Toleration[]
-  /** Why its controller cannot create pods, such as a quota. */
+  /** Why the workload's controller cannot create pods, such as an exceeded quota. */
   readonly failure: string | null
 }
 
@@ -25,7 +25,7 @@ export type NotSpread = (typeof NOT_SPREAD)[number]
 
 export interface PodImage {
   readonly name: string
-  /** Its `imagePullPolicy`. */
+  /** The container's `imagePullPolicy`. */
   readonly policy: string
 }
 
@@ -33,38 +33,38 @@ export interface AppPod {
   readonly uid: string
   readonly name: string
   readonly namespace: string
-  /** The {@link keyOf} of its workload. */
+  /** The key ({@link keyOf}) of the workload that owns the pod. */
   readonly owner: string | null
   readonly machine: string | null
   readonly createdAt: number
   readonly isReady: boolean
-  /** When that last changed. */
+  /** When the pod's readiness last changed. */
   readonly changedAt: number
   readonly isLeaving: boolean
-  /** It has no data, and no toleration by which a person keeps it in its place. */
+  /** The pod has no persistent data, and no user-defined toleration that keeps it on its machine. */
   readonly isMovable: boolean
-  /** What a leader has noted on it when it could not spread its app. */
+  /** Why the app could not be spread across machines, as a leader recorded it on this pod. */
   readonly notSpread: NotSpread | null
-  /** It has ended, and only its object is left. */
+  /** The pod has terminated, and only its API object remains. */
   readonly isOver: boolean
   readonly isRunning: boolean
   readonly hasRestarted: boolean
-  /** Why it cannot run, in words for people. */
+  /** A human-readable reason why the pod cannot run. */
   readonly fault: string | null
   readonly images: readonly PodImage[]
   readonly pullSecrets: readonly string[]
   readonly claims: readonly string[]
-  /** Only those that apply to evictions. An empty key fits every taint, and null seconds are for ever. */
+  /** The tolerations that affect eviction. An empty key matches every taint; null `seconds` means no time limit. */
   readonly tolerations: readonly { readonly key: string; readonly seconds: number | null }[]
 }
 
 export interface AppNode {
   readonly name: string
   readonly isReady: boolean
-  /** When that last changed. */
+  /** When the Node's readiness last changed. */
   readonly changedAt: number
   readonly labels: Labels
-  /** The names of each. */
+  /** The container images on the node, each as a list of its names. */
   readonly images: readonly (readonly string[])[]
   readonly taints: readonly Taint[]
   /** When its kubelet last renewed its lease, by that machine's clock. */
@@ -79,9 +79,9 @@ export interface AppService {
   readonly type: string
   readonly createdAt: number
   readonly selector: Labels
-  /** `externalTrafficPolicy: Local`. */
+  /** Whether the Service has `externalTrafficPolicy: Local`. */
   readonly isLocal: boolean
-  /** A load balancer has given it one. */
+  /** Whether a load balancer has assigned an address to the Service. */
   readonly hasAddress: boolean
 }
 
@@ -99,12 +99,12 @@ export interface IngressClass {
   readonly isDefault: boolean
 }
 
-/** Pods are most of what there is to read, so they are left out while no app can be down. */
+/** Where pods and volumes are. Listing pods is expensive, so this is not read while no app can be down. */
 export interface Placement {
   readonly pods: readonly AppPod[]
   readonly nodes: readonly AppNode[]
   readonly volumes: readonly Volume[]
-  /** The kubelet's last complaint about a volume, by the pod's UID. */
+  /** The kubelet's latest volume mount error, by pod UID. */
   readonly failedMounts: ReadonlyMap<string, string>
 }
 
@@ -135,20 +135,20 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
   return groups
 }
 
-/** A machine that dies may renew its lease for this long after muster's last heartbeat. */
+/** The kubelet of a failing machine may still renew its lease this long after muster's last heartbeat. */
 const LAST_WORD_MS = 5_000
-/** A kubelet renews its lease every ten seconds. */
+/** A kubelet's lease counts as fresh for this long. The kubelet renews it every ten seconds. */
 const RENEWED_MS = 25_000
 
-/** Lookups, built once, so that judging takes time in proportion to the cluster. */
+/** Lookup tables for the Kubernetes objects, built once so that evaluating all apps takes linear time. */
 export class WorkloadIndex {
   readonly read: Workloads
   readonly nodes: ReadonlyMap<string, AppNode>
-  /** The members whose pods count as down, whatever Kubernetes still says about them, and since when. */
+  /** The unreachable members, and when each was last seen. Their pods count as down, whatever Kubernetes says. */
   readonly silent: ReadonlyMap<string, number>
-  /** The Nodes that are ready, and not silent. */
+  /** The Nodes that are ready and reachable. */
   readonly working: readonly AppNode[]
-  /** Two of them take apps. A witness does not count. */
+  /** Whether at least two working Nodes accept apps. A witness, whose taint keeps apps away, does not count. */
   readonly hasSecondMachine: boolean
   /** Every reachable server reports that the Ingress does not answer through it. */
   readonly hasNoEntryPoint: boolean
@@ -162,7 +162,7 @@ export class WorkloadIndex {
     const servers = members.filter(({ role, alive }) => role === 'server' && alive)
     this.hasNoEntryPoint = servers.length > 0 && servers.every(({ serving }) => serving?.isEntryPointDown)
     this.nodes = new Map(nodes.map((node) => [node.name, node]))
-    // Where only muster is stopped, the kubelet goes on renewing its lease, and the pods run.
+    // If only the muster daemon is down, the kubelet keeps renewing its lease and the pods keep running.
     const hasKubelet = ({ name, lastSeenMs }: StatusNode): boolean => {
       const { isReady = false, renewedAt = null } = this.nodes.get(name) ?? {}
       const silentSince = lastSeenMs === null ? 0 : wallMs - lastSeenMs
@@ -190,7 +190,7 @@ export class WorkloadIndex {
     return isReady && !isLeaving && !this.silent.has(machine ?? '')
   }
 
-  /** Pods are counted, because a workload's own count stands still while its controller has no leader. */
+  /** Counts the ready pods, because a workload's own status is stale while its controller has no leader. */
   readyOf(workload: Workload): number {
     if (this.read.placement === null) return workload.ready
     return this.podsOf(workload).filter((pod) => this.isServing(pod)).length
