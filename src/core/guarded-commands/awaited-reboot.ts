@@ -34,6 +34,10 @@ export const rebootHint = (name: string, attempt: number): string =>
 
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
   if (id === state.id) return awaitedReboot(state, plan, now).length > 0
-  const told = state.sharedProblems.others.get(id)
-  return plan.act?.node === id && told?.problem.code === NO_REBOOT && now - told.at < SHARED_PROBLEM_GONE_MS
+  const reported = state.sharedProblems.others.get(id)
+  return (
+    plan.act?.node === id &&
+    reported?.problem.code === NO_REBOOT &&
+    now - reported.at < SHARED_PROBLEM_GONE_MS
+  )
 }

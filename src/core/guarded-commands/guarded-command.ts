@@ -71,7 +71,7 @@ export function cancelGuardedCommand(
 ): void {
   const { errand } = step.state
   if (errand.asking?.attempt === attempt)
-    dismiss(step, no('the command was cancelled', 'ask for another one'))
+    answerPending(step, no('the command was cancelled', 'ask for another one'))
   errand.wanted = { attempt, at: LONG_AGO }
 }
 
@@ -88,8 +88,8 @@ export function noteGuardedCommandExit(
     state.errand.ended = { attempt: errand.attempt, at: now }
 }
 
-function answer(step: Step, request: string, said: CommandAnswer): void {
-  step.effects.push({ kind: 'answer', request, ...said })
+function answer(step: Step, request: string, reply: CommandAnswer): void {
+  step.effects.push({ kind: 'answer', request, ...reply })
 }
 
 // --- periodic checks ---------------------------------------------------------------------------------------
@@ -102,7 +102,10 @@ export function tickGuardedCommand(step: Step): void {
   const act = ownLock(state)
   const holds = act?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
   if (errand.asking !== null && !holds)
-    dismiss(step, no('the act was taken from this node', 'see `muster history`, and ask for another one'))
+    answerPending(
+      step,
+      no('the act was taken from this node', 'see `muster history`, and ask for another one'),
+    )
   if (!holds) {
     errand.wanted = null
     errand.waitsSince = null
@@ -143,14 +146,17 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
     persist(step, { errand: begun })
     log(step, 'info', 'errand.begun', { attempt })
     step.effects.push({ kind: 'errand', process })
-    dismiss(step, yes(`act ${attempt} is held: go`))
+    answerPending(step, yes(`act ${attempt} is held: go`))
     return begun
   }
   if (asking !== null && now < asking.until) return null
   // Release the lock if no permits arrive, because others need it (decline.ts). The command then asks again.
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
   if (asking !== null)
-    dismiss(step, no(unpermitted(state), 'wait, then try again; `muster run` does so by itself', true))
+    answerPending(
+      step,
+      no(noPermitReason(state), 'wait, then try again; `muster run` does so by itself', true),
+    )
   const isAbandoned = asking === null && wanted !== null && now - wanted.at >= GUARDED_COMMAND_ABANDONED_MS
   const isImpossible = asking === null && verdictOn(state, attempt) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
@@ -166,7 +172,7 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
   return unused
 }
 
-function unpermitted(state: NodeState): string {
+function noPermitReason(state: NodeState): string {
   const plan = planOf(state)
   if (awaitsBaseline(state)) return TAKING_BASELINE
   if (state.os.facts?.armed != null) return 'this machine first has to disarm an image that would boot next'
@@ -175,11 +181,11 @@ function unpermitted(state: NodeState): string {
   return `a majority of the servers must permit it; no permit yet from ${names.join(', ')}`
 }
 
-function dismiss(step: Step, said: CommandAnswer): void {
+function answerPending(step: Step, reply: CommandAnswer): void {
   const { errand } = step.state
   if (errand.asking === null) return
   errand.wanted = { attempt: errand.asking.attempt, at: step.now }
-  answer(step, errand.asking.request, said)
+  answer(step, errand.asking.request, reply)
   errand.asking = null
 }
 
@@ -228,8 +234,8 @@ function noteReboot(step: Step): void {
   const { boot } = state.durable
   const plan = planOf(state)
   if (boot?.unguarded == null || plan === null) return
-  const isTold = isRebootTold(plan, state.id, boot.unguarded)
-  if (isTold || !isServer(plan, state.id)) persist(step, { boot: { ...boot, unguarded: null } })
+  const isRecorded = isRebootTold(plan, state.id, boot.unguarded)
+  if (isRecorded || !isServer(plan, state.id)) persist(step, { boot: { ...boot, unguarded: null } })
 }
 
 /** Persists the boot ID, and whether the machine rebooted without holding the disruption lock. */

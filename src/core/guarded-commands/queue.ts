@@ -22,24 +22,24 @@ import type { NodeState } from '../state.ts'
 /** The waiting nodes, in the order of their first request. */
 export type GuardedCommandQueue = Map<NodeId, { at: Millis; readonly acceptDowntime: boolean }>
 
-type Asked = Extract<Command, { verb: 'act-run' }>
+type LockRequest = Extract<Command, { verb: 'act-run' }>
 
 /** Returns why the node cannot take the disruption lock, or null. If the reason is temporary, the node is queued. */
 export function commandLockError(
   step: Step,
   plan: Plan,
-  { acceptDowntime }: Asked,
+  { acceptDowntime }: LockRequest,
   node: NodeId,
 ): GuardedCommandFault | null {
   const { state, now } = step
   forgetStale(state, now)
-  const waits = errorNow(step, plan, node, acceptDowntime) ?? behind(state, plan, node)
+  const waits = errorNow(step, plan, node, acceptDowntime) ?? queueError(state, plan, node)
   const leads = waits === null ? leaderError(plan, node, state.id) : null
-  const fault = waits ?? leads
-  if (fault === null) state.errands.delete(node)
-  else if (fault.later) state.errands.set(node, { at: now, acceptDowntime })
+  const error = waits ?? leads
+  if (error === null) state.errands.delete(node)
+  else if (error.later) state.errands.set(node, { at: now, acceptDowntime })
   if (leads !== null) handOver(step, plan)
-  return fault
+  return error
 }
 
 function forgetStale({ errands }: NodeState, now: Millis): void {
@@ -55,8 +55,8 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
       ...waitError(holderText(state, plan, act, now)),
       hint: `wait until it ends; if it never will, run \`muster lock break ${act.attempt}\``,
     }
-  const fault = guardedCommandError(plan, { node, origin: node, acceptDowntime })
-  if (fault !== null) return fault
+  const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
+  if (error !== null) return error
   if (serversChange(step, plan) !== null) return waitError('a lost server is being replaced')
   if (!isServer(plan, node)) return null
   if (settings.distribution !== 'none' && !datastore.members.includes(node))
@@ -71,11 +71,11 @@ function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean)
 }
 
 function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
-  const silent = isAlive(state, act.node, now) ? '' : ', and is silent'
-  return `${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})${silent}`
+  const suffix = isAlive(state, act.node, now) ? '' : ', and is silent'
+  return `${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})${suffix}`
 }
 
-function behind({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {
+function queueError({ errands }: NodeState, plan: Plan, node: NodeId): GuardedCommandFault | null {
   const [first] = errands.keys()
   return first === undefined || first === node ? null : waitError(`${nameOf(plan, first)} asked first`)
 }

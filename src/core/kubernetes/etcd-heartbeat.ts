@@ -9,7 +9,7 @@ import type { KubernetesSettings } from './settings.ts'
 export const ETCD_HEARTBEAT_MS = 250
 
 /** Each distribution's default heartbeat interval. k3s sets it in pkg/etcd/etcd.go, and k0s keeps etcd's default. */
-const OWN_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
+const DEFAULT_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
 
 /** There are few intervals, because a change restarts servers. The longest supports 1.5 s satellite round trips. */
 export const SLOWER_HEARTBEATS_MS: readonly number[] = [250, 500, 1_000]
@@ -19,7 +19,7 @@ export const ELECTION_HEARTBEATS = 10
 
 /** Returns the heartbeat intervals that a distribution may use, shortest first. */
 export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
-  kind === 'none' ? [] : [OWN_MS[kind], ...SLOWER_HEARTBEATS_MS.filter((ms) => ms > OWN_MS[kind])]
+  kind === 'none' ? [] : [DEFAULT_MS[kind], ...SLOWER_HEARTBEATS_MS.filter((ms) => ms > DEFAULT_MS[kind])]
 
 /**
  * Chooses the heartbeat interval with hysteresis, so that varying latency does not restart servers. The interval grows

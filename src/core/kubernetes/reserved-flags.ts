@@ -24,14 +24,14 @@ export function parseFlags(args: readonly string[], letters: Readonly<Record<str
   return flags
 }
 
-const WHO = 'muster decides which server initialises the cluster, and who joins it'
+const JOIN_REASON = 'muster decides which server initialises the cluster, and who joins it'
 const TOKENS = (program: string): string => `muster makes the tokens of ${program}, and keeps them secret`
 const CONFIG = (program: string): string => `muster writes the configuration of ${program}`
-const PLACE = 'muster sets it from the cluster’s plan'
+const PLAN_REASON = 'muster sets it from the cluster’s plan'
 const RESTORE = 'only a person may reset a datastore'
-const WHOLE = 'with muster, every server runs the whole control plane'
+const CONTROL_PLANE_REASON = 'with muster, every server runs the whole control plane'
 const PORTS = 'muster needs the default port'
-const EVERYWHERE = 'muster connects to it over the loopback, and other servers over the mesh'
+const BIND_REASON = 'muster connects to it over the loopback, and other servers over the mesh'
 const DATA = 'use muster.distribution.data_dir instead'
 const DATABASE = 'use muster.distribution.external_db instead, which is kept secret'
 const RULES = 'use muster.distribution.rules instead'
@@ -39,7 +39,7 @@ const RULES = 'use muster.distribution.rules instead'
 /** Maps a name, without leading dashes, to the reason why it is reserved or to the setting to use instead. */
 type Reasons = Readonly<Record<string, string>>
 
-interface Words {
+interface ReservedNames {
   readonly letters: Readonly<Record<string, string>>
   /**
    * The flags that determine the cluster's identity and this machine's role. They are reserved because the last
@@ -51,54 +51,54 @@ interface Words {
   readonly keys: Reasons
 }
 
-export const RESERVED: Readonly<Record<KubernetesKind, Words>> = {
+export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
   k3s: {
     letters: { c: 'config', d: 'data-dir', i: 'node-ip', o: 'write-kubeconfig', s: 'server', t: 'token' },
     flags: {
-      'advertise-address': PLACE,
+      'advertise-address': PLAN_REASON,
       'agent-token': TOKENS('k3s'),
       'agent-token-file': TOKENS('k3s'),
-      'cluster-init': WHO,
+      'cluster-init': JOIN_REASON,
       'cluster-reset': RESTORE,
       'cluster-reset-restore-path': RESTORE,
       config: CONFIG('k3s'),
       'data-dir': DATA,
       'datastore-endpoint': DATABASE,
-      'disable-apiserver': WHOLE,
-      'disable-controller-manager': WHOLE,
-      'disable-etcd': WHOLE,
+      'disable-apiserver': CONTROL_PLANE_REASON,
+      'disable-controller-manager': CONTROL_PLANE_REASON,
+      'disable-etcd': CONTROL_PLANE_REASON,
       'https-listen-port': PORTS,
       'lb-server-port': PORTS,
-      'node-ip': PLACE,
-      'node-name': PLACE,
-      server: WHO,
+      'node-ip': PLAN_REASON,
+      'node-name': PLAN_REASON,
+      server: JOIN_REASON,
       'supervisor-port': PORTS,
       token: TOKENS('k3s'),
       'token-file': TOKENS('k3s'),
-      'with-node-id': PLACE,
+      'with-node-id': PLAN_REASON,
     },
     variables: {
       K3S_AGENT_TOKEN: TOKENS('k3s'),
       K3S_AGENT_TOKEN_FILE: TOKENS('k3s'),
-      K3S_CLUSTER_INIT: WHO,
+      K3S_CLUSTER_INIT: JOIN_REASON,
       K3S_CLUSTER_RESET: RESTORE,
       K3S_CLUSTER_SECRET: TOKENS('k3s'),
       K3S_CONFIG_FILE: CONFIG('k3s'),
       K3S_DATASTORE_ENDPOINT: DATABASE,
       K3S_DATA_DIR: DATA,
       K3S_LB_SERVER_PORT: PORTS,
-      K3S_NODE_NAME: PLACE,
+      K3S_NODE_NAME: PLAN_REASON,
       K3S_SUPERVISOR_PORT: PORTS,
       K3S_TOKEN: TOKENS('k3s'),
       K3S_TOKEN_FILE: TOKENS('k3s'),
-      K3S_URL: WHO,
+      K3S_URL: JOIN_REASON,
     },
     keys: {
-      'bind-address': EVERYWHERE,
-      'disable-scheduler': WHOLE,
+      'bind-address': BIND_REASON,
+      'disable-scheduler': CONTROL_PLANE_REASON,
       'embedded-registry': 'use muster.distribution.registry instead',
       'flannel-backend': 'use muster.distribution.flannel instead',
-      'flannel-iface': PLACE,
+      'flannel-iface': PLAN_REASON,
     },
   },
   k0s: {
@@ -108,10 +108,10 @@ export const RESERVED: Readonly<Record<KubernetesKind, Words>> = {
       config: CONFIG('k0s'),
       'data-dir': DATA,
       'disable-components=control-api': 'other nodes join through it',
-      'init-only': WHO,
+      'init-only': JOIN_REASON,
       'kubelet-root-dir': `it is in the data directory: ${DATA}`,
       labels: RULES,
-      single: WHO,
+      single: JOIN_REASON,
       taints: RULES,
       'token-file': TOKENS('k0s'),
     },
@@ -121,7 +121,7 @@ export const RESERVED: Readonly<Record<KubernetesKind, Words>> = {
 }
 
 /** The reserved kubelet flags, which k0s would pass on from `--kubelet-extra-args`. */
-const RESERVED_OF_KUBELET: Reasons = { 'hostname-override': PLACE, 'node-ip': PLACE }
+const RESERVED_OF_KUBELET: Reasons = { 'hostname-override': PLAN_REASON, 'node-ip': PLAN_REASON }
 
 const KUBELET = '--kubelet-extra-args'
 

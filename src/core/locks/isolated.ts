@@ -55,13 +55,13 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
 /** Adds an observation to a condition. Null means unknown, which interrupts the condition only after `breakMs`. */
 function lasting(
   before: LastingCondition | null,
-  isSo: boolean | null,
+  isTrue: boolean | null,
   now: Millis,
   breakMs: number,
 ): LastingCondition | null {
   const known = before !== null && now - before.seenAt <= breakMs ? before : null
-  if (isSo === null) return known
-  return isSo ? { since: known?.since ?? now, seenAt: now } : null
+  if (isTrue === null) return known
+  return isTrue ? { since: known?.since ?? now, seenAt: now } : null
 }
 
 function isMemberLeaderless(state: NodeState, plan: Plan): boolean | null {

@@ -71,9 +71,9 @@ export const isPermitted = (state: NodeState): boolean => {
 export const hasDeclined = ({ durable: { declined } }: NodeState, { era }: Plan, attempt: number): boolean =>
   declined?.era === era && declined.attempt === attempt
 
-type Named = Pick<OwnLock, 'kind' | 'node' | 'attempt'>
+type LockIdentity = Pick<OwnLock, 'kind' | 'node' | 'attempt'>
 
-const permitStatement = (era: Digest, act: Named, nonce: string): Statement =>
+const permitStatement = (era: Digest, act: LockIdentity, nonce: string): Statement =>
   statement('permit', era, act.kind, act.node, act.attempt, nonce)
 
 export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: LockStep | null): void {
@@ -87,7 +87,7 @@ export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: Lock
   if (wanted === null) return
   acts.permittedFor = wanted
   if (acts.asking === null || acts.asking.attempt !== act.attempt || now >= acts.asking.until) {
-    acts.asking = askAnew(step, act)
+    acts.asking = startPermitRound(step, act)
     acts.askAt = now
   }
   if (countPermits(step, plan, act) || now < acts.askAt) return
@@ -108,7 +108,7 @@ export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: Lock
  * Starts a new round of permit requests. Only permits from one short round count together: permits granted a minute
  * apart do not prove a majority at any one moment, and the lock may have been broken in between.
  */
-function askAnew(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
+function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
   const { state } = step
   state.acts.rounds += 1
   return {
@@ -125,7 +125,7 @@ function askAnew(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
  * each voter of a majority sees a healthy majority without it (rule 6). The holder's own vote does not count then,
  * unless an operator accepted the downtime.
  */
-function mayPermit(state: NodeState, act: Named): boolean {
+function mayPermit(state: NodeState, act: LockIdentity): boolean {
   if (state.blocked !== null || isRecalling(state)) return false
   // This server may be about to reboot without a permit (isolated.ts), so no other server may go down.
   if (state.os.selfRollbackAt !== null) return false
@@ -137,7 +137,7 @@ function mayPermit(state: NodeState, act: Named): boolean {
   return !isTakenDown || certified === null || mayGoDown(state, certified.plan, act)
 }
 
-function mayGoDown(state: NodeState, plan: Plan, { node }: Named): boolean {
+function mayGoDown(state: NodeState, plan: Plan, { node }: LockIdentity): boolean {
   const { id, distribution: facts } = state
   if (isDowntimeAccepted(plan)) return true
   // An agent may always go down, because it is not part of any quorum.
@@ -163,7 +163,7 @@ export function isDowntimeAccepted({ act, os, rollout }: Plan): boolean {
 
 export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'permit.ask'>): void {
   const { state } = step
-  const act: Named = { kind: message.act, node: from, attempt: message.attempt }
+  const act: LockIdentity = { kind: message.act, node: from, attempt: message.attempt }
   if (message.era !== generationOf(state) || !mayPermit(state, act)) {
     log(step, 'debug', 'permit.refused', { to: from, act: act.kind, attempt: act.attempt })
     return

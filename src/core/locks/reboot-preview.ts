@@ -45,10 +45,10 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
  * Whether the datastore has a voter that the plan does not list, because its join was aborted just before it succeeded.
  * That server must finish joining first, or another lock holder could wait forever for its vote.
  */
-export function hasUncountedVoter(look: StateAt, plan: Plan): boolean {
+export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
   // Use each member's own report, because the leader's combined view is one heartbeat old.
-  const words = plan.datastore.members.flatMap((id) => datastoreSeen(look, plan, id)?.members ?? [])
-  const voters = words.filter(({ voter }) => voter).map(({ name }) => name)
+  const reported = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
+  const voters = reported.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(
     ({ id, name, role }) =>
       role === 'server' && voters.includes(name) && !plan.datastore.members.includes(id),

@@ -81,11 +81,11 @@ export type OsPhase =
 export function osPhase(state: NodeState, plan: Plan, now: Millis): OsPhase {
   const { facts } = state.os
   const { os } = plan
-  const turn = osRolloutStepOf(plan, state.id)
+  const rolloutStep = osRolloutStepOf(plan, state.id)
   if (facts === null) return 'idle'
   if (facts.trial !== null) return trialPhase(state, plan, facts, now)
-  if (os === null || turn === null) return 'idle'
-  const { attempt } = turn
+  if (os === null || rolloutStep === null) return 'idle'
+  const { attempt } = rolloutStep
   if (facts.fallback?.attempt === attempt) return 'fallen'
   if (bootsWantedImage(os, facts.booted)) return isSteady(state, now) ? 'landed' : 'arrived'
   if (hasDeclined(state, plan, attempt)) return 'declined'
@@ -174,11 +174,11 @@ function reachesMajority(state: NodeState): boolean {
 export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
   const { facts, wellSince, trialSince } = state.os
   const { os } = plan
-  const turn = osRolloutStepOf(plan, state.id)
-  if (os === null || facts === null || turn === null) return null
+  const rolloutStep = osRolloutStepOf(plan, state.id)
+  if (os === null || facts === null || rolloutStep === null) return null
   const isUnwanted = isByPowerCut(facts, plan)
   const isOver = facts.isLeaving || isUnwanted
-  if (isLeftover(os, turn.attempt, { ...facts.booted, trial: facts.trial }))
+  if (isLeftover(os, rolloutStep.attempt, { ...facts.booted, trial: facts.trial }))
     return isOver || wellSince === null || !hasServed(state)
       ? 'its turn was ended, and another image is to run'
       : null

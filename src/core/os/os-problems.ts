@@ -18,8 +18,12 @@ import { trialEnd } from './os-unplanned.ts'
 export function osProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   if (plan === null) return []
-  if (plan.os === null) return [...unprepared(state, plan), ...stray(state, plan, now)]
-  return [...restoring(plan, plan.os), ...own(state, plan, now), ...keptOnTrial(state, plan, plan.os, now)]
+  if (plan.os === null) return [...unprepared(state, plan), ...strayTrialProblems(state, plan, now)]
+  return [
+    ...restoring(plan, plan.os),
+    ...localProblems(state, plan, now),
+    ...keptOnTrial(state, plan, plan.os, now),
+  ]
 }
 
 /** Formats a `muster rollout` command for the image rollout. It needs `--os` during a settings rollout. */
@@ -85,7 +89,7 @@ function unprepared({ os: { facts } }: NodeState, plan: Plan): HostProblem[] {
   ]
 }
 
-function own(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { facts } = state.os
   if (facts === null) return []
   const problems = unprepared(state, plan)
@@ -110,21 +114,21 @@ function own(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
       hint: 'the machine’s journal from that time may say more; the next upgrade tries again',
     })
   }
-  return [...problems, ...stray(state, plan, now)]
+  return [...problems, ...strayTrialProblems(state, plan, now)]
 }
 
 /** Warns about an image that is still in its trial boot after the machine's rollout step has ended. */
-function stray(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { facts } = state.os
   if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial)
     return []
   const phase = osPhase(state, plan, now)
-  const isGivenUp = plan.os?.isBack === true || facts.isLeaving || phase === 'failed' || phase === 'disowned'
+  const isRejected = plan.os?.isBack === true || facts.isLeaving || phase === 'failed' || phase === 'disowned'
   return [
     {
       code: 'os.stray-trial',
       severity: 'warning',
-      message: `an image is still on trial here, although its turn is over: ${isGivenUp ? 'it has been given up' : 'it is kept if it proves healthy'}`,
+      message: `an image is still on trial here, although its turn is over: ${isRejected ? 'it has been given up' : 'it is kept if it proves healthy'}`,
       hint: 'if it is not kept, reboot this machine while the other servers are healthy: then it boots the previous image',
     },
   ]

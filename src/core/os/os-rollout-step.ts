@@ -76,7 +76,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
       if (awaitsBaseline(state)) return { kind: 'wait' }
       return isGranted(state, 'drain') ? { kind: 'drain', attempt } : { kind: 'wait' }
     case 'drained':
-      if (isOther(state, os, facts)) return { kind: 'refuse', attempt, reason: CHANGED }
+      if (hasDifferentImage(state, os, facts)) return { kind: 'refuse', attempt, reason: CHANGED }
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
       if (facts.isOpen) state.os.goesDown = { attempt, at: now }
       return { kind: 'reboot', attempt }
@@ -90,7 +90,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
     case 'proven':
       return { kind: 'confirm', attempt }
     case 'failed':
-      return mayGiveUp(state, plan, now)
+      return mayRollBack(state, plan, now)
         ? { kind: 'rollback', attempt, reason: trialError(state, plan, now) ?? '' }
         : { kind: 'wait' }
     case 'disowned':
@@ -109,7 +109,7 @@ const CHANGED =
   'the repositories changed after the first machine had prepared its image: run `muster upgrade` again, or upgrade to a container image'
 
 /** Whether this machine got a different image than the first machine with the same repositories, as if a tag moved. */
-function isOther(
+function hasDifferentImage(
   { heartbeats }: NodeState,
   { target, moved }: OsRollout,
   { armedVersion }: OsFacts,
@@ -122,7 +122,7 @@ function isOther(
 }
 
 /** Whether a failed image may be rolled back now. An isolated server needs no permit (isolated.ts). */
-function mayGiveUp(state: NodeState, plan: Plan, now: Millis): boolean {
+function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
   if (state.shutdown === 'going') return false
   if (!isIsolated(state, plan) || stepToPermit(state, plan, now) !== 'rollback') return false
@@ -143,11 +143,11 @@ function isGranted(state: NodeState, step: LockStep): boolean {
 function signReboot({ state, now, crypto }: Step): void {
   const { acts } = state
   const plan = planOf(state)
-  const said = acts.result?.kind === 'landed' ? acts.result.landing : null
+  const signed = acts.result?.kind === 'landed' ? acts.result.landing : null
   const landed = plan === null ? null : rebootResultNow(state, plan, now)
   if (plan === null || landed === null) {
-    if (said !== null) acts.result = null
-  } else if (said?.attempt !== landed.attempt || said.number !== landed.number)
+    if (signed !== null) acts.result = null
+  } else if (signed?.attempt !== landed.attempt || signed.number !== landed.number)
     acts.result = { kind: 'landed', landing: signRebootResult(crypto, plan.era, landed) }
 }
 

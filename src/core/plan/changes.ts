@@ -137,11 +137,11 @@ function endWith(plan: Plan, result: LockResult, next: NextPlan): Plan | null {
 
 const givenBy = (what: Cause['what']): Plan['history'][number]['by'] =>
   what.kind === 'command'
-    ? { who: giverOf(what.ordered), where: what.ordered.origin, why: what.ordered.why }
+    ? { who: authorOf(what.ordered), where: what.ordered.origin, why: what.ordered.why }
     : null
 
 /** Names a command's author. A signed command shows its key, because the forwarding node could claim any name. */
-const giverOf = ({ who, operator }: OrderedCommand): string =>
+const authorOf = ({ who, operator }: OrderedCommand): string =>
   operator === null ? who : `operator …${operator.operator.slice(-8)}`
 
 export function applyCauses(crypto: Crypto, plan: Plan, causes: readonly Cause[]): Plan | null {

@@ -17,11 +17,11 @@ export function authorityError(
       hint: `run it on a server (${servers}), or sign it with an operator key`,
     }
   }
-  const isLawful =
+  const isAuthorised =
     isSigned(crypto, plan.era, plan.settings.operators, command, operator) &&
     operator.index === index &&
     id === crypto.hash(commandStatement(plan.era, command, index))
-  if (isLawful) return null
+  if (isAuthorised) return null
   return {
     message: 'no operator of this cluster signed the command',
     hint: 'sign it with a key listed in the cluster’s `operators`',

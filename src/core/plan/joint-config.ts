@@ -19,16 +19,16 @@ export const everyVoter = ({ outgoing, incoming }: JointConfig): readonly NodeId
   outgoing === incoming ? outgoing : [...new Set([...outgoing, ...incoming])]
 
 /** The nodes that voted, as a set or as a map from node to signature. */
-type Sayers = Pick<ReadonlySet<NodeId>, 'has'>
+type Votes = Pick<ReadonlySet<NodeId>, 'has'>
 
-const NOBODY: Sayers = new Set()
+const NO_VOTES: Votes = new Set()
 
 export type VoteOutcome = 'won' | 'lost' | 'open'
 
 export function voteOutcome(
   { outgoing, incoming }: JointConfig,
-  yes: Sayers,
-  no: Sayers = NOBODY,
+  yes: Votes,
+  no: Votes = NO_VOTES,
 ): VoteOutcome {
   const sets = [outgoing, incoming]
   const isMajority = (test: (id: NodeId) => boolean): boolean =>

@@ -129,10 +129,10 @@ export const versionFrom = (version: string, { repositories, offer }: ImageOrigi
   `${version}${ORIGIN}${repositories} ${offer}`
 
 /** Parses the image origin from a reported version. Returns null if it has none, as with an immutable tag. */
-export function originIn({ version }: OsRelease, told: string | null): ImageOrigin | null {
+export function originIn({ version }: OsRelease, reported: string | null): ImageOrigin | null {
   const start = `${version ?? ''}${ORIGIN}`
-  if (told?.startsWith(start) !== true) return null
-  const [repositories, offer] = told.slice(start.length).split(' ')
+  if (reported?.startsWith(start) !== true) return null
+  const [repositories, offer] = reported.slice(start.length).split(' ')
   return repositories === undefined || offer === undefined ? null : { repositories, offer }
 }
 
@@ -151,8 +151,8 @@ export function bootsWantedImage(
 /** Whether a machine can and must roll back. The rollback does not wait for other machines, even unhealthy ones. */
 export const isToRollBack = (
   os: OsRollout,
-  told: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
-): boolean => told.problem === null && (told.trial !== null || !bootsWantedImage(os, told))
+  reported: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
+): boolean => reported.problem === null && (reported.trial !== null || !bootsWantedImage(os, reported))
 
 export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
@@ -162,7 +162,7 @@ export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: n
   if (plan.os === null) return null
   const { act } = plan
   if (act?.kind === 'reboot' && act.node === node) return { attempt: act.attempt }
-  return plan.os.under.find((turn) => turn.node === node) ?? null
+  return plan.os.under.find((rolloutStep) => rolloutStep.node === node) ?? null
 }
 
 /**

@@ -323,13 +323,14 @@ export const quorumMembersOf = (
 
 export function signersOf(
   crypto: Crypto,
-  said: Statement,
+  signed: Statement,
   voters: readonly NodeId[],
   signatures: readonly PlanSignature[],
 ): Set<NodeId> {
   const signers = new Set<NodeId>()
   for (const { node, signature } of signatures) {
-    if (voters.includes(node) && !signers.has(node) && crypto.verify(node, said, signature)) signers.add(node)
+    if (voters.includes(node) && !signers.has(node) && crypto.verify(node, signed, signature))
+      signers.add(node)
   }
   return signers
 }

@@ -34,26 +34,27 @@ export interface QuorumLack {
   readonly unwell: readonly string[]
 }
 
-/** Returns the quorum that is lost without this server. A removal (`isForGood`) needs a majority before and after. */
-export function quorumLackWithout(name: string, picture: QuorumView, isForGood = false): QuorumLack | null {
+/** Returns the quorum that is lost without this server. A permanent removal needs a majority before and after. */
+export function quorumLackWithout(name: string, view: QuorumView, isPermanent = false): QuorumLack | null {
   return (
-    lackAmong('servers', name, picture.voters, isForGood) ??
-    lackAmong('members of the datastore', name, picture.datastore, isForGood)
+    lackAmong('servers', name, view.voters, isPermanent) ??
+    lackAmong('members of the datastore', name, view.datastore, isPermanent)
   )
 }
 
 function lackAmong(
   among: QuorumLack['among'],
   name: string,
-  seats: readonly QuorumMember[] | null,
-  isForGood: boolean,
+  members: readonly QuorumMember[] | null,
+  isPermanent: boolean,
 ): QuorumLack | null {
-  if (seats === null) return null
-  const others = seats.filter((seat) => seat.name !== name)
-  const unwell = others.filter(({ isWell }) => !isWell).map((seat) => seat.name)
+  if (members === null) return null
+  const others = members.filter((member) => member.name !== name)
+  const unwell = others.filter(({ isWell }) => !isWell).map((member) => member.name)
   const well = others.length - unwell.length
-  const all = isForGood ? others.length : seats.length
-  const isDecided = !isForGood || isMajorityOf(seats.filter(({ isWell }) => isWell).length, seats.length)
+  const all = isPermanent ? others.length : members.length
+  const isDecided =
+    !isPermanent || isMajorityOf(members.filter(({ isWell }) => isWell).length, members.length)
   return isDecided && isMajorityOf(well, all) ? null : { among, well, all, unwell }
 }
 

@@ -93,9 +93,9 @@ export function kubernetesChangeError(
   if (clusterId === null) return null
   if (settings.external !== current.external)
     return 'the datastore cannot be moved to or from an external one'
-  const few = restartError(plan)
-  if (few !== null && !acceptDowntime && !sameKubernetes(settings, current))
-    return `${few}: accept the downtime with --accept-downtime, or add servers first`
+  const tooFew = restartError(plan)
+  if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current))
+    return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
   const rollout = settingsUnderWay(plan)
   if (rollout?.rotates === true && !sameKubernetes(settings, current))
     return 'the secrets are being rotated: let that finish first'
@@ -134,9 +134,9 @@ function versionError(plan: Plan, wanted: string): string | null {
   const target = newestSettings(plan)
   for (const { revision, settings } of revisionsInUse(plan)) {
     if (revision === target?.revision && !isNewestInUse(plan)) continue
-    const fault =
+    const error =
       settings.version === null ? unnamedError(plan, revision, wanted) : stepError(settings.version, wanted)
-    if (fault !== null) return fault
+    if (error !== null) return error
   }
   return null
 }

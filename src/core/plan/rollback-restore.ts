@@ -28,13 +28,14 @@ export function isDistributionHeldBack({ id, os: { facts } }: NodeState, plan: P
   if (os === null || os.restore === null) return false
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
-  const turn = osRolloutStepOf(plan, id)
+  const rolloutStep = osRolloutStepOf(plan, id)
   // The server may have rolled back before an operator repeated the rollback command.
-  if (turn === null && !os.moved.includes(id)) return facts !== null && bootsWantedImage(os, facts.booted)
+  if (rolloutStep === null && !os.moved.includes(id))
+    return facts !== null && bootsWantedImage(os, facts.booted)
   // An unknown image, like the older image, may be unable to read the current datastore.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
   // Disable the distribution before the reboot, or it would start at boot before muster can prevent that.
-  return turn !== null && (facts.drained === turn.attempt || facts.trial !== null)
+  return rolloutStep !== null && (facts.drained === rolloutStep.attempt || facts.trial !== null)
 }
 
 /** Returns the server with the snapshot, which must roll back first. Null if any server may go first. */

@@ -7,7 +7,7 @@ import { agentsLeft, serversLeft } from './revisions.ts'
 export type RolloutKind = 'settings' | 'image' | 'command'
 export const ROLLOUT_KINDS: readonly RolloutKind[] = ['settings', 'image', 'command']
 
-interface Turn {
+interface RolloutStep {
   readonly node: NodeId
   /** The number with which `muster lock break` ends this rollout step, or 0 if the step has no number. */
   readonly attempt: number
@@ -30,9 +30,9 @@ export interface Rollout {
   /** The machine that holds the disruption lock for this rollout: a server, or any machine that runs a command. */
   readonly holder: NodeId | null
   /** The agents whose rollout step is in progress. */
-  readonly under: readonly Turn[]
+  readonly under: readonly RolloutStep[]
   /** The rollout steps that have failed since the rollout was last resumed. */
-  readonly failed: readonly (Turn & { readonly reason: string })[]
+  readonly failed: readonly (RolloutStep & { readonly reason: string })[]
 }
 
 const NO_CANARY = { canary: 0, isCanaryPassed: true } as const
@@ -142,7 +142,7 @@ export function withoutNode(
   node: NodeId,
 ): Pick<Plan, 'rollout' | 'os' | 'errand'> {
   const others = (nodes: readonly NodeId[]): NodeId[] => nodes.filter((id) => id !== node)
-  const isOther = (turn: Turn): boolean => turn.node !== node
+  const isOther = (rolloutStep: RolloutStep): boolean => rolloutStep.node !== node
   return {
     rollout: rollout && {
       ...rollout,

@@ -15,16 +15,16 @@ export interface JoinSettings {
 }
 
 /** Returns the newest settings that a reachable member accepts, or null if all members accept the plan's newest. */
-export function joinSettingsOf(plan: Plan, isThere: (member: NodeId) => boolean): JoinSettings | null {
+export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)
   if (plan.settings.distribution !== 'k3s' || target === null) return null
   const { members } = plan.datastore
-  const agreed = new Map(members.map((id) => [id, agreementOf(revisionFor(plan, id)?.settings)]))
-  if (new Set([...agreed.values(), agreementOf(target.settings)]).size === 1) return null
+  const agreed = new Map(members.map((id) => [id, compatibilityKey(revisionFor(plan, id)?.settings)]))
+  if (new Set([...agreed.values(), compatibilityKey(target.settings)]).size === 1) return null
   const through = ({ settings }: Revision): NodeId[] =>
-    members.filter((id) => agreed.get(id) === agreementOf(settings))
+    members.filter((id) => agreed.get(id) === compatibilityKey(settings))
   const open = revisionsInUse(plan).filter((one) => through(one).length > 0)
-  const revision = open.find((one) => through(one).some(isThere)) ?? open[0]
+  const revision = open.find((one) => through(one).some(isReachable)) ?? open[0]
   return revision === undefined ? null : { revision, through: through(revision) }
 }
 
@@ -33,13 +33,13 @@ const COMPARED =
   /^--?(cluster-cidr|service-cidr|cluster-dns|cluster-domain|disable|disable-cloud-controller|disable-helm-controller|disable-network-policy|secrets-encryption|secrets-encryption-provider|flannel-ipv6-masq|flannel-ip-masq-disable-random-fully|flannel-external-ip|egress-selector-mode|supervisor-metrics)(=|$)/
 
 /** Returns a key that is equal for compatible servers. It includes the version, because newer k3s compares more. */
-function agreementOf(settings: KubernetesSettings | undefined): string {
+function compatibilityKey(settings: KubernetesSettings | undefined): string {
   if (settings === undefined) return ''
   const { version, flannel, registry, server } = settings
-  const said = server.args.flatMap((argument, at) => {
+  const flags = server.args.flatMap((argument, at) => {
     const [, , end] = COMPARED.exec(argument) ?? []
     // Without `=`, as in `--disable servicelb`, the value is the next argument.
     return end === undefined ? [] : [end === '=' ? argument : `${argument}=${server.args[at + 1] ?? ''}`]
   })
-  return JSON.stringify([version, flannel, registry, server.replaceArgs, said.sort()])
+  return JSON.stringify([version, flannel, registry, server.replaceArgs, flags.sort()])
 }

@@ -33,15 +33,15 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
   return due
 }
 
-export function commandRolloutStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
+export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { left, acceptDowntime } = rollout
-  const servers = left.filter((id) => isServer(plan, id) && isAwaited(look, id))
+  const servers = left.filter((id) => isServer(plan, id) && isAwaited(view, id))
   return {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
     order: left,
     servers,
-    lacks: (id) => lackOf(look, plan, id, acceptDowntime),
+    lacks: (id) => lackOf(view, plan, id, acceptDowntime),
     under: [],
     unasked: [],
     patienceMs: plan.errand?.timeoutMs ?? 0,
@@ -51,9 +51,9 @@ export function commandRolloutStrategy(look: StateAt, plan: Plan, rollout: Rollo
   }
 }
 
-function lackOf(look: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
-  if (!isAlive(look.state, id, look.now)) return 'is away, and follows once it is back'
-  if (!isReady(look, plan, id)) return `is not ready: ${stageText(look, plan, id)}`
+function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
+  if (!isAlive(view.state, id, view.now)) return 'is away, and follows once it is back'
+  if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
   // Ignore the disruption lock here, because rollout-steps.ts already reports its holder.
   const free = { ...plan, act: null }
   return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.fault ?? null

@@ -23,7 +23,7 @@ export function tickDecline(step: Step): void {
   const { state, now, crypto } = step
   const { acts } = state
   const plan = planOf(state)
-  const act = plan === null ? null : (ownLock(state) ?? agentTurn(state, plan))
+  const act = plan === null ? null : (ownLock(state) ?? agentStepAsLock(state, plan))
   if (plan === null || act === null || !isUntouched(state, plan, act, now)) {
     acts.waitsSince = null
     if (acts.result?.kind === 'declined') acts.result = null
@@ -51,9 +51,9 @@ export function tickDecline(step: Step): void {
 }
 
 /** Represents an agent's rollout step as a disruption lock, so that it can be declined in the same way. */
-function agentTurn({ id }: NodeState, plan: Plan): OwnLock | null {
-  const turn = osRolloutStepOf(plan, id)
-  return turn === null ? null : { kind: 'reboot', node: id, attempt: turn.attempt }
+function agentStepAsLock({ id }: NodeState, plan: Plan): OwnLock | null {
+  const rolloutStep = osRolloutStepOf(plan, id)
+  return rolloutStep === null ? null : { kind: 'reboot', node: id, attempt: rolloutStep.attempt }
 }
 
 type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }

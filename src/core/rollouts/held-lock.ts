@@ -23,8 +23,8 @@ export function tickHeldLock(step: Step): void {
   const held = plan?.act?.attempt ?? null
   if (acts.seen?.attempt !== held) acts.seen = held === null ? null : { attempt: held, at: now }
   const isIdle = plan === null || state.blocked !== null || isRecalling(state)
-  const turn = isIdle ? null : (act ?? osRolloutStepOf(plan, state.id))
-  if (acts.result !== null && signedResult(acts.result).attempt !== turn?.attempt) acts.result = null
+  const rolloutStep = isIdle ? null : (act ?? osRolloutStepOf(plan, state.id))
+  if (acts.result !== null && signedResult(acts.result).attempt !== rolloutStep?.attempt) acts.result = null
   if (isIdle || act === null) {
     acts.asking = null
     acts.permitted = null
@@ -61,8 +61,8 @@ function report(step: Step, plan: Plan, act: OwnLock, kind: LockOutcome['act']):
   const { state } = step
   const { distribution: facts, acts } = state
   const revision = revisionOf(plan)
-  const isSaid = acts.result?.kind === 'outcome' && acts.result.outcome.revision === revision
-  if (isSaid || facts.clusterId === null) return
+  const isSigned = acts.result?.kind === 'outcome' && acts.result.outcome.revision === revision
+  if (isSigned || facts.clusterId === null) return
   if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return
   if (facts.dataEpoch !== plan.datastore.epoch || facts.dataGenesis !== state.genesisId) return
   if (!beginsDatastore(act) && facts.clusterId !== plan.datastore.clusterId) return

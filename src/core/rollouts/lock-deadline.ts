@@ -25,9 +25,9 @@ export function watchHolder(step: Step, plan: Plan): void {
     forgetError(step, act.node)
     return
   }
-  const fault = watchJoiner(step, plan, act)
+  const error = watchJoiner(step, plan, act)
   // Abort a failing join early if another server is waiting, because that server may succeed.
-  const isInTheWay = act.kind === 'join' && fault !== null && othersWait(step, plan, act.node)
+  const isInTheWay = act.kind === 'join' && error !== null && othersWait(step, plan, act.node)
   if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return
   state.acts.heldSince = null
   switch (act.kind) {

@@ -21,19 +21,19 @@ export interface NodeReport extends Pick<NodeFacts, 'stage' | 'datastore'> {
 }
 
 /** Returns a node's latest report, or undefined if it is stale or the node has not reported to this leader. */
-export function nodeReport(look: StateAt, plan: Plan, id: NodeId): NodeReport | undefined {
-  const { state, now } = look
+export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | undefined {
+  const { state, now } = view
   if (isLeader(state)) return factsOf(state, id)
-  const datastore = datastoreSeen(look, plan, id)
+  const datastore = datastoreSeen(view, plan, id)
   if (id === state.id) return { stage: stageOf(state, now), datastore, os: osReport(state, now) }
-  const told = state.heartbeats.view.nodes.get(id)
-  if (told === undefined || !hasReported(state, id)) return undefined
-  const { stage, os } = told
+  const reported = state.heartbeats.view.nodes.get(id)
+  if (reported === undefined || !hasReported(state, id)) return undefined
+  const { stage, os } = reported
   return { stage, datastore, os: os && { ...os, healthy: stage === 'ready', fallback: null } }
 }
 
-export function stageText(look: StateAt, plan: Plan, id: NodeId): string {
-  const stage = nodeReport(look, plan, id)?.stage
+export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
+  const stage = nodeReport(view, plan, id)?.stage
   return stage === undefined ? 'it has just begun' : stageWord(stage)
 }
 
@@ -41,5 +41,5 @@ export function stageText(look: StateAt, plan: Plan, id: NodeId): string {
 export const isAwaited = ({ state, now }: StateAt, id: NodeId): boolean =>
   isReporting(state, id, now) && state.heartbeats.view.nodes.get(id)?.stage !== 'blocked'
 
-export const isReady = (look: StateAt, plan: Plan, id: NodeId): boolean =>
-  isAlive(look.state, id, look.now) && nodeReport(look, plan, id)?.stage === 'ready'
+export const isReady = (view: StateAt, plan: Plan, id: NodeId): boolean =>
+  isAlive(view.state, id, view.now) && nodeReport(view, plan, id)?.stage === 'ready'

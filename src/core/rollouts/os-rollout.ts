@@ -31,16 +31,16 @@ export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
   if (os === null || rollout?.state !== 'running') return null
-  const course = imageStrategy(step, plan, rollout)
+  const strategy = imageStrategy(step, plan, rollout)
   // A rollback halts only if none of the remaining machines can roll back.
-  const canGo = (id: NodeId): boolean => systemOf(step, plan, id)?.problem === null
-  if (!(os.isBack && rollout.left.some(canGo)) && haltForUnprepared(step, plan, course)) return null
+  const canGo = (id: NodeId): boolean => osReportOf(step, plan, id)?.problem === null
+  if (!(os.isBack && rollout.left.some(canGo)) && haltForUnprepared(step, plan, strategy)) return null
   const first = firstToRollBack(os)
   if (first !== null && os.moved.includes(first)) {
     if (os.under.length === 0) propose(step, { kind: 'restore', node: first })
     return null
   }
-  const node = nextOf(step, plan, course)
+  const node = nextOf(step, plan, strategy)
   if (node === undefined) return null
   if (!isServer(plan, node)) propose(step, { kind: 'os-turn', node })
   else if (node !== step.state.id || plan.voters.length === 1) propose(step, { kind: 'reboot', node })
@@ -58,34 +58,35 @@ function handOver(step: Step, plan: Plan): void {
 }
 
 /** Describes what would delay or limit an OS upgrade, for a dry run. */
-export function osOutlook(look: StateAt, plan: Plan, { acceptDowntime }: RolloutPolicy): string {
+export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: RolloutPolicy): string {
   const { act, members, voters } = plan
-  const without = members.filter(({ id }) => isSlotless(look.state, id)).length
-  const said: string[] = []
+  const without = members.filter(({ id }) => isSlotless(view.state, id)).length
+  const notes: string[] = []
   if (without > 0)
-    said.push(`${without} of ${members.length} machines have no A/B slots, and stay as they are`)
-  const isWell = (id: NodeId): boolean => isReady(look, plan, id)
-  if (act !== null) said.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
-  else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(look, plan, id) === null)) {
+    notes.push(`${without} of ${members.length} machines have no A/B slots, and stay as they are`)
+  const isWell = (id: NodeId): boolean => isReady(view, plan, id)
+  if (act !== null)
+    notes.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
+  else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(view, plan, id) === null)) {
     const unwell = voters.filter((id) => !isWell(id)).map((id) => nameOf(plan, id))
-    said.push(`no server reboots as long as this is not healthy: ${unwell.join(', ') || 'the datastore'}`)
+    notes.push(`no server reboots as long as this is not healthy: ${unwell.join(', ') || 'the datastore'}`)
   }
-  return said.length === 0 ? 'nothing stands in the way of the upgrade' : said.join('; ').slice(0, 512)
+  return notes.length === 0 ? 'nothing stands in the way of the upgrade' : notes.join('; ').slice(0, 512)
 }
 
 // --- choosing the next machine -----------------------------------------------------------------------------
 
-export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
+export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { os } = plan
   if (os === null) throw new Error('there is no rollout of an image')
   const { isCanaryPassed, left } = rollout
-  const hasFallen = (id: NodeId): number => Number(systemOf(look, plan, id)?.fallback != null)
-  const lacks = lacksFor(look, plan, os)
+  const hasFallen = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
+  const lacks = lacksFor(view, plan, os)
   // Agents do not wait for a server that is off.
-  const servers = left.filter((id) => isServer(plan, id) && isToCome(look, plan, os, id))
+  const servers = left.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
   // Prefer agents as canaries, because their failure costs least. Wait for a healthy agent that is still staging.
   const isCanary = (id: NodeId): boolean =>
-    !isServer(plan, id) && (lacks(id) === null || isCanaryToCome(look, plan, id))
+    !isServer(plan, id) && (lacks(id) === null || isCanaryPending(view, plan, id))
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
   const waiting = left.filter((id) => osRolloutStepOf(plan, id) === null)
   return {
@@ -101,54 +102,54 @@ export function imageStrategy(look: StateAt, plan: Plan, rollout: Rollout): Roll
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
     // The machine may have fallen back, and be unhealthy with the old image, too.
     errorOf: (id) => {
-      const told = systemOf(look, plan, id)
-      const fallback = told?.fallback ?? null
-      const isOfTurn = fallback !== null && fallback.attempt === osRolloutStepOf(plan, id)?.attempt
-      return told?.problem ?? (isOfTurn ? fallback.reason : null)
+      const reported = osReportOf(view, plan, id)
+      const fallback = reported?.fallback ?? null
+      const isOfStep = fallback !== null && fallback.attempt === osRolloutStepOf(plan, id)?.attempt
+      return reported?.problem ?? (isOfStep ? fallback.reason : null)
     },
-    endOf: (id) => endOf(look, plan, os, id),
+    endOf: (id) => endOf(view, plan, os, id),
   }
 }
 
-const systemOf = (look: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
-  isAlive(look.state, id, look.now) ? (nodeReport(look, plan, id)?.os ?? null) : null
+const osReportOf = (view: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
+  isAlive(view.state, id, view.now) ? (nodeReport(view, plan, id)?.os ?? null) : null
 
 /** Whether the rollout should wait for this server. That includes a server that has not reported to a new leader. */
-function isToCome(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
-  if (!isAwaited(look, id)) return false
-  const told = nodeReport(look, plan, id)?.os
-  return told == null || !os.isBack ? told !== null : isToRollBack(os, told)
+function isServerPending(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
+  if (!isAwaited(view, id)) return false
+  const reported = nodeReport(view, plan, id)?.os
+  return reported == null || !os.isBack ? reported !== null : isToRollBack(os, reported)
 }
 
 /** Whether to wait for this agent as a canary: it is ready and has A/B slots, or has not reported yet. */
-function isCanaryToCome(look: StateAt, plan: Plan, id: NodeId): boolean {
-  const told = nodeReport(look, plan, id)
-  return told === undefined ? isAwaited(look, id) : told.os !== null && isReady(look, plan, id)
+function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
+  const reported = nodeReport(view, plan, id)
+  return reported === undefined ? isAwaited(view, id) : reported.os !== null && isReady(view, plan, id)
 }
 
-function lacksFor(look: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
+function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
   const { number, isBack, policy } = os
   const first = firstToRollBack(os)
-  const few = downtimeError(plan, policy)
-  const joiner = joinerOf(look, plan)
+  const tooFew = downtimeError(plan, policy)
+  const joiner = joinerOf(view, plan)
   const ofServer = (id: NodeId): string | null => {
     if (first !== null && first !== id) return `waits for ${nameOf(plan, first)} to roll back first`
     if (joiner !== undefined) return `waits for ${joiner} to join the datastore`
-    return few === null ? null : `waits: ${few} (${steerText(plan, 'limit', ' --accept-downtime')})`
+    return tooFew === null ? null : `waits: ${tooFew} (${steerText(plan, 'limit', ' --accept-downtime')})`
   }
   return (id) => {
-    const told = systemOf(look, plan, id)
-    if (told === null) return 'has not reported which image it runs'
+    const reported = osReportOf(view, plan, id)
+    if (reported === null) return 'has not reported which image it runs'
     // A node need not be healthy to roll back, because its current image may be what makes it unhealthy.
-    if (!isBack && told.trial === null && !isReady(look, plan, id))
-      return `is not ready: ${stageText(look, plan, id)}`
-    if (!told.open)
+    if (!isBack && reported.trial === null && !isReady(view, plan, id))
+      return `is not ready: ${stageText(view, plan, id)}`
+    if (!reported.open)
       return policy.window === null
         ? 'has just started'
         : `waits for its maintenance window, ${policy.window}`
     // A trial image from a cancelled step is kept if it becomes healthy. Otherwise a new step rolls it back.
-    if (told.trial !== null && told.healthy) return 'keeps the image that it has on trial'
-    if (told.trial === null && (told.staged !== number || (isBack && bootsWantedImage(os, told))))
+    if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
+    if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
       return 'is not prepared yet'
     return isServer(plan, id) ? ofServer(id) : null
   }
@@ -169,16 +170,16 @@ const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
 
 // --- detecting finished machines ---------------------------------------------------------------------------
 
-function endOf(look: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
-  if (isThrough(look, plan, os, node)) return { kind: 'os-moved', node, number: os.number }
+function endOf(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
+  if (isUpdated(view, plan, os, node)) return { kind: 'os-moved', node, number: os.number }
   const attempt = osRolloutStepOf(plan, node)?.attempt
-  const fallback = systemOf(look, plan, node)?.fallback
-  if (attempt === undefined || fallback?.attempt !== attempt || !isReady(look, plan, node)) return null
+  const fallback = osReportOf(view, plan, node)?.fallback
+  if (attempt === undefined || fallback?.attempt !== attempt || !isReady(view, plan, node)) return null
   return { kind: 'os-failed', node, attempt, reason: fallback.reason }
 }
 
-function isThrough(look: StateAt, plan: Plan, os: OsRollout, node: NodeId): boolean {
-  const told = systemOf(look, plan, node)
-  if (told === null || !isReady(look, plan, node)) return false
+function isUpdated(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): boolean {
+  const told = osReportOf(view, plan, node)
+  if (told === null || !isReady(view, plan, node)) return false
   return bootsWantedImage(os, told) && told.trial === null && told.healthy
 }

@@ -16,16 +16,16 @@ export function servingVersions({ state, now }: StateAt, { settings, datastore }
   return there.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
 }
 
-export function rollbackError(look: StateAt, plan: Plan): { fault: string; hint: string } | null {
+export function rollbackError(view: StateAt, plan: Plan): { fault: string; hint: string } | null {
   const { os } = plan
   const former = os?.before ?? null
   if (os === null || former === null) return null
-  const faults = servingVersions(look, plan).map((version) => stepError(version, former))
-  const [fault = null] = faults
+  const errors = servingVersions(view, plan).map((version) => stepError(version, former))
+  const [error = null] = errors
   // A server that still runs the older version proves that it reads the data.
-  if (fault === null || faults.includes(null)) return null
+  if (error === null || errors.includes(null)) return null
   return {
-    fault: `the previous image may not be able to read the datastore: ${fault}`,
+    fault: `the previous image may not be able to read the datastore: ${error}`,
     hint: `use \`muster upgrade\` with an image that works and has no older version of Kubernetes than now; or, if you know that the previous image can read the datastore, add --keep-datastore${restoreText(plan, os)}`,
   }
 }
@@ -47,14 +47,14 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): { fault: s
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
   const hint = 'make it an agent first, with `muster node demote`'
   for (const { id, name } of servers) {
-    const told = factsOf(state, id)?.os ?? null
+    const reported = factsOf(state, id)?.os ?? null
     const why =
-      told === null
+      reported === null
         ? 'has no A/B slots that muster knows'
         : plan.os === null ||
-            told.trial !== null ||
-            told.reversible ||
-            !isImageOf(plan.os.target, told.digest)
+            reported.trial !== null ||
+            reported.reversible ||
+            !isImageOf(plan.os.target, reported.digest)
           ? null
           : 'has no previous image to roll back to'
     if (why !== null) return { fault: `${name} ${why}, so it could not join the datastore again`, hint }

@@ -38,22 +38,22 @@ export interface RolloutStrategy {
 
 // --- choosing the next machine -----------------------------------------------------------------------------
 
-export function nextOf(look: StateAt, plan: Plan, course: RolloutStrategy): NodeId | undefined {
-  if (othersFirst(plan, course, course.next === 'servers') !== null) return undefined
-  return course.order.find((id) => waitsFor(look, plan, course, id) === null)
+export function nextOf(view: StateAt, plan: Plan, strategy: RolloutStrategy): NodeId | undefined {
+  if (othersFirst(plan, strategy, strategy.next === 'servers') !== null) return undefined
+  return strategy.order.find((id) => waitsFor(view, plan, strategy, id) === null)
 }
 
-export function waitsFor(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId): string | null {
+export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string | null {
   const goesAsServer = isServer(plan, id)
-  const waits = course.lacks(id) ?? othersFirst(plan, course, goesAsServer)
+  const waits = strategy.lacks(id) ?? othersFirst(plan, strategy, goesAsServer)
   if (waits !== null) return waits
-  const apps = appsAwaited(look.state, course.rollout.kind)
+  const apps = appsAwaited(view.state, strategy.rollout.kind)
   if (apps !== null) return `waits for ${apps}`
   if (!goesAsServer) return null
-  if (hasUncountedVoter(look, plan)) return 'waits for another server to join the datastore'
-  const lack = course.rollout.acceptDowntime ? null : whyNotSpared(look, plan, id)
+  if (hasUncountedVoter(view, plan)) return 'waits for another server to join the datastore'
+  const lack = strategy.rollout.acceptDowntime ? null : whyNotSpared(view, plan, id)
   if (lack !== null) return `waits for ${lack.unwell.join(', ') || 'more servers'} to be healthy`
-  const isLast = id === look.state.replication.leader && course.servers.some((other) => other !== id)
+  const isLast = id === view.state.replication.leader && strategy.servers.some((other) => other !== id)
   return isLast ? 'is the leader, and goes last of the servers' : null
 }
 
@@ -85,26 +85,26 @@ export function forgetRolloutSteps({ since, faulty }: RolloutStepTimes): void {
 }
 
 /** Checks the running rollout steps. Returns true if it proposed to end a step or to halt the rollout. */
-export function watchRolloutSteps(step: Step, plan: Plan, course: RolloutStrategy): boolean {
-  const { rollout, under, unasked, endOf } = course
+export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrategy): boolean {
+  const { rollout, under, unasked, endOf } = strategy
   const { holder } = rollout
   const { since } = step.state.rollouts[rollout.kind]
   for (const id of since.keys()) if (id !== holder && !under.includes(id)) since.delete(id)
   // Check the lock holder only for failure. It reports success in a signed result (lock-result.ts).
-  if (holder !== null && haltIfFailed(step, plan, course, holder)) return true
+  if (holder !== null && haltIfFailed(step, plan, strategy, holder)) return true
   for (const id of [...under, ...unasked]) {
     const end = endOf(id)
     if (end !== null) propose(step, end)
     if (end?.kind === 'os-failed') log(step, 'warn', 'os.fell-back', { node: id, reason: end.reason })
-    if (end !== null || (under.includes(id) && haltIfFailed(step, plan, course, id))) return true
+    if (end !== null || (under.includes(id) && haltIfFailed(step, plan, strategy, id))) return true
   }
   return false
 }
 
 /** Halts the rollout if a machine fails or times out. Pausing or halting a rollout resets the machine's timeout. */
-function haltIfFailed(step: Step, plan: Plan, course: RolloutStrategy, id: NodeId): boolean {
+function haltIfFailed(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
   const { state, now } = step
-  const { patienceMs, rollout } = course
+  const { patienceMs, rollout } = strategy
   const { since, faulty } = state.rollouts[rollout.kind]
   if (rollout.state !== 'running') {
     since.delete(id)
@@ -113,29 +113,29 @@ function haltIfFailed(step: Step, plan: Plan, course: RolloutStrategy, id: NodeI
   }
   const began = since.get(id) ?? now
   since.set(id, began)
-  if (haltIfFaulty(step, plan, course, id)) return true
+  if (haltIfFaulty(step, plan, strategy, id)) return true
   if (now - began < patienceMs) return false
   const minutes = Math.round(patienceMs / 60_000)
   const time = minutes === 1 ? 'a minute' : `${minutes} minutes`
-  if (!isAlive(state, id, now)) return halt(step, plan, course, id, `silent for ${time} in its turn`)
-  if (rollout.kind !== 'command') return halt(step, plan, course, id, `not healthy for ${time} in its turn`)
-  return halt(step, plan, course, id, `not finished after ${time}: ${unfinishedText(step, plan, id)}`)
+  if (!isAlive(state, id, now)) return halt(step, plan, strategy, id, `silent for ${time} in its turn`)
+  if (rollout.kind !== 'command') return halt(step, plan, strategy, id, `not healthy for ${time} in its turn`)
+  return halt(step, plan, strategy, id, `not finished after ${time}: ${unfinishedText(step, plan, id)}`)
 }
 
-function unfinishedText(look: StateAt, plan: Plan, id: NodeId): string {
-  if (awaitsReboot(look.state, plan, id, look.now))
+function unfinishedText(view: StateAt, plan: Plan, id: NodeId): string {
+  if (awaitsReboot(view.state, plan, id, view.now))
     return `the command has ended, but ${nameOf(plan, id)} has not rebooted`
   const reboot = plan.errand?.reboots === true ? 'has not rebooted, or ' : ''
   return `the command is still running, or the machine ${reboot}is not healthy`
 }
 
 /** A machine that cannot even prepare halts the rollout before any machine changes. */
-export const haltForUnprepared = (step: Step, plan: Plan, course: RolloutStrategy): boolean =>
-  course.rollout.left.some((id) => haltIfFaulty(step, plan, course, id))
+export const haltForUnprepared = (step: Step, plan: Plan, strategy: RolloutStrategy): boolean =>
+  strategy.rollout.left.some((id) => haltIfFaulty(step, plan, strategy, id))
 
-function haltIfFaulty(step: Step, plan: Plan, course: RolloutStrategy, id: NodeId): boolean {
-  const fault = lastingError(step, step.state.rollouts[course.rollout.kind], id, course.errorOf(id))
-  return fault !== null && halt(step, plan, course, id, fault)
+function haltIfFaulty(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
+  const error = lastingError(step, step.state.rollouts[strategy.rollout.kind], id, strategy.errorOf(id))
+  return error !== null && halt(step, plan, strategy, id, error)
 }
 
 /** Returns an error only after it has lasted for `UPGRADE_ERROR_MS`, because many start-up errors are transient. */
@@ -143,15 +143,15 @@ export function lastingError(
   { now }: Step,
   { faulty }: RolloutStepTimes,
   id: NodeId,
-  fault: string | null,
+  error: string | null,
 ): string | null {
-  if (fault === null) {
+  if (error === null) {
     faulty.delete(id)
     return null
   }
   const since = faulty.get(id) ?? now
   faulty.set(id, since)
-  return now - since < UPGRADE_ERROR_MS ? null : fault
+  return now - since < UPGRADE_ERROR_MS ? null : error
 }
 
 export function halt(step: Step, plan: Plan, { rollout }: RolloutStrategy, node: NodeId, why: string): true {

@@ -12,28 +12,33 @@ interface SettingsIssue {
   readonly hint: string
 }
 
-export function settingsError(look: StateAt, plan: Plan, settings: KubernetesSettings): SettingsIssue | null {
+export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): SettingsIssue | null {
   if (plan.datastore.clusterId === null) return null
-  const wanted = settings.version ?? ownVersion(look, plan, settings)
-  const fault = wanted === null ? null : versionError(look, plan, wanted)
-  if (fault !== null) return fault
-  return plan.settings.distribution === 'k3s' ? bootstrapError(look, plan, settings) : null
+  const wanted = settings.version ?? preinstalledVersion(view, plan, settings)
+  const error = wanted === null ? null : versionError(view, plan, wanted)
+  if (error !== null) return error
+  return plan.settings.distribution === 'k3s' ? bootstrapError(view, plan, settings) : null
 }
 
-const BETWEEN = 'upgrade to the version in between first; `muster status` shows what each machine runs'
-const ONWARDS =
+const SKIPPED_VERSION_HINT =
+  'upgrade to the version in between first; `muster status` shows what each machine runs'
+const DOWNGRADE_HINT =
   'an older minor version may not be able to read what the newer one wrote. Go forward instead: fix what `muster rollout status` names, then run `muster rollout resume`; or use another release of the newer version'
 
 /**
  * Returns the preinstalled version that settings without a version would revert to. It is known only while some
  * machines have not been upgraded yet. Otherwise each machine rejects an older minor version by itself.
  */
-function ownVersion({ state }: StateAt, plan: Plan, { artefacts }: KubernetesSettings): string | null {
+function preinstalledVersion(
+  { state }: StateAt,
+  plan: Plan,
+  { artefacts }: KubernetesSettings,
+): string | null {
   if (plan.settings.k3s?.version == null || artefacts.length > 0) return null
   const versions = plan.members.flatMap(({ id }) => {
-    const [own, told] = [revisionFor(plan, id), factsOf(state, id)?.distribution]
+    const [own, reported] = [revisionFor(plan, id), factsOf(state, id)?.distribution]
     const isOwn = own?.settings.version === null && own.settings.artefacts.length === 0
-    return isOwn && told?.revision === own.revision ? (told.version ?? []) : []
+    return isOwn && reported?.revision === own.revision ? (reported.version ?? []) : []
   })
   return versions[0] ?? null
 }
@@ -45,12 +50,15 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
     const version = isHere ? (factsOf(state, id)?.distribution?.version ?? null) : null
     const step = version === null ? null : stepError(version, wanted)
     if (version !== null && step !== null)
-      return { fault: `${name}: ${step}`, hint: isStepBack(version, wanted) ? ONWARDS : BETWEEN }
+      return {
+        fault: `${name}: ${step}`,
+        hint: isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT,
+      }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // A server that is off will come back with its last version.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
     const etcd = last === null ? null : etcdError(last, wanted)
-    if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: BETWEEN }
+    if (etcd !== null) return { fault: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
   }
   return null
 }
@@ -66,9 +74,9 @@ function bootstrapError(
   { server }: KubernetesSettings,
 ): SettingsIssue | null {
   const isWell = plan.datastore.members.every((id) => factsOf(state, id)?.distribution?.ready === true)
-  const founding = state.durable.genesis?.genesis.settings.k3s ?? null
+  const initial = state.durable.genesis?.genesis.settings.k3s ?? null
   const known = revisionsInUse(plan).map(({ settings }) => settings)
-  if (!isWell && founding !== null) known.push(founding)
+  if (!isWell && initial !== null) known.push(initial)
   const isKnown = (flag: BootstrapFlag): boolean =>
     known.some((one) => bootstrapValue(one.server.args, flag) === bootstrapValue(server.args, flag))
   const flag = BOOTSTRAP_FLAGS.find((one) => !isKnown(one))

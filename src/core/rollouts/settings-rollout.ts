@@ -37,16 +37,16 @@ export function nextSettings(step: Step, plan: Plan): string | null {
   return due
 }
 
-export function settingsStrategy(look: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
-  const { state, now } = look
+export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
+  const { state, now } = view
   const { number, left, holder } = rollout
   const target = newestSettings(plan)
   const under = rollout.under.map(({ node }) => node)
   const servers = serversLeft(plan)
   const agents = left.filter((id) => !servers.includes(id) && !under.includes(id))
-  const toldBy = (id: NodeId) => factsOf(state, id)?.distribution
-  const works = (id: NodeId): boolean => toldBy(id)?.ready === true
-  const hasTurn = (id: NodeId): boolean => id === holder || under.includes(id)
+  const reportOf = (id: NodeId) => factsOf(state, id)?.distribution
+  const works = (id: NodeId): boolean => reportOf(id)?.ready === true
+  const isUpdating = (id: NodeId): boolean => id === holder || under.includes(id)
   return {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
@@ -55,7 +55,7 @@ export function settingsStrategy(look: StateAt, plan: Plan, rollout: Rollout): R
     servers,
     lacks: (id) => {
       if (!isAlive(state, id, now)) return 'is away, and follows once it is back'
-      return isLeader(state) && toldBy(id)?.prepared !== number
+      return isLeader(state) && reportOf(id)?.prepared !== number
         ? 'is downloading what the new settings need'
         : null
     },
@@ -63,13 +63,14 @@ export function settingsStrategy(look: StateAt, plan: Plan, rollout: Rollout): R
     under: under.filter((id) => osRolloutStepOf(plan, id) === null),
     unasked: [],
     patienceMs: UPGRADE_DEADLINE_MS,
-    errorOf: (id) => (toldBy(id)?.prepared === number && !hasTurn(id) ? null : (toldBy(id)?.problem ?? null)),
+    errorOf: (id) =>
+      reportOf(id)?.prepared === number && !isUpdating(id) ? null : (reportOf(id)?.problem ?? null),
     endOf: (node) =>
-      target !== null && isThrough(look, node, target) ? { kind: 'turned', node, number } : null,
+      target !== null && isUpdated(view, node, target) ? { kind: 'turned', node, number } : null,
   }
 }
 
-function isThrough({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
+function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
   const told = factsOf(state, node)?.distribution
   if (told == null || !isAlive(state, node, now)) return false
   return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version
@@ -79,13 +80,13 @@ function isThrough({ state, now }: StateAt, node: NodeId, { revision, settings }
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
   const problem = factsOf(state, node)?.distribution?.problem ?? null
-  const fault = lastingError(step, state.rollouts.settings, node, problem)
+  const error = lastingError(step, state.rollouts.settings, node, problem)
   const rollout = rolloutOf(plan, 'settings')
-  const entrance = joinSettingsOf(plan, (id) => isAlive(state, id, now))
-  const isNewest = entrance === null || entrance.revision.revision === revisionOf(plan)
-  if (fault !== null && rollout?.state === 'running' && isNewest)
-    halt(step, plan, settingsStrategy(step, plan, rollout), node, fault)
-  return fault
+  const joinSettings = joinSettingsOf(plan, (id) => isAlive(state, id, now))
+  const isNewest = joinSettings === null || joinSettings.revision.revision === revisionOf(plan)
+  if (error !== null && rollout?.state === 'running' && isNewest)
+    halt(step, plan, settingsStrategy(step, plan, rollout), node, error)
+  return error
 }
 
 export const forgetError = ({ state }: Step, node: NodeId): boolean =>

@@ -9,22 +9,22 @@ import { forgetRolloutSteps, type RolloutStrategy, watchRolloutSteps } from './r
 import { settingsStrategy } from './settings-rollout.ts'
 
 const STRATEGIES: Readonly<
-  Record<RolloutKind, (look: StateAt, plan: Plan, rollout: Rollout) => RolloutStrategy>
+  Record<RolloutKind, (view: StateAt, plan: Plan, rollout: Rollout) => RolloutStrategy>
 > = {
   settings: settingsStrategy,
   image: imageStrategy,
   command: commandRolloutStrategy,
 }
 
-export function strategyOf(look: StateAt, plan: Plan, kind: RolloutKind): RolloutStrategy | null {
+export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): RolloutStrategy | null {
   const rollout = rolloutOf(plan, kind)
-  return rollout === null ? null : STRATEGIES[kind](look, plan, rollout)
+  return rollout === null ? null : STRATEGIES[kind](view, plan, rollout)
 }
 
 /** Checks a rollout's running steps. Returns true if it proposed a plan change. */
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
-  const course = strategyOf(step, plan, kind)
-  if (course !== null) return watchRolloutSteps(step, plan, course)
+  const strategy = strategyOf(step, plan, kind)
+  if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
   // Keep the timers while a disruption lock is held, because a joining server also uses them.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])
   return false

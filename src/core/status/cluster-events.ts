@@ -42,7 +42,7 @@ export const clusterEventSchema = z.object({
 })
 export type ClusterEvent = z.infer<typeof clusterEventSchema>
 
-const standingSchema = z.object({
+const openEventSchema = z.object({
   /** `quorum`, `server ID`, `agent ID`, `cluster CODE` (a cluster-wide problem) or `problem CODE` (a local one). */
   key: z.string().max(256),
   id: z.string().max(256),
@@ -61,10 +61,10 @@ export const toldSchema = z.object({
   /** The rollouts that have been reported as complete. */
   rollouts: z.array(z.string().max(64)).max(64),
   /** The reported conditions that have not ended yet. */
-  standing: z.array(standingSchema).max(128),
+  standing: z.array(openEventSchema).max(128),
 })
 export type DeliveredEvents = z.infer<typeof toldSchema>
-type Standing = z.infer<typeof standingSchema>
+type OpenEvent = z.infer<typeof openEventSchema>
 
 /** How long the cluster must be leaderless before `quorum.lost` is raised. An election is much shorter. */
 export const QUORUM_PATIENCE_MS = 60_000
@@ -74,14 +74,14 @@ export const SILENCE_PATIENCE_MS = 60_000
 export const TURN_PATIENCE_MS = 10 * 60_000
 /** How long a problem must last before it is reported, because most start-up and rollout problems are transient. */
 export const PROBLEM_PATIENCE_MS = 3 * 60_000
-const STANDING_MAX = 128
-const STANDING_AGENTS_MAX = 64
+const OPEN_EVENTS_MAX = 128
+const OPEN_AGENT_EVENTS_MAX = 64
 const ROLLOUTS_KEPT = 16
-const AGENTS_APART_MAX = 4
+const SEPARATE_AGENTS_MAX = 4
 const IS_BACK = ' is back'
 
 /** Problem codes that have their own event type, and so raise no `problem.appeared`. */
-const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
+const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
   'leader.none',
   'rollout.halted',
   'os.halted',
@@ -89,7 +89,7 @@ const TOLD_OTHERWISE: ReadonlySet<string> = new Set([
 ])
 
 /** Matches the codes of cluster-wide problems, which every member sees. */
-const OF_ALL =
+const CLUSTER_WIDE =
   /^(?:datastore-lost|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit)\..+)$/
 
 /** Volume backup problems raise events although they are not errors: operators must know before they restore. */
@@ -104,7 +104,7 @@ export interface ClusterEventUpdate {
 
 /** Returns the events that are new since `told`. If `told` is null, past events are skipped. */
 export function clusterEventsOf(
-  told: DeliveredEvents | null,
+  reported: DeliveredEvents | null,
   status: StatusDocument,
   history: readonly HistoryEntry[],
   wallMs: number,
@@ -112,37 +112,37 @@ export function clusterEventsOf(
   const at = new Date(wallMs).toISOString()
   const { era } = status.cluster
   // A machine that has just joined also skips past events.
-  const isFirst = told === null || (told.era === null && era !== null)
-  const through = [status.rollout, status.beside].flatMap((rollout) =>
+  const isFirst = reported === null || (reported.era === null && era !== null)
+  const finished = [status.rollout, status.beside].flatMap((rollout) =>
     rollout?.state === 'done' ? [{ rollout, key: `${rolloutKind(rollout)}:${rollout.number}` }] : [],
   )
   const last = Math.max(0, ...history.map(({ index }) => index))
-  const from = isFirst ? last : told.era === era ? told.index : beginOf(history, told.index)
-  const before = told?.standing ?? []
+  const from = isFirst ? last : reported.era === era ? reported.index : beginOf(history, reported.index)
+  const before = reported?.standing ?? []
   const passed = history
     .filter(({ index }) => index > from)
-    .flatMap((entry) => ofHistory(entry, { status, history, before }, at))
-  const known = isFirst ? through.map(({ key }) => key) : told.rollouts
-  const done = through
+    .flatMap((entry) => eventsOfEntry(entry, { status, history, before }, at))
+  const known = isFirst ? finished.map(({ key }) => key) : reported.rollouts
+  const done = finished
     .filter(({ key }) => !known.includes(key))
-    .map(({ key, rollout }) => isThrough(rollout, `${era}:rollout:${key}`, at))
+    .map(({ key, rollout }) => rolloutDoneEvent(rollout, `${era}:rollout:${key}`, at))
 
-  const lasting = lastingNow(status, wallMs)
-  const begun = withRoom(
+  const lasting = currentConditions(status, wallMs)
+  const begun = withinQuota(
     before,
     lasting.filter(({ key, isOld }) => isOld && !before.some((standing) => standing.key === key)),
   )
   const past = before.filter(
     ({ key, isDoubtful }) =>
       !lasting.some((now) => now.key === key) &&
-      (!isDoubtful || isLed(status, history)) &&
+      (!isDoubtful || hasSettledLeader(status, history)) &&
       !mayBeHidden(key, status),
   )
   return {
     told: {
       era,
       index: Math.max(from, last),
-      rollouts: [...new Set([...known, ...through.map(({ key }) => key)])].slice(-ROLLOUTS_KEPT),
+      rollouts: [...new Set([...known, ...finished.map(({ key }) => key)])].slice(-ROLLOUTS_KEPT),
       standing: [
         ...before.filter((standing) => !past.includes(standing)),
         ...begun.map(({ key, notice: { id, isShared }, about, since }) => {
@@ -154,18 +154,20 @@ export function clusterEventsOf(
     notices: [
       ...passed,
       ...done,
-      ...together(
+      ...mergeAgentEvents(
         begun.map((lasting) => ({ ...lasting, notice: { ...lasting.notice, at } })),
         'are silent: they are off, asleep or cut off',
       ),
-      ...together(
+      ...mergeAgentEvents(
         past
           .filter(({ key }) => !hasLeft(key, status))
-          .map((standing) => ({ ...standing, notice: isOver(standing, at) })),
+          .map((standing) => ({ ...standing, notice: resolvedEvent(standing, at) })),
         'are back',
       ),
-      ...past.filter(({ key }) => hasLeft(key, status)).map((standing) => isGone(standing, status, at)),
-    ].map(fitting),
+      ...past
+        .filter(({ key }) => hasLeft(key, status))
+        .map((standing) => departureEvent(standing, status, at)),
+    ].map(truncated),
     mistaken: past
       .filter(({ isDoubtful, since }) => isDoubtful && !wasLeaderless(since, history))
       .map(({ id }) => id),
@@ -180,29 +182,29 @@ const mayBeHidden = (key: string, { problems, cluster }: StatusDocument): boolea
 const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('agent ')
 
 /** Caps the tracked conditions. Agents have their own quota, so powered-off agents cannot displace other events. */
-function withRoom(before: readonly Standing[], begun: readonly Lasting[]): Lasting[] {
+function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]): Condition[] {
   const agents = before.filter(isAgent).length
-  const rest = STANDING_MAX - STANDING_AGENTS_MAX - (before.length - agents)
+  const rest = OPEN_EVENTS_MAX - OPEN_AGENT_EVENTS_MAX - (before.length - agents)
   return [
     ...begun.filter((one) => !isAgent(one)).slice(0, Math.max(0, rest)),
-    ...begun.filter(isAgent).slice(0, Math.max(0, STANDING_AGENTS_MAX - agents)),
+    ...begun.filter(isAgent).slice(0, Math.max(0, OPEN_AGENT_EVENTS_MAX - agents)),
   ]
 }
 
 /** Merges the events of many agents that go down or return at once, as after a switch failure, under the first ID. */
-function together(
+function mergeAgentEvents(
   all: readonly { readonly key: string; readonly about: string; readonly notice: ClusterEvent }[],
   what: string,
 ): ClusterEvent[] {
   const agents = all.filter(isAgent)
   const [first] = agents
-  if (first === undefined || agents.length <= AGENTS_APART_MAX) return all.map(({ notice }) => notice)
-  const names = agents.slice(0, AGENTS_APART_MAX).map(({ about }) => about.replace(IS_BACK, ''))
+  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX) return all.map(({ notice }) => notice)
+  const names = agents.slice(0, SEPARATE_AGENTS_MAX).map(({ about }) => about.replace(IS_BACK, ''))
   const message = `${names.join(', ')} and ${agents.length - names.length} other agents ${what}`
   return [...all.filter((one) => !isAgent(one)).map(({ notice }) => notice), { ...first.notice, message }]
 }
 
-const fitting = (notice: ClusterEvent): ClusterEvent => ({
+const truncated = (notice: ClusterEvent): ClusterEvent => ({
   ...notice,
   message: notice.message.slice(0, MESSAGE_MAX),
   hint: notice.hint.slice(0, HINT_MAX),
@@ -231,7 +233,7 @@ const beginOf = (history: readonly HistoryEntry[], index: number): number =>
  * Whether a leader is known and its term appears in the history, which arrives after its first heartbeat. The absence
  * of `leader.none` is not enough, because a starting or blocked node does not report that problem.
  */
-const isLed = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
+const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly HistoryEntry[]): boolean =>
   cluster.leader !== null && (history.at(-1)?.term ?? 0) >= cluster.term
 
 /**
@@ -258,19 +260,19 @@ const HALTS: ReadonlySet<string> = new Set([
   'errand-halt',
 ])
 
-interface Known {
+interface EventContext {
   readonly status: StatusDocument
   readonly history: readonly HistoryEntry[]
-  readonly before: readonly Standing[]
+  readonly before: readonly OpenEvent[]
 }
 
-function ofHistory(entry: HistoryEntry, known: Known, at: string): ClusterEvent[] {
+function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): ClusterEvent[] {
   const { index, cause, text } = entry
   const { status } = known
   const common = { id: `${status.cluster.era}:plan:${index}`, at, isShared: true }
   if (cause === 'replace-dead')
     return [{ ...common, event: 'server.replaced', severity: 'warning', message: text, hint: '' }]
-  if (isSuccession(entry, known))
+  if (isManualReplacement(entry, known))
     return [{ ...common, event: 'server.replaced', severity: 'info', message: text, hint: '' }]
   if (endsBlackout(entry, known))
     return [{ ...common, event: 'quorum.regained', severity: 'warning', message: BLACKOUT, hint: '' }]
@@ -285,7 +287,7 @@ function ofHistory(entry: HistoryEntry, known: Known, at: string): ClusterEvent[
 const PROMOTIONS = ['promote', 'promoted']
 
 /** Whether a promotion completes a manual server replacement. Automatic ones are reported at `replace-dead`. */
-function isSuccession({ index, cause }: HistoryEntry, { history, before }: Known): boolean {
+function isManualReplacement({ index, cause }: HistoryEntry, { history, before }: EventContext): boolean {
   if (!PROMOTIONS.includes(cause)) return false
   const changes = ['remove', 'replace-dead', ...PROMOTIONS]
   const last = history.findLast((entry) => entry.index < index && changes.includes(entry.cause))?.cause
@@ -298,7 +300,10 @@ const BLACKOUT = 'the cluster is back: most of its servers were off at the same 
  * Detects the end of a full power outage, which no server could report at the time. Right after the next election, the
  * servers record their unannounced boots. Returns true for the history entry that makes these servers a majority.
  */
-function endsBlackout({ index, term, cause, at }: HistoryEntry, { status, history, before }: Known): boolean {
+function endsBlackout(
+  { index, term, cause, at }: HistoryEntry,
+  { status, history, before }: EventContext,
+): boolean {
   if (cause !== 'unguarded' || at === null || before.some(({ key }) => key === 'quorum')) return false
   const inTerm = history.filter((entry) => entry.term === term && entry.index <= index)
   const ledAt = inTerm.find((entry) => entry.cause === 'lead')?.at ?? null
@@ -307,7 +312,11 @@ function endsBlackout({ index, term, cause, at }: HistoryEntry, { status, histor
   return inTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(servers)
 }
 
-const isThrough = ({ kind, target, command }: StatusRollout, id: string, at: string): ClusterEvent => ({
+const rolloutDoneEvent = (
+  { kind, target, command }: StatusRollout,
+  id: string,
+  at: string,
+): ClusterEvent => ({
   id,
   at,
   event: 'rollout.done',
@@ -317,7 +326,7 @@ const isThrough = ({ kind, target, command }: StatusRollout, id: string, at: str
   isShared: true,
 })
 
-interface Lasting {
+interface Condition {
   readonly key: string
   readonly about: string
   readonly since: string
@@ -325,11 +334,11 @@ interface Lasting {
   readonly notice: Omit<ClusterEvent, 'at'>
 }
 
-function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
+function currentConditions(status: StatusDocument, wallMs: number): Condition[] {
   const { cluster, problems, self } = status
   const isOlder = (since: string, ms: number): boolean => since <= new Date(wallMs - ms).toISOString()
   const [quorum] = problems.filter(({ code }) => code === 'leader.none')
-  const lost: Lasting[] =
+  const lost: Condition[] =
     quorum === undefined
       ? []
       : [
@@ -347,7 +356,7 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
           },
         ]
   const errors = problems.filter(
-    ({ code, severity }) => (severity === 'error' && !TOLD_OTHERWISE.has(code)) || DATA_AT_RISK.test(code),
+    ({ code, severity }) => (severity === 'error' && !HAS_OWN_EVENT.has(code)) || DATA_AT_RISK.test(code),
   )
   return [
     ...lost,
@@ -356,13 +365,13 @@ function lastingNow(status: StatusDocument, wallMs: number): Lasting[] {
       const { code, since, message } = problem
       const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
       // Events are shared only after the cluster has formed: before that, peers cannot be asked what they sent.
-      if (cluster.era !== null && OF_ALL.test(code)) {
+      if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
         const notice = clusterEventOf(problem, 'problem.appeared', id, true)
         return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, notice }
       }
-      const said = { ...problem, message: `${self.name}: ${message}` }
-      const notice = clusterEventOf(said, 'problem.appeared', `${self.id}:${code}:${since}`, false)
+      const details = { ...problem, message: `${self.name}: ${message}` }
+      const notice = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
       return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, notice }
     }),
   ]
@@ -372,38 +381,46 @@ const GOES_DOWN: ReadonlySet<string> = new Set(['reboot', 'upgrade', 'run'])
 
 /** Returns the names of the machines that may be down on purpose, for a rollout step or a guarded command. */
 export const machinesInTurn = ({ act, turns }: StatusDocument): string[] =>
-  [act, ...turns].flatMap((turn) => (turn !== null && GOES_DOWN.has(turn.kind) ? [turn.node] : []))
+  [act, ...turns].flatMap((rolloutStep) =>
+    rolloutStep !== null && GOES_DOWN.has(rolloutStep.kind) ? [rolloutStep.node] : [],
+  )
 
 function unreachableMachines(
   status: StatusDocument,
   isOlder: (since: string, ms: number) => boolean,
-): Lasting[] {
+): Condition[] {
   const { nodes, problems, cluster } = status
-  const inTurn = machinesInTurn(status)
+  const inMaintenance = machinesInTurn(status)
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
-    .map(({ id, name, role }): Lasting => {
+    .map(({ id, name, role }): Condition => {
       // Without a quorum this problem is not raised, because `leader.none` lists the unreachable servers.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
-      const said = problem ?? { message: '', hint: '' }
+      const details = problem ?? { message: '', hint: '' }
       return {
         key: `${role} ${id}`,
         about: `${name}${IS_BACK}`,
         since: since ?? '',
         isOld:
-          since !== null && isOlder(since, inTurn.includes(name) ? TURN_PATIENCE_MS : SILENCE_PATIENCE_MS),
+          since !== null &&
+          isOlder(since, inMaintenance.includes(name) ? TURN_PATIENCE_MS : SILENCE_PATIENCE_MS),
         notice:
           role === 'server'
-            ? clusterEventOf({ ...said, severity: 'error' }, 'server.lost', clusterEventId, true)
-            : clusterEventOf(asleep(said.message, cluster), 'problem.appeared', clusterEventId, true),
+            ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
+            : clusterEventOf(
+                agentWarning(details.message, cluster),
+                'problem.appeared',
+                clusterEventId,
+                true,
+              ),
       }
     })
 }
 
 /** An unreachable agent is only a warning, because agents may be laptops or be switched off at night. */
-const asleep = (
+const agentWarning = (
   message: string,
   cluster: StatusDocument['cluster'],
 ): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
@@ -420,16 +437,16 @@ const clusterEventOf = (
 ): Omit<ClusterEvent, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
 
 /** Returns the closing event for an unreachable machine that has left the cluster or changed its role. */
-function isGone(standing: Standing, { nodes }: StatusDocument, at: string): ClusterEvent {
+function departureEvent(standing: OpenEvent, { nodes }: StatusDocument, at: string): ClusterEvent {
   const [role, id] = standing.key.split(' ')
   const what = nodes.some((node) => node.id === id)
     ? `is no longer ${role === 'server' ? 'a server' : 'an agent'}`
     : 'has left the cluster'
   const message = `${standing.about.replace(IS_BACK, '')} ${what}`
-  return { ...isOver(standing, at), event: 'problem.gone', message }
+  return { ...resolvedEvent(standing, at), event: 'problem.gone', message }
 }
 
-function isOver({ key, id, about }: Standing, at: string): ClusterEvent {
+function resolvedEvent({ key, id, about }: OpenEvent, at: string): ClusterEvent {
   const event =
     key === 'quorum' ? 'quorum.regained' : key.startsWith('server ') ? 'server.back' : 'problem.gone'
   const isShared = !key.startsWith('problem ')

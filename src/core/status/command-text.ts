@@ -8,7 +8,7 @@ import { shownCommand } from '../plan/command-rollout.ts'
 import type { Command } from '../plan/commands.ts'
 import { memberOf, nameOf, type Plan } from '../plan/plan.ts'
 
-const STEERED = {
+const ROLLOUT_TEXTS = {
   pause: 'the rollout is paused',
   resume: 'the rollout continues',
   abort: 'no other machine gets the image',
@@ -16,7 +16,7 @@ const STEERED = {
   limit: 'the rollout continues with the new limits',
 } as const
 
-function takenOverText(plan: Plan, { manifests }: Extract<Command, { verb: 'restore' }>): string {
+function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { verb: 'restore' }>): string {
   const names = changedManifests(plan, manifests)?.map(({ name }) => name)
   if (names === undefined) return ''
   return names.length === 0
@@ -25,7 +25,7 @@ function takenOverText(plan: Plan, { manifests }: Extract<Command, { verb: 'rest
 }
 
 /** Returns the warning that cancelling a restore has cleared the manifests. k0s retries the restore instead. */
-function givenUpText({ act, datastore, settings }: Plan, attempt: number): string {
+function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
   if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
   return '. The backup’s manifests may not fit the data that goes on, so the cluster has none now. Their objects stay: apply yours again with `muster app apply FILE`'
 }
@@ -60,7 +60,7 @@ export function doneText(
     case 'demote':
       return `${id} becomes an agent${slowly}`
     case 'act-break':
-      return `act ${command.attempt} is over${givenUpText(plan, command.attempt)}`
+      return `act ${command.attempt} is over${cancelledRestoreText(plan, command.attempt)}`
     case 'act-run':
       return `${id} holds act ${plan.acts + 1}`
     case 'run-all':
@@ -83,9 +83,9 @@ export function doneText(
     case 'rollout':
       if (command.to === 'abort' && command.kind !== 'os' && plan.errand !== undefined)
         return 'no other machine runs the command'
-      return STEERED[command.to]
+      return ROLLOUT_TEXTS[command.to]
     case 'restore':
-      return `${id} rebuilds the datastore from the backup, and the other servers then join it${takenOverText(plan, command)}`
+      return `${id} rebuilds the datastore from the backup, and the other servers then join it${restoredManifestsText(plan, command)}`
     case 'upgrade':
       return `${command.target.version ?? 'the image'} goes to every machine, one after another`
     default:

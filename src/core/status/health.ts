@@ -139,34 +139,34 @@ export function verdictOf(
     return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }
   }
   const apps = health && appsBy(health)
-  const silence = silenceOf(status)
+  const unreachable = unreachableText(status)
   const down = apps?.people.filter((app) => !isUp(app)) ?? []
   if (apps !== null && down.length > 0) {
     const isDead = down.some(isDown)
     const count = `${down.length} of ${apps.people.length} apps ${down.length === 1 ? 'is' : 'are'}`
     const names = mayName ? `: ${joinNames(down.map(({ name }) => name))}` : ''
-    const text = `${count} not ${isDead ? 'up' : 'fully up'}${names}.${silence === null ? '' : ` ${silence}.`}`
+    const text = `${count} not ${isDead ? 'up' : 'fully up'}${names}.${unreachable === null ? '' : ` ${unreachable}.`}`
     return { tone: isDead ? 'bad' : 'warn', text }
   }
   const isRunning = apps !== null && apps.people.length > 0
-  const fault = silence ?? errorOf(status) ?? kubernetesError(apps?.kubernetes ?? [])
-  if (fault !== null) {
+  const error = unreachable ?? errorOf(status) ?? kubernetesError(apps?.kubernetes ?? [])
+  if (error !== null) {
     // Do not capitalise a sentence that starts with a machine name.
-    const alone = fault === silence ? fault : capital(fault)
-    return { tone: 'bad', text: isRunning ? `All apps are up, but ${fault}.` : `${alone}.` }
+    const alone = error === unreachable ? error : capital(error)
+    return { tone: 'bad', text: isRunning ? `All apps are up, but ${error}.` : `${alone}.` }
   }
   if ((health?.remarks?.unanswered.length ?? 0) > 0)
     return { tone: 'warn', text: 'The cluster works, but apps may not answer from outside.' }
   const works = apps === null ? 'The cluster works' : 'Everything works'
-  const need = pressureOf(status, health) ?? needOf(status)
+  const need = pressureOf(status, health) ?? warningText(status)
   return need === null
     ? { tone: 'good', text: `${works}.` }
     : { tone: 'warn', text: `${works}, but ${need}.` }
 }
 
-function silenceOf({ nodes }: StatusDocument): string | null {
-  const silent = nodes.filter(({ role, alive }) => role !== 'pending' && !alive).map(({ name }) => name)
-  return silent.length === 0 ? null : `${joinNames(silent)} ${silent.length === 1 ? 'does' : 'do'} not answer`
+function unreachableText({ nodes }: StatusDocument): string | null {
+  const names = nodes.filter(({ role, alive }) => role !== 'pending' && !alive).map(({ name }) => name)
+  return names.length === 0 ? null : `${joinNames(names)} ${names.length === 1 ? 'does' : 'do'} not answer`
 }
 
 function errorOf({ cluster, problems }: StatusDocument): string | null {
@@ -182,13 +182,13 @@ function kubernetesError(own: readonly AppHealth[]): string | null {
 function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
   for (const machine of health?.machines ?? []) {
     const name = nodes.find(({ id }) => id === machine.id)?.name
-    const [strain] = overloads(machine)
-    if (name !== undefined && strain !== undefined) return `on ${name} the ${strain}`
+    const [pressure] = overloads(machine)
+    if (name !== undefined && pressure !== undefined) return `on ${name} the ${pressure}`
   }
   return null
 }
 
-const needOf = ({ problems }: StatusDocument): string | null =>
+const warningText = ({ problems }: StatusDocument): string | null =>
   problems.some(({ severity }) => severity === 'warning') ? 'something needs attention' : null
 
 const capital = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}`

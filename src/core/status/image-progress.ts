@@ -7,9 +7,9 @@ import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts
 import { nameOf, type Plan, stageWord } from '../plan/plan.ts'
 import { nodeReport, type StateAt } from '../rollouts/node-reports.ts'
 
-export function imageStepText(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
-  const known = nodeReport(look, plan, id)
-  if (!isAlive(look.state, id, look.now)) return 'is down: it is rebooting, or does not come up'
+export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
+  const known = nodeReport(view, plan, id)
+  if (!isAlive(view.state, id, view.now)) return 'is down: it is rebooting, or does not come up'
   if (known?.os == null) return 'is back, but has not reported which image it runs'
   const { stage, os: seen } = known
   if (seen.problem !== null) return seen.problem
@@ -19,8 +19,8 @@ export function imageStepText(look: StateAt, plan: Plan, os: OsRollout, id: Node
   if (seen.trial !== null)
     return `${osTargetText(os)} is on trial, ${stageWord(stage)}: it has to stay healthy, or falls back ${deadline}`
   if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage)}`
-  const said = `${nameOf(plan, id)}: `
-  if (os.state === 'halted' && os.reason?.startsWith(said)) return os.reason.slice(said.length)
+  const prefix = `${nameOf(plan, id)}: `
+  if (os.state === 'halted' && os.reason?.startsWith(prefix)) return os.reason.slice(prefix.length)
   const { window } = os.policy
   if (!seen.open && window !== null)
     return `missed its maintenance window, ${window}, and gives its turn back`
@@ -28,8 +28,8 @@ export function imageStepText(look: StateAt, plan: Plan, os: OsRollout, id: Node
 }
 
 /** Describes how a machine is preparing for its rollout step. Returns null once the image is staged in its slot. */
-export function imagePreparation(look: StateAt, plan: Plan, os: OsRollout, id: NodeId): string | null {
-  const seen = nodeReport(look, plan, id)?.os
+export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string | null {
+  const seen = nodeReport(view, plan, id)?.os
   if (seen == null) return 'has not reported which image it runs; if that lasts, its log says why'
   if (seen.problem !== null) return seen.problem
   if (seen.trial !== null)

@@ -18,10 +18,10 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
   // A machine that was running the command at the abort records its result after the abort.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
-  const turns = since.slice(0, next < 0 ? undefined : next)
+  const entries = since.slice(0, next < 0 ? undefined : next)
   const machineOf = (id: NodeId): Machine | null => {
-    const last = turns.findLast(({ cause, node }) => node === id && Object.hasOwn(ENDS, cause))
-    return ENDS[last?.cause ?? ''] ?? (done >= 0 ? null : NOT_RUN)
+    const last = entries.findLast(({ cause, node }) => node === id && Object.hasOwn(STATE_BY_CAUSE, cause))
+    return STATE_BY_CAUSE[last?.cause ?? ''] ?? (done >= 0 ? null : NOT_RUN)
   }
   const command = redactedText(order.by?.why ?? '')
   return {
@@ -42,7 +42,7 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
 const NOT_RUN: Machine = { state: 'waiting', detail: 'stays as it is' }
 
 /** Maps the cause of a machine's last history entry to the machine's state in the rollout. */
-const ENDS: Readonly<Record<string, Machine>> = {
+const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
   run: { state: 'changing', detail: 'had begun before the abort' },
   ran: { state: 'done', detail: null },
   'run-failed': { state: 'failed', detail: null },

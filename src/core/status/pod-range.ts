@@ -6,8 +6,8 @@ import { bootstrapValue, POD_RANGE } from '../kubernetes/bootstrap-flags.ts'
 import { prefixLength } from '../plan/mesh-addresses.ts'
 import type { Plan } from '../plan/plan.ts'
 
-const LENGTH_OF_MACHINE = 24
-const NEARLY = 0.9
+const NODE_PREFIX_LENGTH = 24
+const WARNING_THRESHOLD = 0.9
 
 export function podRangeProblems({
   members,
@@ -23,8 +23,9 @@ export function podRangeProblems({
   // The pod CIDR of k0s has the same size as the default of k3s.
   const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
   const range = ranges.split(',').find((each) => !each.includes(':'))
-  const room = range === undefined ? Number.POSITIVE_INFINITY : 2 ** (LENGTH_OF_MACHINE - prefixLength(range))
-  if (members.length < room * NEARLY) return []
+  const room =
+    range === undefined ? Number.POSITIVE_INFINITY : 2 ** (NODE_PREFIX_LENGTH - prefixLength(range))
+  if (members.length < room * WARNING_THRESHOLD) return []
   return [
     {
       code: 'members.pods-range',

@@ -59,7 +59,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   release: releaseProblems,
   level: levelProblems,
   founding: bootstrapProblems,
-  silence: silenceProblems,
+  silence: reachabilityProblems,
   paths: ofMember(pathProblems),
   membership: ofMember(membershipProblems),
   latency: ofMember(latencyProblems),
@@ -109,7 +109,7 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
   }
   const others = conflictingGeneses(state, now)
   if (genesisId !== null && others.length > 0) {
-    const list = others.map((id) => `${id.slice(0, 12)} (${holders(state, id)})`).join(', ')
+    const list = others.map((id) => `${id.slice(0, 12)} (${genesisNodesText(state, id)})`).join(', ')
     problems.push({
       code: 'genesis.conflict',
       severity: 'error',
@@ -151,7 +151,7 @@ function conflictingGeneses(state: NodeState, now: Millis): string[] {
   return [...ids].sort()
 }
 
-function holders(state: NodeState, genesis: string): string {
+function genesisNodesText(state: NodeState, genesis: string): string {
   const names = [...state.gossip.records.values()]
     .map((known) => known.signed.record)
     .filter((record) => record.genesis === genesis)
@@ -212,15 +212,15 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     })
   }
   problems.push(...farFounders(state, eligibleFounders(state, now)))
-  const lonely = loneliness(state, now)
+  const lonely = longWaitProblem(state, now)
   if (lonely !== null) problems.push(lonely)
   return problems
 }
 
 /** Returns a warning if this node has waited unusually long to form or find a cluster. */
-function loneliness(state: NodeState, now: Millis): HostProblem | null {
+function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
-  const { key, text } = waitingToFound(state, now)
+  const { key, text } = bootstrapWait(state, now)
   // A wait for more machines is timed from the daemon's start, so peers that come and go do not reset it.
   const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
   const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
@@ -272,10 +272,10 @@ function loneliness(state: NodeState, now: Millis): HostProblem | null {
 }
 
 /** An extra hint for a machine that reaches no other member, and so may itself have been moved to another site. */
-const ALONE =
+const ISOLATED_HINT =
   ', or this machine if the servers are fine: machines at several sites need `muster.discovery`, set on all of them'
 
-function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
+function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   // The recovery system ignores messages from peers, so every peer would look unreachable.
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
@@ -293,7 +293,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
     // If a majority of servers is reachable, an election should finish within seconds.
     const isElecting = isIn && plan.voters.length - silent.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
-    const mendSilent = `; power on or reconnect the silent servers${isAlone ? ALONE : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
+    const reconnectHint = `; power on or reconnect the silent servers${isAlone ? ISOLATED_HINT : ''}; if most are lost for good, run \`muster recover\`${olderMusterHint(plan)}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',
@@ -302,7 +302,7 @@ function silenceProblems(state: NodeState, now: Millis): HostProblem[] {
           ? 'no leader at the moment: the servers are electing one'
           : `no leader: ${needed} of ${plan.voters.length} servers are needed, but ${silent.join(', ')} ${silent.length === 1 ? 'is' : 'are'} silent`,
       hint: isIn
-        ? `everything keeps running${silent.length === 0 ? '' : mendSilent}`
+        ? `everything keeps running${silent.length === 0 ? '' : reconnectHint}`
         : `power on or reconnect the silent servers: only they can admit this node${olderMusterHint(plan)}`,
     })
   } else if (isIn && now - state.startedAt >= SILENT_MS) {
@@ -323,7 +323,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   const problems: HostProblem[] = []
   // Delay the warning: a relayed path takes seconds to set up, and the peer may just have lost power.
   const unreachable = unreachablePeers(state, now).filter(
-    (id) => now - sinceOf(state.since, pathless(id), now) >= MESH_PATIENCE_MS,
+    (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_PATIENCE_MS,
   )
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
     problems.push({
@@ -343,7 +343,7 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
   const plan = planOf(state)
   if (state.admission.returns) return [{ key: 'admission', text: 'a server to take this node back' }]
   if (state.blocked !== null) return [{ key: 'person', text: 'a person (see problems)' }]
-  if (state.genesisId === null) return [waitingToFound(state, now)]
+  if (state.genesisId === null) return [bootstrapWait(state, now)]
   if (plan === null || memberOf(plan, state.id) === undefined) {
     const pending = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
     const text = pending
@@ -377,7 +377,7 @@ function withReboot(state: NodeState, plan: Plan, now: Millis, item: Wait): Wait
   return { ...item, text: `${memberOf(plan, act.node)?.name} to reboot: its command has ended` }
 }
 
-function waitingToFound(state: NodeState, now: Millis): { key: string; text: string } {
+function bootstrapWait(state: NodeState, now: Millis): { key: string; text: string } {
   const { expect, pin } = state.settings
   if (pin !== null) return { key: 'pin', text: `cluster ${pin.slice(0, 12)}, which the token is pinned to` }
   if (visibleGeneses(state, now).length > 0)
@@ -388,7 +388,7 @@ function waitingToFound(state: NodeState, now: Millis): { key: string; text: str
   }
   const here = eligible.length
   const missing = expect - here
-  const held = heldFounders(state, now)
+  const held = blockedMachines(state, now)
   if (held.length > 0 && here < bootstrapQuorum(expect) && here + held.length >= bootstrapQuorum(expect)) {
     return {
       key: 'held',
@@ -410,7 +410,7 @@ function waitingToFound(state: NodeState, now: Millis): { key: string; text: str
 }
 
 /** Returns the names of machines that cannot take part in bootstrap until an operator fixes a problem on them. */
-const heldFounders = (state: NodeState, now: Millis): string[] =>
+const blockedMachines = (state: NodeState, now: Millis): string[] =>
   freshUnordered(state, now)
     .filter(
       ({ founding, genesis, datastore, pin }) => !founding && genesis === null && !datastore && pin === null,
@@ -419,7 +419,7 @@ const heldFounders = (state: NodeState, now: Millis): string[] =>
     .map(({ id, claim }) => (id === state.id ? 'this machine' : claim.name))
     .sort()
 
-const pathless = (id: Plan['voters'][number]): string => `waiting.path.${id}`
+const noPathKey = (id: Plan['voters'][number]): string => `waiting.path.${id}`
 
 export function tickProblems(step: Step): void {
   const { state, now } = step
@@ -442,7 +442,7 @@ function noteProblems(step: Step, onBug: OnBug): void {
     ...guarded(onBug, 'status.waiting', () => waitingFor(state, now), []).map(
       (item) => `waiting.${item.key}`,
     ),
-    ...unreachablePeers(state, now).map(pathless),
+    ...unreachablePeers(state, now).map(noPathKey),
   ])
   const { appeared, gone } = noteSeen(state.since, 'core', current, (key) => beganAt(state, key, now))
   for (const { code, severity, message } of problems)

@@ -15,7 +15,7 @@ const CHECK_CAUSE = /(the (?:pod|workloads) check fails): .*/s
 
 export function publicStatus(status: StatusDocument): StatusDocument {
   const problems = status.problems.map(withoutManifest).map(withoutFiles)
-  const shown = { ...status, problems, rollout: withoutWords(status.rollout) }
+  const shown = { ...status, problems, rollout: withoutCommandLine(status.rollout) }
   return mapTexts(shown, (text) => text.replace(OUTPUT, '$1').replace(CHECK_CAUSE, '$1'))
 }
 
@@ -31,7 +31,7 @@ const withoutFiles = (problem: StatusProblem): StatusProblem =>
     ? { ...problem, message: 'a volume needs attention: `muster status` says why' }
     : problem
 
-const withoutWords = (rollout: StatusRollout | null): StatusRollout | null =>
+const withoutCommandLine = (rollout: StatusRollout | null): StatusRollout | null =>
   rollout?.command === undefined ? rollout : { ...rollout, command: A_COMMAND, target: A_COMMAND }
 
 /** Removes the command line of `muster run --all`, which a history entry stores as its reason. */

@@ -78,11 +78,11 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       ...part('address', () => sharedAddress(state, plan, now), {}),
     },
     nodes:
-      part('nodes', () => (plan === null ? strangers(state, now) : members(state, plan, now)), null) ??
+      part('nodes', () => (plan === null ? pendingNodes(state, now) : members(state, plan, now)), null) ??
       bareMembers(state, plan),
     distribution: part('datastore', () => datastore(state, plan, kind, problems), { kind, ...NO_DATASTORE }),
     act: part('act', () => lockOf(state, plan, now), null),
-    turns: part('turns', () => (plan === null ? [] : turnsOf(state, plan, now)), []),
+    turns: part('turns', () => (plan === null ? [] : agentStepsOf(state, plan, now)), []),
     ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
     ...part('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
     waitingFor: part('waiting', () => waitingFor(state, now), []).map(
@@ -153,11 +153,11 @@ function clusterState(
   const isLeaderless = isIn
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')
-  const hurt =
+  const isDegraded =
     isLeaderless ||
     servers.some((server) => !isAlive(state, server.id, now)) ||
     (isIn && problems.some(({ code, severity }) => severity === 'error' || code === 'datastore-lost'))
-  return hurt ? 'degraded' : 'formed'
+  return isDegraded ? 'degraded' : 'formed'
 }
 
 const CONFLICTS: ReadonlySet<string> = new Set<ProblemCode>([
@@ -191,7 +191,7 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
   const pending = presentRecords(state, now)
     .filter(({ genesis }) => genesis === null || genesis === state.genesisId)
     .filter(({ id }) => memberOf(plan, id) === undefined && departedOf(plan, id) === undefined)
-    .map((record) => stranger(state, record.id, now))
+    .map((record) => pendingNode(state, record.id, now))
   return [...listed, ...pending].sort(byName)
 }
 
@@ -207,12 +207,12 @@ export function otherMembers(
 const byName = (a: StatusNode, b: StatusNode): number =>
   compareText(a.name, b.name) || compareText(a.id, b.id)
 
-function strangers(state: NodeState, now: Millis): StatusNode[] {
-  const nodes = freshRecords(state, now).map((record) => stranger(state, record.id, now))
+function pendingNodes(state: NodeState, now: Millis): StatusNode[] {
+  const nodes = freshRecords(state, now).map((record) => pendingNode(state, record.id, now))
   return nodes.sort(byName)
 }
 
-function stranger(state: NodeState, id: NodeId, now: Millis): StatusNode {
+function pendingNode(state: NodeState, id: NodeId, now: Millis): StatusNode {
   return {
     id,
     name: recordOf(state, id)?.claim.name ?? id,
@@ -290,7 +290,7 @@ function lockOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocumen
   }
 }
 
-function turnsOf(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
+function agentStepsOf(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
   return (plan.os?.under ?? []).map(({ node, attempt }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     return { kind: 'reboot', node: nameOf(plan, node), attempt, ageMs, by: null }
@@ -364,7 +364,7 @@ const byText = ({ who, why }: NonNullable<Plan['history'][number]['by']>): strin
   `, by ${who}${why === null ? '' : `: ${why}`}`
 
 /** Returns a machine's name, with an ID suffix if the machine was removed and another machine has the same name. */
-function tellingName(plan: Plan, id: NodeId): string {
+function unambiguousName(plan: Plan, id: NodeId): string {
   const name = nameOf(plan, id)
   const isShared = [...plan.members, ...plan.departed].some((other) => other.name === name && other.id !== id)
   return isShared && memberOf(plan, id) === undefined ? `${name} (the former, …${id.slice(-6)})` : name
@@ -374,7 +374,7 @@ function tellingName(plan: Plan, id: NodeId): string {
 export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []
-  const nameOfNode = (id: NodeId | null): string => (id === null ? 'the cluster' : tellingName(plan, id))
+  const nameOfNode = (id: NodeId | null): string => (id === null ? 'the cluster' : unambiguousName(plan, id))
   const founded: HistoryEntry = {
     index: 0,
     term: 0,

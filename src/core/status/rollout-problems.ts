@@ -9,12 +9,12 @@ import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../pla
 import { appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
 import type { StateAt } from '../rollouts/node-reports.ts'
 
-export const rolloutProblems = (look: StateAt, plan: Plan): HostProblem[] =>
+export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
-    const left = rollout === null ? [] : leftIn(look, rollout)
-    if (rollout?.state === 'halted') return [halted(look, plan, rollout, left.length)]
-    const apps = isAwaitedLong(look.state, kind, look.now) ? appsAwaited(look.state, kind) : null
+    const left = rollout === null ? [] : leftIn(view, rollout)
+    if (rollout?.state === 'halted') return [halted(view, plan, rollout, left.length)]
+    const apps = isAwaitedLong(view.state, kind, view.now) ? appsAwaited(view.state, kind) : null
     if (apps !== null) return [awaitsApps(plan, kind, apps)]
     return rollout?.state === 'paused' && left.length > 0 ? [paused(plan, rollout, left.length)] : []
   })
@@ -25,7 +25,7 @@ const leftIn = ({ state }: StateAt, { kind, left }: Rollout): NodeId[] =>
 
 function halted({ state, now }: StateAt, plan: Plan, { kind, reason }: Rollout, left: number): HostProblem {
   const { act } = plan
-  const mend =
+  const fix =
     kind === 'command' && act !== null && awaitsReboot(state, plan, act.node, now)
       ? `${rebootHint(nameOf(plan, act.node), act.attempt)}; then run`
       : 'fix that node and run'
@@ -33,7 +33,7 @@ function halted({ state, now }: StateAt, plan: Plan, { kind, reason }: Rollout, 
     code: kind === 'settings' ? 'rollout.halted' : kind === 'image' ? 'os.halted' : 'errand.halted',
     severity: 'error',
     message: `the rollout of ${contentText(plan, kind)} is halted, and ${left} ${left === 1 ? 'node was' : 'nodes were'} not changed: ${reason ?? ''}`,
-    hint: `${mend} ${wayOn(plan, kind)}, or ${wayOut(plan, kind)}`,
+    hint: `${fix} ${resumeHint(plan, kind)}, or ${cancelHint(plan, kind)}`,
   }
 }
 
@@ -42,7 +42,7 @@ function paused(plan: Plan, { kind, reason }: Rollout, left: number): HostProble
     code: kind === 'settings' ? 'rollout.paused' : kind === 'image' ? 'os.paused' : 'errand.paused',
     severity: 'info',
     message: `the rollout of ${contentText(plan, kind)} is paused, ${left} nodes are left${reason === null ? '' : `: ${reason}`}`,
-    hint: `${wayOn(plan, kind)} continues it`,
+    hint: `${resumeHint(plan, kind)} continues it`,
   }
 }
 
@@ -50,13 +50,13 @@ const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem =>
   code: 'rollout.apps',
   severity: 'warning',
   message: `the rollout of ${contentText(plan, kind)} takes no further machine, because it waits for ${apps}`,
-  hint: `mend what \`muster status\` says of them; to go on without them, run \`muster rollout pause\`, then ${wayOn(plan, kind)}`,
+  hint: `mend what \`muster status\` says of them; to go on without them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
 })
 
-const wayOn = (plan: Plan, kind: RolloutKind): string =>
+const resumeHint = (plan: Plan, kind: RolloutKind): string =>
   kind === 'image' ? steerText(plan, 'resume') : '`muster rollout resume`'
 
-function wayOut(plan: Plan, kind: RolloutKind): string {
+function cancelHint(plan: Plan, kind: RolloutKind): string {
   const { os } = plan
   if (kind === 'settings')
     return 'return all machines to the previous settings with `muster rollout rollback`'
@@ -74,7 +74,7 @@ function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string
 }
 
 export function waitingForRollouts(
-  look: StateAt,
+  view: StateAt,
   plan: Plan,
 ): { readonly key: string; readonly text: string }[] {
   const named = (ids: readonly NodeId[]): string => ids.map((id) => nameOf(plan, id)).join(', ')
@@ -83,13 +83,13 @@ export function waitingForRollouts(
     if (rollout === null) return []
     const what = contentText(plan, kind)
     const under = rollout.under.map(({ node }) => node)
-    const turns =
+    const steps =
       under.length === 0 ? [] : [{ key: `${kind}.turn`, text: `${named(under)} to be healthy with ${what}` }]
     // A command rollout does not wait for unreachable machines.
-    const left = leftIn(look, rollout).filter(
-      (id) => !under.includes(id) && (kind !== 'command' || isAlive(look.state, id, look.now)),
+    const left = leftIn(view, rollout).filter(
+      (id) => !under.includes(id) && (kind !== 'command' || isAlive(view.state, id, view.now)),
     )
-    if (rollout.state !== 'running' || left.length === 0) return turns
-    return [...turns, { key: `${kind}.rollout`, text: `${what} to reach ${named(left)}` }]
+    if (rollout.state !== 'running' || left.length === 0) return steps
+    return [...steps, { key: `${kind}.rollout`, text: `${what} to reach ${named(left)}` }]
   })
 }

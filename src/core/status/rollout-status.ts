@@ -19,9 +19,9 @@ import type { StatusDocument, StatusRollout } from './status.ts'
 type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
 
 /** Selects the rollout to show: the current one, or else the last image or command rollout, whichever is newer. */
-export function rolloutsOf(look: StateAt, plan: Plan): Pick<StatusDocument, 'rollout' | 'beside'> {
-  const image = rolloutStatus(look, plan, 'image')
-  const other = rolloutStatus(look, plan, 'command') ?? rolloutStatus(look, plan, 'settings')
+export function rolloutsOf(view: StateAt, plan: Plan): Pick<StatusDocument, 'rollout' | 'beside'> {
+  const image = rolloutStatus(view, plan, 'image')
+  const other = rolloutStatus(view, plan, 'command') ?? rolloutStatus(view, plan, 'settings')
   if (other !== null) return { rollout: other, beside: image }
   const last = image === null || ['done', 'aborted'].includes(image.state) ? lastCommandRollout(plan) : null
   return last === null
@@ -29,14 +29,14 @@ export function rolloutsOf(look: StateAt, plan: Plan): Pick<StatusDocument, 'rol
     : { rollout: last, beside: image }
 }
 
-function rolloutStatus(look: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
-  const course = strategyOf(look, plan, kind)
-  if (course === null) return null
-  const { number, state, reason, left, moved } = course.rollout
+function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
+  const strategy = strategyOf(view, plan, kind)
+  if (strategy === null) return null
+  const { number, state, reason, left, moved } = strategy.rollout
   const nodes = sortedBy(plan.members, ({ name }) => name)
     // Machines that joined after the rollout began do not run the command.
     .filter(({ id }) => kind !== 'command' || left.includes(id) || moved.includes(id))
-    .map(({ id, name, role }) => ({ name, role, ...machineIn(look, plan, course, id) }))
+    .map(({ id, name, role }) => ({ name, role, ...machineIn(view, plan, strategy, id) }))
   const isOver = nodes.every((node) => node.state === 'done' || node.state === 'skipped')
   const isDone = kind === 'image' && state === 'running' && isOver
   return { ...contentOf(plan, kind), number, state: isDone ? 'done' : state, reason, nodes }
@@ -54,50 +54,50 @@ function contentOf(
   return { kind: 'os', target: command, command, isBack: false }
 }
 
-function machineIn(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId): Machine {
-  const { kind, left, holder, under, failed } = course.rollout
+function machineIn(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): Machine {
+  const { kind, left, holder, under, failed } = strategy.rollout
   if (holder === id || under.some(({ node }) => node === id))
-    return { state: 'changing', detail: rolloutStepText(look, plan, kind, id) }
+    return { state: 'changing', detail: rolloutStepText(view, plan, kind, id) }
   // Strip the machine's name from the reason, because the status line already begins with it.
   const failure = failed.findLast(({ node }) => node === id)?.reason.replace(`${nameOf(plan, id)}: `, '')
   if (failure !== undefined) return { state: 'failed', detail: failure }
   if (!left.includes(id)) return { state: 'done', detail: null }
-  if (kind === 'image' && isSlotless(look.state, id))
+  if (kind === 'image' && isSlotless(view.state, id))
     return { state: 'skipped', detail: 'has no A/B slots that muster knows: it stays as it is' }
-  return { state: 'waiting', detail: waitText(look, plan, course, id) }
+  return { state: 'waiting', detail: waitText(view, plan, strategy, id) }
 }
 
-function rolloutStepText(look: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {
-  const waiting = servingReportOf(look.state, id)?.waiting
-  if (waiting !== undefined && isReady(look, plan, id)) return waiting
-  if (kind === 'image' && plan.os !== null) return imageStepText(look, plan, plan.os, id)
-  if (!isAlive(look.state, id, look.now))
+function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {
+  const waiting = servingReportOf(view.state, id)?.waiting
+  if (waiting !== undefined && isReady(view, plan, id)) return waiting
+  if (kind === 'image' && plan.os !== null) return imageStepText(view, plan, plan.os, id)
+  if (!isAlive(view.state, id, view.now))
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is silent'
-  if (kind === 'command' && awaitsReboot(look.state, plan, id, look.now))
+  if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now))
     return 'has ended the command, and has to reboot'
   const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
-  return isReady(look, plan, id)
+  return isReady(view, plan, id)
     ? `${does}, and has to be healthy afterwards`
-    : `${does}, or is not healthy yet: ${stageText(look, plan, id)}`
+    : `${does}, or is not healthy yet: ${stageText(view, plan, id)}`
 }
 
-function waitText(look: StateAt, plan: Plan, course: RolloutStrategy, id: NodeId): string {
-  const { state, kind } = course.rollout
-  if (!isAlive(look.state, id, look.now)) return 'is away, and follows once it is back'
+function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string {
+  const { state, kind } = strategy.rollout
+  if (!isAlive(view.state, id, view.now)) return 'is away, and follows once it is back'
   if (state === 'aborted') return 'stays as it is'
   if (state === 'halted') return 'stays as it is until a person decides'
   const image = kind === 'image' ? plan.os : null
-  const preparation = image === null ? null : imagePreparation(look, plan, image, id)
+  const preparation = image === null ? null : imagePreparation(view, plan, image, id)
   if (preparation !== null) return preparation
   if (state === 'paused')
     return `waits for ${image === null ? '`muster rollout resume`' : steerText(plan, 'resume')}`
   const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
-  const waits = waitsFor(look, plan, course, id)
+  const waits = waitsFor(view, plan, strategy, id)
   if (waits !== null) return `${has}${waits}`
   // Only the leader knows which work has priority over the image rollout (priorities.ts).
-  const { ahead } = look.state.heartbeats.view
+  const { ahead } = view.state.heartbeats.view
   if (image !== null && ahead !== null) return `${has}waits for ${ahead}`
-  const next = nextOf(look, plan, course)
+  const next = nextOf(view, plan, strategy)
   return next === undefined || next === id ? `${has}is next` : `${has}comes after ${nameOf(plan, next)}`
 }
 

@@ -60,7 +60,7 @@ export function tickSharedProblems(step: Step): void {
   const { sharedProblems } = state
   const problem = problemToShare(state, now)
   const text = problem === null ? '' : JSON.stringify(problem)
-  if (isLeader(state)) tellBelowLevel(step)
+  if (isLeader(state)) notifyOutdatedPeers(step)
   const isDue = text !== '' && now >= sharedProblems.tellAt
   if (text === sharedProblems.told && !isDue) return
   sharedProblems.told = text
@@ -70,7 +70,7 @@ export function tickSharedProblems(step: Step): void {
 }
 
 /** Notifies peers whose muster is too old for the format level. They cannot read the plan to find that out. */
-function tellBelowLevel(step: Step): void {
+function notifyOutdatedPeers(step: Step): void {
   const { state } = step
   const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
   const problem = {
@@ -99,9 +99,9 @@ export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
     const member = plan === null ? undefined : memberOf(plan, id)
     if (now - at >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
     const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
-    const said = { message: `${name} says: ${problem.message}`, hint: `on ${name}: ${problem.hint}` }
+    const texts = { message: `${name} says: ${problem.message}`, hint: `on ${name}: ${problem.hint}` }
     return inRecovery
-      ? { ...said, code: `node.recovery.${name}`, severity: 'error' }
-      : { ...said, code: `node.stopped.${name}`, severity: 'warning' }
+      ? { ...texts, code: `node.recovery.${name}`, severity: 'error' }
+      : { ...texts, code: `node.stopped.${name}`, severity: 'warning' }
   })
 }

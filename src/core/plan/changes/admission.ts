@@ -11,7 +11,7 @@ import { departedOf, memberOf, type NextPlan, type Plan } from '../plan.ts'
 import { isCounted, takenNames } from './membership.ts'
 
 export function admit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
-  if (departedOf(plan, signed.record.id) !== undefined) return takeBack(crypto, plan, signed, next)
+  if (departedOf(plan, signed.record.id) !== undefined) return readmit(crypto, plan, signed, next)
   const isOpen = plan.settings.admission === 'open'
   const changes =
     isOpen && admissionError(crypto, plan, signed) === null ? admitMember(plan, signed, false) : null
@@ -35,7 +35,7 @@ export function mayComeBack(plan: Plan, id: NodeId): boolean {
  * Readmits, as an agent, a server that was removed as dead. Only its first return makes it eligible for promotion
  * again. Otherwise a site that switches machines off every evening would change its servers every night.
  */
-function takeBack(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
+function readmit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
   const { id, claim } = signed.record
   const left = departedOf(plan, id)
   if (left === undefined || !mayComeBack(plan, id) || !verifyRecord(crypto, signed)) return null

@@ -33,10 +33,10 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
       hint: 'let it finish: see `muster rollout status`',
       later: true,
     }
-  const few = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
-  return few === null || acceptDowntime
+  const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
+  return tooFew === null || acceptDowntime
     ? null
-    : { fault: few, hint: 'accept that with --accept-downtime, or add servers first', later: false }
+    : { fault: tooFew, hint: 'accept that with --accept-downtime, or add servers first', later: false }
 }
 
 const isSame = (a: readonly string[], b: readonly string[]): boolean => commandText(a) === commandText(b)
@@ -65,8 +65,8 @@ export function commandOfRolloutStep(plan: Plan, node: NodeId, by: NodeId, next:
   const { acceptDowntime } = errand
   if (guardedCommandError(plan, { node, origin: node, acceptDowntime }) !== null) return null
   if (leaderError(plan, node, by) !== null) return null
-  const lent = grantCommandLock(plan, node, acceptDowntime)
-  return next({ ...lent, errand: { ...errand, attempt: lent.acts } }, node, 'run')
+  const granted = grantCommandLock(plan, node, acceptDowntime)
+  return next({ ...granted, errand: { ...errand, attempt: granted.acts } }, node, 'run')
 }
 
 export const endGuardedCommand = (plan: Plan, ran: GuardedCommandResult, next: NextPlan): Plan => {

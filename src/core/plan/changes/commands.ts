@@ -62,7 +62,7 @@ import { breakRolloutStep, haltedWithoutLock } from './rollout.ts'
 import { changeKubernetes, rotateK3s } from './settings-rollout.ts'
 import { steer } from './steer.ts'
 
-interface Obeyed {
+interface CommandEffect {
   readonly changes: Partial<Plan>
   readonly node: NodeId | null
   readonly name: string
@@ -78,11 +78,11 @@ export function applyCommand(
   // The index is at least that of the last history entry. Otherwise an expired command could be replayed.
   const at = Math.max(proposed.index, plan.history.at(-1)?.index ?? 0)
   const { ordered } = what
-  const unlawful = authorityError(crypto, plan, ordered)
-  if (unlawful !== null) return refusal(unlawful.message, unlawful.hint)
+  const unauthorised = authorityError(crypto, plan, ordered)
+  if (unauthorised !== null) return refusal(unauthorised.message, unauthorised.hint)
   const untimely = timeError(plan, what, at) ?? levelRefusal(plan, levelOfCommand(ordered.command))
   if (untimely !== null) return untimely
-  const done = carryOut(crypto, plan, what, ordered.command, proposed)
+  const done = execute(crypto, plan, what, ordered.command, proposed)
   if (isRefusal(done)) return done
   const commands = [...plan.commands.filter((known) => at <= known.index + COMMAND_WINDOW)]
   commands.push({ id: ordered.id, index: ordered.index })
@@ -103,15 +103,15 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
   return refusal('too many commands came in a short time', 'wait until the plan has moved on')
 }
 
-function carryOut(
+function execute(
   crypto: Crypto,
   plan: Plan,
   { ordered, targets, records, sealed, rotated, before, manifestsAtOnce }: CommandCause,
   command: Command,
   { by, index }: Pick<Cause, 'by' | 'index'>,
-): Obeyed | CommandRefusal {
+): CommandEffect | CommandRefusal {
   const recordOf = (id: NodeId): SignedRecord | undefined => records.find(({ record }) => record.id === id)
-  const meant = (word: string, at: number): NodeId | null => {
+  const targetOf = (word: string, at: number): NodeId | null => {
     const id = targets[at]
     if (id === undefined) return null
     const name = memberOf(plan, id)?.name ?? recordOf(id)?.record.claim.name
@@ -119,31 +119,31 @@ function carryOut(
   }
   switch (command.verb) {
     case 'approve': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       return id === null ? unknown(command.node) : approve(crypto, plan, id, recordOf(id), command.as)
     }
     case 'revoke': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       return id === null ? unknown(command.node) : revoke(crypto, plan, id, recordOf(id))
     }
     case 'remove': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       const reset = has(plan, 'plan.departed.reset')
         ? (command.reset ?? markInReason(ordered.why))
         : undefined
       return id === null ? unknown(command.node) : remove(plan, id, null, reset)
     }
     case 'demote': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       return id === null ? unknown(command.node) : demote(plan, id)
     }
     case 'replace': {
-      const [old, by] = [meant(command.old, 0), meant(command.new, 1)]
+      const [old, by] = [targetOf(command.old, 0), targetOf(command.new, 1)]
       if (old === null) return unknown(command.old)
       return by === null ? unknown(command.new) : replace(crypto, plan, old, by, recordOf(by))
     }
     case 'promote': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       if (id === null || sealed?.node !== id) return unknown(command.node)
       const changes = promote(plan, sealed)
       return changes === null ? notPromoted(plan, id) : { changes, node: id, name: 'promoted' }
@@ -151,18 +151,18 @@ function carryOut(
     case 'act-break':
       return breakLock(plan, command.attempt)
     case 'act-run': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       if (id === null) return unknown(command.node)
       const { acceptDowntime } = command
-      const fault =
+      const error =
         guardedCommandError(plan, { node: id, origin: ordered.origin, acceptDowntime }) ??
         leaderError(plan, id, by)
-      if (fault !== null) return refusal(fault.fault, fault.hint, fault.later)
+      if (error !== null) return refusal(error.fault, error.hint, error.later)
       return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
     }
     case 'run-all': {
-      const fault = runAllError(plan, command)
-      if (fault !== null) return refusal(fault.fault, fault.hint, fault.later)
+      const error = runAllError(plan, command)
+      if (error !== null) return refusal(error.fault, error.hint, error.later)
       return { changes: { errand: beginGuardedCommands(plan, command, index) }, node: null, name: 'run-all' }
     }
     case 'config': {
@@ -183,23 +183,23 @@ function carryOut(
       return isRefusal(settings) ? settings : { changes: { settings }, node: null, name: 'manifest' }
     }
     case 'upgrade': {
-      const fault = upgradeError(plan, command)
+      const error = upgradeError(plan, command)
       const isBusy = isOsUnderWay(plan) || settingsUnderWay(plan)?.state === 'running'
-      if (fault !== null) return refusal(fault, 'see `muster rollout status`', isBusy)
+      if (error !== null) return refusal(error, 'see `muster rollout status`', isBusy)
       return { changes: { os: beginOs(plan, command, before) }, node: null, name: 'upgrade-begun' }
     }
     case 'rollout': {
       const changes = steer(plan, command)
-      return isRefusal(changes) ? changes : { changes, node: null, name: STEERED[command.to] }
+      return isRefusal(changes) ? changes : { changes, node: null, name: ROLLOUT_CAUSES[command.to] }
     }
     case 'rotate':
       return rotate(plan, rotated, command.acceptDowntime)
     case 'restore': {
-      const id = meant(command.node, 0)
+      const id = targetOf(command.node, 0)
       if (id === null) return unknown(command.node)
       if (!isReplaceable(plan)) return lockHeld(plan)
-      const fault = backupError(plan, id)
-      if (fault !== null) return refusal(fault.fault, fault.hint)
+      const error = backupError(plan, id)
+      if (error !== null) return refusal(error.fault, error.hint)
       const changes = beginFromBackup(plan, id, command)
       if (
         command.manifests !== undefined &&
@@ -240,7 +240,7 @@ function approve(
   id: NodeId,
   record: SignedRecord | undefined,
   as: 'agent' | 'server',
-): Obeyed | CommandRefusal {
+): CommandEffect | CommandRefusal {
   const member = memberOf(plan, id)
   const name = as === 'server' ? 'approved-server' : 'approved'
   if (member !== undefined) {
@@ -249,14 +249,14 @@ function approve(
     return { changes: { members: replaceMember(plan, { ...member, mayServe: true }) }, node: id, name }
   }
   if (record === undefined) return unknown(id)
-  const fault = admissionError(crypto, plan, record)
-  if (fault !== null) return notAdmitted(plan, record, fault)
+  const error = admissionError(crypto, plan, record)
+  if (error !== null) return notAdmitted(plan, record, error)
   return { changes: admitMember(plan, record, as === 'server'), node: id, name }
 }
 
-const notAdmitted = (plan: Plan, signed: SignedRecord, fault: string): CommandRefusal =>
+const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRefusal =>
   refusal(
-    `${signed.record.claim.name} cannot be admitted: ${fault}`,
+    `${signed.record.claim.name} cannot be admitted: ${error}`,
     isTooOld(plan, signed)
       ? 'update muster there first'
       : 'if it was in the cluster before, run `muster reset` on it: it comes back as a new node',
@@ -268,7 +268,7 @@ function revoke(
   plan: Plan,
   id: NodeId,
   record: SignedRecord | undefined,
-): Obeyed | CommandRefusal {
+): CommandEffect | CommandRefusal {
   const left = departedOf(plan, id)
   if (left?.why === 'revoked') return refusal(`${left.name} is already revoked`, 'nothing needs to be done')
   const member = memberOf(plan, id)
@@ -312,7 +312,12 @@ function serverRemoval(
   return begun ?? refusal('this is the only server', 'approve and promote another node first')
 }
 
-function remove(plan: Plan, id: NodeId, successor: NodeId | null, reset?: string): Obeyed | CommandRefusal {
+function remove(
+  plan: Plan,
+  id: NodeId,
+  successor: NodeId | null,
+  reset?: string,
+): CommandEffect | CommandRefusal {
   const member = memberOf(plan, id)
   if (member === undefined)
     return refusal('the node is not a member of the cluster', 'nothing needs to be done')
@@ -326,7 +331,7 @@ function remove(plan: Plan, id: NodeId, successor: NodeId | null, reset?: string
   return { changes: { ...changes, ...withoutGuardedCommand(plan, id) }, node: id, name: why }
 }
 
-function demote(plan: Plan, id: NodeId): Obeyed | CommandRefusal {
+function demote(plan: Plan, id: NodeId): CommandEffect | CommandRefusal {
   const member = memberOf(plan, id)
   if (member?.role !== 'server') return refusal('the node is not a server', 'nothing needs to be done')
   const changes = serverRemoval(plan, id, 'demoted', null)
@@ -339,7 +344,7 @@ function replace(
   old: NodeId,
   by: NodeId,
   record: SignedRecord | undefined,
-): Obeyed | CommandRefusal {
+): CommandEffect | CommandRefusal {
   const before = memberOf(plan, old)
   if (before === undefined)
     return refusal('the old node is not a member of the cluster', 'nothing needs to be done')
@@ -349,8 +354,8 @@ function replace(
   let prepared: Plan = plan
   if (member === undefined) {
     if (record === undefined) return unknown(by)
-    const fault = admissionError(crypto, plan, record)
-    if (fault !== null) return notAdmitted(plan, record, fault)
+    const error = admissionError(crypto, plan, record)
+    if (error !== null) return notAdmitted(plan, record, error)
     prepared = { ...plan, ...admitMember(plan, record, before.mayServe) }
   } else if (before.mayServe) {
     prepared = { ...plan, members: replaceMember(plan, { ...member, mayServe: true }) }
@@ -374,10 +379,11 @@ function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
 }
 
 /** Forcibly releases a disruption lock or ends an agent's rollout step. This does not stop the holder's work. */
-function breakLock(plan: Plan, attempt: number): Obeyed | CommandRefusal {
+function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal {
   const { act, datastore } = plan
-  const turn = breakRolloutStep(plan, attempt)
-  if (turn !== null) return { changes: turn.changes, node: turn.node, name: 'act-broken' }
+  const rolloutStep = breakRolloutStep(plan, attempt)
+  if (rolloutStep !== null)
+    return { changes: rolloutStep.changes, node: rolloutStep.node, name: 'act-broken' }
   if (act === null || act.attempt !== attempt)
     return refusal(`act ${attempt} is not under way`, 'see `muster lock list`')
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
@@ -404,7 +410,7 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
 /** Applies new settings. The manifests are changed first, so that only the other settings can trigger a rollout. */
-function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Obeyed | CommandRefusal {
+function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): CommandEffect | CommandRefusal {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
   if (isRefusal(settings)) return settings
@@ -415,7 +421,7 @@ function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Obey
 function configure(
   plan: Plan,
   { settings: changed, acceptDowntime }: ConfigCommand,
-): Obeyed | CommandRefusal {
+): CommandEffect | CommandRefusal {
   const fixed = FIXED.filter((key) => changed[key] !== undefined && changed[key] !== plan.settings[key])
   if (fixed.length > 0)
     return refusal(
@@ -461,10 +467,10 @@ function rollOut(
       'a node is rebooting into another image',
       `wait until it is back; if it never comes back, run ${osBreakText(plan)}`,
     )
-  const fault = kubernetesChangeError(plan, change)
-  return fault === null
+  const error = kubernetesChangeError(plan, change)
+  return error === null
     ? (changeKubernetes(plan, change) ?? {})
-    : refusal(fault, settingsUnderWay(plan) === null ? 'nothing was changed' : 'see `muster rollout status`')
+    : refusal(error, settingsUnderWay(plan) === null ? 'nothing was changed' : 'see `muster rollout status`')
 }
 
 const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
@@ -479,28 +485,28 @@ function rotate(
   plan: Plan,
   rotated: readonly SealedSecret[],
   acceptDowntime: boolean,
-): Obeyed | CommandRefusal {
+): CommandEffect | CommandRefusal {
   const { distribution } = plan.settings
   const agentGeneration = plan.agentGeneration + 1
-  const obeyed = (changes: Partial<Plan>): Obeyed => ({ changes, node: null, name: 'rotated' })
+  const effect = (changes: Partial<Plan>): CommandEffect => ({ changes, node: null, name: 'rotated' })
   // Plain etcd keeps the servers' secret: its CA is derived from it, and a running member accepts no other CA.
-  if (distribution === 'etcd') return obeyed({ agentGeneration })
+  if (distribution === 'etcd') return effect({ agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())
     return refusal('the servers have changed meanwhile', 'repeat the command')
   const secrets = { agentGeneration, secrets: [...rotated] }
-  if (distribution === 'none') return obeyed(secrets)
+  if (distribution === 'none') return effect(secrets)
   if (plan.act !== null) return lockHeld(plan)
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan))
     return refusal('a rollout is under way', 'let it finish: see `muster rollout status`')
-  const few = restartError(plan)
-  if (plan.datastore.clusterId !== null && few !== null && !acceptDowntime)
-    return refusal(few, 'accept that with --accept-downtime, or add servers first')
-  return obeyed({ ...secrets, ...rotateK3s(plan, acceptDowntime) })
+  const tooFew = restartError(plan)
+  if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime)
+    return refusal(tooFew, 'accept that with --accept-downtime, or add servers first')
+  return effect({ ...secrets, ...rotateK3s(plan, acceptDowntime) })
 }
 
-const STEERED = {
+const ROLLOUT_CAUSES = {
   pause: 'paused',
   resume: 'resumed',
   abort: 'aborted',

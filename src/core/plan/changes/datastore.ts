@@ -113,7 +113,7 @@ export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan 
 export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
   const { node, attempt } = decline
   if (plan.act?.attempt === attempt) return next({ act: null }, node)
-  const under = plan.os?.under.filter((turn) => turn.attempt !== attempt) ?? []
+  const under = plan.os?.under.filter((rolloutStep) => rolloutStep.attempt !== attempt) ?? []
   return next({ os: plan.os === null ? null : { ...plan.os, under } }, node)
 }
 

@@ -24,8 +24,8 @@ export function settingsWithHeartbeat(
   heartbeatMs: number | null,
 ): ClusterSettings | null {
   const store = has(plan, 'settings.etcdHeartbeatMs') ? withHeartbeat : withOldHeartbeat
-  const paced = store(settings, heartbeatToStore(settings, heartbeatMs))
-  return clusterSettingsSchema.safeParse(paced).success ? paced : null
+  const updated = store(settings, heartbeatToStore(settings, heartbeatMs))
+  return clusterSettingsSchema.safeParse(updated).success ? updated : null
 }
 
 export function changeHeartbeat(plan: Plan, heartbeatMs: number, next: NextPlan): Plan | null {
@@ -35,9 +35,9 @@ export function changeHeartbeat(plan: Plan, heartbeatMs: number, next: NextPlan)
     heartbeatMs !== heartbeatIn(settingsOf(plan)) && heartbeatsOf(distribution).includes(heartbeatMs)
   if (!isNew || plan.act !== null || settingsUnderWay(plan) !== null || isOsUnderWay(plan)) return null
   if (k3s !== null && (k3s.external || isHeartbeatByPerson(k3s))) return null
-  const paced = settingsWithHeartbeat(plan, settings, heartbeatMs)
-  if (paced === null) return null
-  if (paced.k3s === null) return next({ settings: paced }, null)
-  const changes = changeKubernetes(plan, { settings: paced.k3s, acceptDowntime: false })
+  const updated = settingsWithHeartbeat(plan, settings, heartbeatMs)
+  if (updated === null) return null
+  if (updated.k3s === null) return next({ settings: updated }, null)
+  const changes = changeKubernetes(plan, { settings: updated.k3s, acceptDowntime: false })
   return changes === null ? null : next(changes, null)
 }

@@ -21,7 +21,7 @@ export const waitError = (fault: string): GuardedCommandFault => ({
   hint: 'wait, then try again; `muster run` does so by itself',
   later: true,
 })
-const never = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
+const permanentError = (fault: string, hint: string): GuardedCommandFault => ({ fault, hint, later: false })
 
 interface GuardedCommand {
   readonly node: NodeId
@@ -35,25 +35,28 @@ export function guardedCommandError(
 ): GuardedCommandFault | null {
   const { act, voters } = plan
   if (memberOf(plan, node) === undefined)
-    return never('the node is not a member of the cluster', '`muster status` shows what it is waiting for')
+    return permanentError(
+      'the node is not a member of the cluster',
+      '`muster status` shows what it is waiting for',
+    )
   if (origin !== node)
-    return never('a command runs only on the machine where it is given', 'run it on that machine')
-  const few = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
-  if (isServer(plan, node) && few !== null && !acceptDowntime)
-    return never(few, 'accept that with --accept-downtime, or add servers first')
+    return permanentError('a command runs only on the machine where it is given', 'run it on that machine')
+  const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
+  if (isServer(plan, node) && tooFew !== null && !acceptDowntime)
+    return permanentError(tooFew, 'accept that with --accept-downtime, or add servers first')
   if (act !== null)
     return waitError(`${nameOf(plan, act.node)} holds act ${act.attempt} (${lockWord(act.kind)})`)
   // This would deadlock: no node is healthy without a datastore, and creating the datastore needs the lock.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null)
     return waitError('there is no datastore yet')
   const changing = [
-    ...(plan.os?.under ?? []).map((turn) => turn.node),
+    ...(plan.os?.under ?? []).map((rolloutStep) => rolloutStep.node),
     ...(settingsUnderWay(plan)?.under ?? []),
   ]
   if (changing.length > 0) {
-    const fault = waitError(`a rollout is changing ${changing.map((id) => nameOf(plan, id)).join(', ')}`)
+    const error = waitError(`a rollout is changing ${changing.map((id) => nameOf(plan, id)).join(', ')}`)
     const hint = `wait until it ends; if it never will, run ${osBreakText(plan)}`
-    return isOsUnderWay(plan) ? { ...fault, hint } : fault
+    return isOsUnderWay(plan) ? { ...error, hint } : error
   }
   return null
 }

@@ -32,8 +32,8 @@ export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): stri
   if (names.length > 0)
     return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
   if (settingsUnderWay(plan)?.state === 'running') return 'a rollout of the distribution is under way'
-  const fault = restoreError(plan) ?? downtimeError(plan, policy)
-  if (fault !== null) return fault
+  const error = restoreError(plan) ?? downtimeError(plan, policy)
+  if (error !== null) return error
   if (policy.snapshot && !hasSnapshots(plan))
     return 'muster cannot take a snapshot of this cluster’s datastore: leave out --snapshot'
   const digests = target.images.map(({ digest }) => digest)
@@ -45,10 +45,10 @@ export function downtimeError(
   { voters }: Plan,
   { acceptDowntime }: Pick<RolloutPolicy, 'acceptDowntime'>,
 ): string | null {
-  const few = tooFewServers(voters.length, 'the cluster has no quorum while one reboots')
-  return few === null || acceptDowntime
+  const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one reboots')
+  return tooFew === null || acceptDowntime
     ? null
-    : `${few}: accept the downtime with --accept-downtime, or add servers first`
+    : `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
 }
 
 export function beginOs(plan: Plan, { target, policy }: ImageUpgrade, before: string | null): OsRollout {
@@ -120,7 +120,7 @@ export function rebootAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | nu
   const { os } = plan
   if (os?.state !== 'running' || settingsUnderWay(plan)?.state === 'running') return null
   if (isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
-  if (os.under.some((turn) => turn.node === node)) return null
+  if (os.under.some((rolloutStep) => rolloutStep.node === node)) return null
   const atOnce = os.isCanaryPassed ? os.policy.maxUnavailable : 1
   if (os.under.length >= atOnce) return null
   const acts = plan.acts + 1
@@ -153,12 +153,14 @@ function withOsSnapshot(plan: Plan, node: NodeId): Plan {
 
 export function failedAgent(
   plan: Plan,
-  turn: { readonly node: NodeId; readonly attempt: number },
+  rolloutStep: { readonly node: NodeId; readonly attempt: number },
   reason: string,
   next: NextPlan,
 ): Plan | null {
   const rollout = rolloutOf(plan, 'image')
-  const isItsTurn = rollout?.under.some(({ node, attempt }) => node === turn.node && attempt === turn.attempt)
-  if (rollout === null || isItsTurn !== true) return null
-  return next(storeRollout(plan, failedAt(plan, rollout, turn, reason)), turn.node)
+  const isCurrentStep = rollout?.under.some(
+    ({ node, attempt }) => node === rolloutStep.node && attempt === rolloutStep.attempt,
+  )
+  if (rollout === null || isCurrentStep !== true) return null
+  return next(storeRollout(plan, failedAt(plan, rollout, rolloutStep, reason)), rolloutStep.node)
 }

@@ -39,7 +39,7 @@ export function resumed(rollout: Rollout): Rollout | null {
 const withoutRolloutStep = (rollout: Rollout, node: NodeId): Rollout => ({
   ...rollout,
   holder: rollout.holder === node ? null : rollout.holder,
-  under: rollout.under.filter((turn) => turn.node !== node),
+  under: rollout.under.filter((rolloutStep) => rolloutStep.node !== node),
 })
 
 export function completed(plan: Plan, rollout: Rollout, node: NodeId): Rollout {
@@ -128,9 +128,9 @@ export function breakRolloutStep(
   attempt: number,
 ): { readonly node: NodeId; readonly changes: ReturnType<typeof storeRollout> } | null {
   const rollout = rolloutOf(plan, 'image')
-  const turn = rollout?.under.find((one) => one.attempt === attempt)
-  if (rollout === null || turn === undefined) return null
-  const { node } = turn
+  const rolloutStep = rollout?.under.find((one) => one.attempt === attempt)
+  if (rollout === null || rolloutStep === undefined) return null
+  const { node } = rolloutStep
   const why = `a person ended the turn of ${nameOf(plan, node)}`
   return { node, changes: storeRollout(plan, halted(withoutRolloutStep(rollout, node), node, why)) }
 }

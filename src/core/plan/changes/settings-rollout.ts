@@ -111,6 +111,7 @@ export function turnAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | null
 
 export function turnedAgent(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
   const rollout = rolloutOf(plan, 'settings')
-  if (rollout?.number !== number || !rollout.under.some((turn) => turn.node === node)) return null
+  if (rollout?.number !== number || !rollout.under.some((rolloutStep) => rolloutStep.node === node))
+    return null
   return next(storeRollout(plan, completed(plan, rollout, node)), node)
 }

@@ -23,11 +23,11 @@ export function steer(
   plan: Plan,
   { kind: named, to, limits, restoreSnapshot }: Steering,
 ): Partial<Plan> | CommandRefusal {
-  const kind = kindMeant(plan, named)
+  const kind = targetKind(plan, named)
   const asked = withoutUndefined(limits ?? {})
   if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null)
     return refuse('no rollout is under way')
-  const unknown = kind === 'image' ? null : unknownTo(plan, kind, to, asked)
+  const unknown = kind === 'image' ? null : unsupportedError(plan, kind, to, asked)
   if (unknown !== null) return unknown
   const on = kind === 'image' ? withLimits(plan, asked) : plan
   const rollout = rolloutOf(on, kind)
@@ -42,32 +42,32 @@ export function steer(
     }
     case 'limit': {
       if (kind !== 'image') return storeRollout(on, { ...rollout, acceptDowntime: true })
-      const fault = downtimeError(on, rollout)
-      return fault === null ? storeRollout(on, rollout) : refuse(fault)
+      const error = downtimeError(on, rollout)
+      return error === null ? storeRollout(on, rollout) : refuse(error)
     }
     case 'abort':
       return abort(on, rollout)
     case 'rollback': {
       const back = beginOsRollback(on, restoreSnapshot === true)
       if (typeof back === 'string') return refuse(back)
-      const fault = upgradeError(on, back)
-      return fault === null ? { os: back } : refuse(fault)
+      const error = upgradeError(on, back)
+      return error === null ? { os: back } : refuse(error)
     }
     default:
       return assertNever(to)
   }
 }
 
-const refuse = (fault: string): CommandRefusal => refusal(fault, 'see `muster rollout status`')
+const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster rollout status`')
 
 /** Returns the rollout that a command targets: the image rollout with `--os`, or else the one the status shows. */
-function kindMeant(plan: Plan, named: Steering['kind']): RolloutKind {
+function targetKind(plan: Plan, named: Steering['kind']): RolloutKind {
   if (named === 'os') return 'image'
   if (plan.errand !== undefined) return 'command'
   return settingsUnderWay(plan) !== null || plan.os === null ? 'settings' : 'image'
 }
 
-function unknownTo(
+function unsupportedError(
   { os }: Plan,
   kind: 'settings' | 'command',
   to: SteeringCommand,
@@ -96,8 +96,8 @@ function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
   // Aborting is allowed while the snapshot is being restored, because the snapshot may be unusable.
-  const fault = snapshotToTake(plan) === null ? restoreError(plan) : null
-  if (fault !== null) return refuse(fault)
+  const error = snapshotToTake(plan) === null ? restoreError(plan) : null
+  if (error !== null) return refuse(error)
   const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }
   return { ...storeRollout(withoutRestore, aborted), ...giveUpSnapshot(plan) }
 }

@@ -19,12 +19,12 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   if (pods.some((pod) => index.localVolumeOf(pod) !== undefined)) return 'volume'
   if (app.wanted === 1) return 'single'
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
-  const places = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
-  if (places.length === 0) return 'no-place'
+  const candidates = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
+  if (candidates.length === 0) return 'no-place'
   // Spreading the app is tried again if another suitable machine has become ready since the last attempt.
   const isTried = pods.some(
     ({ notSpread, createdAt }) =>
-      notSpread === 'came-back' && places.every(({ changedAt }) => changedAt <= createdAt),
+      notSpread === 'came-back' && candidates.every(({ changedAt }) => changedAt <= createdAt),
   )
   if (isTried) return 'came-back'
   return pods.some(({ notSpread }) => notSpread === 'refused') ? 'refused' : 'chance'

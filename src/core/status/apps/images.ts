@@ -5,7 +5,7 @@ import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 /** A kubelet lists at most this many images in its Node status, largest first. */
 const LISTED_MAX = 50
 /** At most this many machines are checked, or a large cluster would download every image hundreds of times. */
-const PLACES_MAX = 5
+const CANDIDATES_MAX = 5
 
 export interface MissingImage {
   /** A pod that runs the image. */
@@ -26,11 +26,11 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
   const pod = movablePodOf(app, index)
   if (pod === undefined) return []
   const running = index.machinesOf([app])
-  const places = index.working
+  const candidates = index.working
     .values()
     .filter((node) => hasPlace(node, app))
-    .take(PLACES_MAX)
-  return [...places].flatMap(({ name: machine, images }) => {
+    .take(CANDIDATES_MAX)
+  return [...candidates].flatMap(({ name: machine, images }) => {
     // An empty list proves nothing: a kubelet can be configured to report no images.
     if (running.has(machine) || images.length === 0) return []
     const names = new Set(images.flat())

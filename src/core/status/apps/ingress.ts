@@ -42,22 +42,24 @@ export function entrancesOf(index: WorkloadIndex): Entrance[] {
   }))
   const classesOf = (name: string): IngressClass[] => {
     if (name !== '') return classes.filter((each) => each.name === name)
-    const usual = classes.filter(({ isDefault }) => isDefault)
-    return usual.length > 0 ? usual : [...classes]
+    const defaults = classes.filter(({ isDefault }) => isDefault)
+    return defaults.length > 0 ? defaults : [...classes]
   }
   return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, own]) => {
-    const fitting = classesOf(name)
+    const matching = classesOf(name)
     // Without an IngressClass object, a controller still serves Ingresses that name it or that name no class.
-    const words = fitting.length > 0 ? fitting.map(({ controller }) => controller) : [name]
-    const isMeant = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
+    const words = matching.length > 0 ? matching.map(({ controller }) => controller) : [name]
+    const matchesClass = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
     const backends = own.flatMap(({ namespace, services: names }) =>
       names.flatMap((each) => serviceNamed.get(fullName({ namespace, name: each })) ?? []),
     )
     return {
       className: name === '' ? null : name,
       ingresses: own,
-      controllers: running.flatMap(({ ofClass, found }) => (isMeant(ofClass) ? found : [])),
-      isKnown: fitting.every(({ controller }) => CONTROLLERS.some(({ ofClass }) => ofClass.test(controller))),
+      controllers: running.flatMap(({ ofClass, found }) => (matchesClass(ofClass) ? found : [])),
+      isKnown: matching.every(({ controller }) =>
+        CONTROLLERS.some(({ ofClass }) => ofClass.test(controller)),
+      ),
       apps: new Set([...new Set(backends)].flatMap((service) => index.behind(service))),
     }
   })

@@ -19,7 +19,9 @@ interface Reason {
 
 /** Returns the health of every app. Apps that are down come first, then apps with too few ready pods. */
 export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
-  const apps = new Map(index.read.workloads.map((workload) => [workload, byPods(workload, index, wallMs)]))
+  const apps = new Map(
+    index.read.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
+  )
   const entrances = entrancesOf(index)
   const areDown = (controllers: Entrance['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
@@ -42,7 +44,7 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
     .sort((a, b) => rank(a) - rank(b))
 }
 
-function byPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
+function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
   const { kind, namespace, name, wanted, failure } = workload
   const app = { kind, namespace, name, ready: index.readyOf(workload), wanted, why: null }
   if (isUp(app) || index.read.placement === null) return app
@@ -70,12 +72,13 @@ const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: 
 function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
   if (index.isServing(pod)) return null
   if (pod.isOver) return pod.fault === null ? null : { cause: 'over', text: pod.fault }
-  const home = index.localVolumeOf(pod)?.machine ?? null
-  const homeError = home === null ? null : machineError(home, index)
-  if (homeError !== null) return { cause: 'lost', text: `its volume is on ${home}, which ${homeError}` }
-  const fault = pod.machine === null ? null : machineError(pod.machine, index)
-  if (fault !== null) {
-    const text = `on ${pod.machine}, which ${fault}${outlookOf(pod, kind, index, wallMs)}`
+  const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
+  const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
+  if (volumeMachineError !== null)
+    return { cause: 'lost', text: `its volume is on ${volumeMachine}, which ${volumeMachineError}` }
+  const error = pod.machine === null ? null : machineError(pod.machine, index)
+  if (error !== null) {
+    const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
     // A terminating pod of a Deployment has low priority, because its replacement pod explains more.
     return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
   }
@@ -104,13 +107,13 @@ function machineError(name: string, { silent, nodes }: WorkloadIndex): string | 
 }
 
 /** Describes what happens next to a pod on a failed machine, based on the Node's taint and the pod's tolerations. */
-function outlookOf(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
+function evictionText(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
   if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
   const taint = nodes.get(pod.machine ?? '')?.taint ?? null
   if (kind === 'DaemonSet' || pod.isLeaving || taint === null) return ''
-  const fitting = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
+  const matching = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
   // Kubernetes applies the first matching toleration.
-  const [{ seconds } = { seconds: 0 }] = fitting
+  const [{ seconds } = { seconds: 0 }] = matching
   if (seconds === null) return '; its toleration keeps it there'
   const minutes = Math.ceil((taint.addedAt + 1_000 * seconds - wallMs) / 60_000)
   return minutes > 0 ? `; Kubernetes starts it elsewhere in ${minutes} min` : ''

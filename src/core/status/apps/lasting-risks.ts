@@ -7,7 +7,7 @@ import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './out
 import { fullName, groupBy, keyOf } from './workloads.ts'
 
 /** How long an app is at risk before the event is raised: twice the time that muster needs to spread an app. */
-const RISK_PATIENCE_MS = 10 * 60_000
+const RISK_DELAY_MS = 10 * 60_000
 /** Risks can last for years, so they may fill only half of the outage list. The rest is for apps that are down. */
 const RISKS_MAX = OUTAGES_MAX / 2
 
@@ -34,11 +34,13 @@ export function watchRisks(
   const outages = before.outages.map((one) =>
     isOpen(one) && one.apps.every(isOver) ? { ...one, up: endClusterEvent(one, at) } : one,
   )
-  const told = new Set(outages.filter(isOpen).flatMap((one) => one.apps))
+  const reported = new Set(outages.filter(isOpen).flatMap((one) => one.apps))
   const risky =
-    machinesInTurn(status).length > 0 ? [] : apps.filter((app) => app.risk != null && !told.has(keyOf(app)))
+    machinesInTurn(status).length > 0
+      ? []
+      : apps.filter((app) => app.risk != null && !reported.has(keyOf(app)))
   const sinceOf = (app: AppHealth): number => before.untold.get(keyOf(app)) ?? wallMs
-  const due = risky.filter((app) => wallMs - sinceOf(app) >= RISK_PATIENCE_MS)
+  const due = risky.filter((app) => wallMs - sinceOf(app) >= RISK_DELAY_MS)
   for (const [hint, alike] of groupBy(due, ({ risk }) => [risk?.hint ?? ''])) {
     if (outages.length >= RISKS_MAX) break
     const together = alike.slice(0, TOGETHER_MAX)

@@ -27,7 +27,7 @@ export const UP_PATIENCE_MS = 60_000
 /** Ended outages stay for this long, so that the other servers see the end. */
 const ENDED_KEPT_MS = 10 * 60_000
 /** If more apps than this go down at once, they share one event: probably a machine or the Ingress has failed. */
-const APART_MAX = 3
+const SEPARATE_EVENTS_MAX = 3
 /** The maximum number of apps in one outage, which must fit into one peer RPC frame. */
 export const TOGETHER_MAX = 100
 export const OUTAGES_MAX = 128
@@ -77,10 +77,12 @@ export function watchApps(
       return wallMs - since < UP_PATIENCE_MS ? outage : { ...outage, up: upClusterEvent(outage, back, at) }
     })
 
-  const told = new Set(outages.flatMap((outage) => (outage.up === null && !outage.isRisk ? outage.apps : [])))
+  const reported = new Set(
+    outages.flatMap((outage) => (outage.up === null && !outage.isRisk ? outage.apps : [])),
+  )
   const isPlanned = machinesInTurn(status).length > 0 || status.restore !== undefined
   const suspects = [...down]
-    .filter(([key]) => !told.has(key))
+    .filter(([key]) => !reported.has(key))
     .map(([key, app]) => {
       const began = wallMs - Math.min(app.downMs ?? 0, UNSEEN_MAX_MS)
       const { since, unexcusedSince } = before.suspects.get(key) ?? { since: began, unexcusedSince: began }
@@ -92,7 +94,7 @@ export function watchApps(
         wallMs - unexcusedSince >= DOWN_PATIENCE_MS || wallMs - since >= START_MS,
     )
     .map(({ app }) => app)
-  const size = due.length > APART_MAX ? TOGETHER_MAX : 1
+  const size = due.length > SEPARATE_EVENTS_MAX ? TOGETHER_MAX : 1
   for (let from = 0; from < due.length && outages.length < OUTAGES_MAX; from += size) {
     const together = due.slice(from, from + size)
     const id = `${status.cluster.era}:app:${at}:${from}`

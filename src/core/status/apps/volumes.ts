@@ -44,7 +44,7 @@ export type Departure = 'remove' | 'revoke' | 'replace' | 'reset' | 'erase'
 
 const RESTORE_THEM =
   'their apps are down until you restore them on another machine, with `muster volume restore`'
-const FATES: Readonly<Record<Departure, string>> = {
+const CONSEQUENCES: Readonly<Record<Departure, string>> = {
   remove: RESTORE_THEM,
   revoke: RESTORE_THEM,
   replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
@@ -60,7 +60,7 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
   )
   return [
     ...listed(
-      `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${FATES[how]}:`,
+      `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${CONSEQUENCES[how]}:`,
       own,
       false,
     ),

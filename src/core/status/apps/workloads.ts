@@ -136,9 +136,9 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
 }
 
 /** The kubelet of a failing machine may still renew its lease this long after muster's last heartbeat. */
-const LAST_WORD_MS = 5_000
+const LEASE_GRACE_MS = 5_000
 /** A kubelet's lease counts as fresh for this long. The kubelet renews it every ten seconds. */
-const RENEWED_MS = 25_000
+const LEASE_FRESH_MS = 25_000
 
 /** Lookup tables for the Kubernetes objects, built once so that evaluating all apps takes linear time. */
 export class WorkloadIndex {
@@ -165,11 +165,11 @@ export class WorkloadIndex {
     // If only the muster daemon is down, the kubelet keeps renewing its lease and the pods keep running.
     const hasKubelet = ({ name, lastSeenMs }: StatusNode): boolean => {
       const { isReady = false, renewedAt = null } = this.nodes.get(name) ?? {}
-      const silentSince = lastSeenMs === null ? 0 : wallMs - lastSeenMs
-      return isReady && (renewedAt ?? 0) > Math.max(silentSince + LAST_WORD_MS, read.readAt - RENEWED_MS)
+      const lastSeenAt = lastSeenMs === null ? 0 : wallMs - lastSeenMs
+      return isReady && (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, read.readAt - LEASE_FRESH_MS)
     }
-    const silent = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
-    this.silent = new Map(silent.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
+    const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
+    this.silent = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
     this.working = nodes.filter(({ name, isReady }) => isReady && !this.silent.has(name))
     const apps = read.workloads.filter(
       ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
