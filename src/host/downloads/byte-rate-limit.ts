@@ -1,3 +1,4 @@
+/** Limits the bandwidth of file transfers. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { RateLimit } from '../base/rate-limit.ts'
 

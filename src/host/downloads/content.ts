@@ -1,4 +1,4 @@
-/** Binaries and images for every node: downloaded once from their origin, then passed from node to node. */
+/** Distributes binaries and images: a file is downloaded once from its origin URL, then shared between peers. */
 import { createHash } from 'node:crypto'
 import { basename } from 'node:path'
 import { Readable } from 'node:stream'
@@ -19,13 +19,13 @@ import { ContentStore } from './store.ts'
 
 export type { ContentNetwork, Progress } from './download-options.ts'
 
-/** More would slow each other down. */
+/** The maximum number of concurrent downloads. More would only compete for bandwidth. */
 const ACTIVE_MAX = 2
 
 export interface ContentOptions extends LogAndCount {
-  /** Its own, within the state directory. */
+  /** A dedicated subdirectory of the state directory that stores the files. */
   readonly directory: string
-  /** For sending and receiving each. */
+  /** The bandwidth limit, applied separately to sending and receiving. Null means unlimited. */
   readonly bytesPerSecond: number | null
   readonly origin: OriginOptions
 }
@@ -33,29 +33,29 @@ export interface ContentOptions extends LogAndCount {
 export interface EnsureOptions {
   readonly signal?: AbortSignal
   readonly progress?: (progress: Progress) => void
-  /** Files that may have most of its blocks, such as older images. Members then send only the others. */
+  /** Paths of similar local files, such as older images. Peers send only the blocks that these files lack. */
   readonly similar?: readonly string[]
 }
 
 export interface Content {
   join(network: ContentNetwork): Promise<void>
-  /** Keeps trying; what fails is in `progress` and {@link problems}. */
+  /** Downloads the artefact if needed and returns its path. Errors are retried and reported in {@link problems}. */
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
-  /** For peers too. */
+  /** Copies a local file into the store, where peers can download it. */
   adoptLocal(path: string): Promise<Artefact>
-  /** Moves a finished file of the same file system here. It stays while an owner keeps it. */
+  /** Moves a finished file on the same file system into the store. Use {@link keep} to retain the file. */
   adoptPart(part: PartialFile): Promise<void>
-  /** A manifest, for servers too. */
+  /** Stores the text of a Kubernetes manifest. Servers can download it, but agents cannot. */
   adoptText(name: string, text: string): Promise<Artefact>
-  /** A manifest that another server has, and that the plan is about to name. */
+  /** Downloads a Kubernetes manifest from another server before the plan refers to it. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
-  /** This file is a manifest, and may hold Secrets. To an agent this machine then seems not to have it. */
+  /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
   withhold(sha256: string): void
-  /** For peers. @throws ContentError also for a wrong checksum */
+  /** Verifies a local file and shares it with peers. @throws ContentError on an I/O error or a checksum mismatch */
   offer(sha256: string, path: string): Promise<void>
   /**
-   * For peers too, while an owner keeps it. Reads nothing if it is there already.
-   * @returns the actual checksum; if wrong, nothing was stored
+   * Stores a stream and shares it with peers while {@link keep} retains it. Reads nothing if it is already stored.
+   * @returns the actual checksum. On a mismatch, nothing was stored.
    */
   take(
     artefact: { readonly name: string; readonly sha256: string; readonly size: number },
@@ -63,11 +63,11 @@ export interface Content {
     signal: AbortSignal,
   ): Promise<string>
   find(sha256: string): Promise<string | null>
-  /** Whether any member can get all of the file from this one. */
+  /** Returns whether this machine has the complete file and serves it to every member. */
   isShared(sha256: string): Promise<boolean>
   /**
-   * Once all {@link ARTEFACT_OWNERS} have called it, removes all others, except those stored in this run or
-   * being downloaded.
+   * Sets the files that one owner needs. Once all {@link ARTEFACT_OWNERS} have done so, unneeded files are deleted,
+   * except those that are being downloaded or that this process adopted.
    */
   keep(sha256s: Iterable<string>, keeper?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
@@ -184,7 +184,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       given.removeEventListener('abort', leave)
       if (progress !== undefined) under.listeners.delete(progress)
       under.waiting -= 1
-      // The next download resumes this one.
+      // Cancel the download when the last caller stops waiting. A later download resumes the partial file.
       if (under.waiting === 0) under.controller.abort(given.reason)
     }
   }
@@ -206,7 +206,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       for (let under = downloads.get(artefact.sha256); ; under = downloads.get(artefact.sha256)) {
         if (under === undefined) return await join(begin(artefact, known), ensuring)
         if (!under.controller.signal.aborted) return await join(under, ensuring)
-        // Nobody wanted it any more: it is just ending.
+        // The previous download of this file was cancelled. Wait for it to end before starting a new one.
         await under.path.catch(() => undefined)
       }
     },

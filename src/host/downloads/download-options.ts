@@ -1,3 +1,4 @@
+/** Defines the dependencies and the progress report of a download. */
 import type { NodeId } from '../../core/base/ids.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
@@ -11,9 +12,9 @@ export interface ContentNetwork {
   readonly id: NodeId
   connected(): readonly NodeId[]
   readonly streams: Streams
-  /** Admitted and not revoked, without this node. Only they are served and asked. */
+  /** Lists the other admitted, unrevoked members. Files are exchanged only with these members. */
   members(): readonly ContentMember[]
-  /** Called for every slice that a peer receives. */
+  /** Must be fast, because membership is checked again for every chunk sent to a peer. */
   isMember(peer: NodeId): boolean
   mayHaveManifests(peer: NodeId): boolean
 }
@@ -21,7 +22,7 @@ export interface ContentNetwork {
 interface ContentMember {
   readonly id: NodeId
   readonly alive: boolean
-  /** It may be behind a slow line. */
+  /** Whether the member is at another site, so that the connection to it may be slow. */
   readonly isFar?: boolean
 }
 
@@ -41,7 +42,7 @@ export interface DownloadOptions extends LogAndCount {
   readonly store: ContentStore
   readonly origin: OriginOptions
   readonly pace: ByteRateLimit
-  /** Members need not send these blocks. */
+  /** The index of blocks that exist locally, which peers do not need to send. */
   readonly known: BlockIndex | null
   network(): ContentNetwork | null
   makeRoom(): Promise<void>

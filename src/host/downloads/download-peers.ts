@@ -1,4 +1,4 @@
-/** Asks members about one artefact again and again, except those that sent nothing good. */
+/** Polls peers for their progress on one artefact, and tracks which peers are slow, failing or banned. */
 
 import { millis, type NodeId } from '../../core/base/ids.ts'
 import { type FileHolder, FOLLOWERS_MAX } from '../../core/file-sources.ts'
@@ -9,30 +9,30 @@ import { FILE_PROTOCOL, type FileInfo } from './file-protocol.ts'
 import { type FileResponse, getFile } from './get-file.ts'
 import type { WrongFileReport } from './origin-record.ts'
 
-/** Enough to find one that has something. */
+/** The maximum number of peers polled per round. A sample of this size is enough to find a source. */
 const ASKED_MAX = 16
-/** It reads the whole file before its first report. */
+/** The timeout of a status query. It is long because a peer hashes the whole file before its first response. */
 const ANSWER_MS = 60_000
-/** One that has reported it starts at once. */
+/** The timeout of a data request. The peer has already verified the file, so it should respond immediately. */
 const BEGIN_MS = 10_000
-/** After a failure to send what it has, doubling. */
+/** The base delay of the exponential backoff after a failed transfer from a peer. */
 const RETRY_MS = 1_000
 const RETRY_MAX_MS = 5 * 60_000
-/** After a wrong file, or a broken protocol. */
+/** How long a peer is banned after it sends a corrupt file or violates the protocol. */
 const BAN_MS = 10 * 60_000
-/** For a release that does not know the request. */
+/** The polling interval for peers whose muster release does not support the file protocol. */
 const OLDER_MS = 30_000
 const SLOW_MS = 10 * 60_000
 
 interface DownloadPeer {
   answer: FileInfo | null
-  /** When it last had more. */
+  /** When the peer last reported download progress. */
   movedAt: number
   askedAt: number
   isAsked: boolean
-  /** Until then it is neither asked nor believed. */
+  /** Until this time, the peer is not polled and is not used as a source. */
   bannedUntil: number
-  /** Until then nothing is downloaded from it. */
+  /** The end of the backoff after a failed transfer. Until then, nothing is downloaded from the peer. */
   restsUntil: number
   failures: number
   slowUntil: number
@@ -63,7 +63,7 @@ export class DownloadPeers {
     this.#onNews = onNews
   }
 
-  /** What came over the network. With known blocks the file grows by much more. */
+  /** The bytes received from peers over the network. With delta transfer, this is far less than the file size. */
   get sentBytes(): number {
     return this.#sentBytes
   }
@@ -86,7 +86,7 @@ export class DownloadPeers {
     for (const id of asked) void this.#ask(id)
   }
 
-  /** Sources, and members that ask the origin too. */
+  /** Returns the last reported download state of each member that has responded and is not banned. */
   holders(): FileHolder[] {
     const now = performance.now()
     const members = new Map(
@@ -117,7 +117,7 @@ export class DownloadPeers {
     })
   }
 
-  /** Enough members have answered. */
+  /** Whether enough live members have responded to choose a download source. */
   get isComplete(): boolean {
     const alive =
       this.#ports
@@ -132,7 +132,7 @@ export class DownloadPeers {
     return known.length >= Math.min(alive.length, ASKED_MAX)
   }
 
-  /** Older releases cannot send files. */
+  /** Whether a connected peer runs a muster release that is too old for the file protocol. */
   get hasOlder(): boolean {
     return (
       this.#ports
@@ -148,14 +148,14 @@ export class DownloadPeers {
     )
   }
 
-  /** `gives` is false if it has enough other receivers. */
+  /** Requests the file from a peer, starting at offset `from`. The response has `gives: false` if the peer is busy. */
   async take(id: NodeId, from: number, others: number, signal: AbortSignal): Promise<FileResponse> {
     const asked = await this.#question(id, from, others, signal)
     this.#heard(id, asked)
     return asked
   }
 
-  /** Though it had more. */
+  /** Records a failed transfer and backs off from the peer. A protocol violation also bans the peer. */
   failed(id: NodeId, error: unknown): void {
     if (error instanceof ProtocolViolation) this.ban(id, error.message)
     const peer = this.#of(id)

@@ -1,8 +1,7 @@
 /**
- * Downloads one artefact from the source that core/file-sources.ts chooses: a member, or the origin. Data
- * stays when the source changes.
- *
- * Only the whole's SHA-256 decides. If it is wrong, the download restarts without those who supplied it.
+ * Downloads one artefact from the source that core/file-sources.ts chooses: a peer or the origin URL. Downloaded data
+ * is kept when the source changes. If the SHA-256 of the complete file is wrong, the download restarts without the
+ * sources that supplied the data.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
@@ -25,22 +24,22 @@ import type { PartialFile } from './partial-file.ts'
 import type { FileStatus } from './serve-files.ts'
 
 const TICK_MS = 250
-/** Between requests to the others, without and with a source. */
+/** The intervals for polling peers while the download has no source, and while it has one. */
 const SEEK_MS = 500
 const LOOK_MS = 2_000
 const DISK_RETRY_MS = 5_000
-/** They need time to connect. */
+/** How long to wait before reporting that no peer has the file. Peers need time to connect. */
 const NOBODY_MS = 10_000
-/** For a source that nobody else uses. */
+/** How long to wait for an idle source before sharing a source that already serves other machines. */
 const PATIENCE_MS = 15_000
 const TRIAL_MS = 10_000
-/** Single bytes are no sign of life. */
+/** A peer that sends fewer bytes than this in one measurement interval counts as stalled. */
 const DEAD_BYTES = 16 * 1024
-/** Any other source is better. */
+/** A peer that sends fewer bytes than this in one measurement interval is slow, and other sources are preferred. */
 const SLOW_BYTES = 640 * 1024
-/** Between checks of the disk's free space. */
+/** The number of bytes written between two checks of free disk space. */
 const UNMEASURED_BYTES = 16 * 1024 ** 2
-/** Then only the origin is asked. */
+/** After this many corrupt copies from peers, the file is downloaded only from its origin URL. */
 const WRONG_COPIES_MAX = 2
 
 type BytesFrom = NodeId | 'origin' | 'an earlier run'
@@ -79,7 +78,7 @@ export class Download {
     this.#ports = ports
     this.#size = artefact.size
     this.#peers = new DownloadPeers(artefact, ports, signal, () => this.look())
-    // The origin's data does not matter while somebody has the right file.
+    // Ignore reports of a wrong file at the origin as long as some peer has a verified copy.
     const hasWhole = (): boolean => this.#others().some(({ isWhole }) => isWhole)
     this.#origin = new OriginRecord(artefact, () => (hasWhole() ? [] : this.#peers.wrong()))
   }
@@ -106,7 +105,7 @@ export class Download {
     return { bytes, size: this.#size, from: { ...this.#from }, problem: this.#problem }
   }
 
-  /** @throws the signal's reason, and nothing else */
+  /** Retries until the file is stored, and returns its path. Throws only if the signal aborts. */
   async run(): Promise<string> {
     const wake = (): void => this.#wake()
     this.#signal.addEventListener('abort', wake)
@@ -124,7 +123,7 @@ export class Download {
     }
   }
 
-  /** For a better source, or if the artefact came another way. */
+  /** Aborts the current transfer if a better source exists or the transfer is no longer needed. */
   look(): void {
     const { sha256 } = this.artefact
     if (this.#taking !== null) {
@@ -151,7 +150,7 @@ export class Download {
     this.look()
   }
 
-  /** @returns whether the artefact is here */
+  /** Makes one download attempt. Returns true if the artefact is now in the store. */
   async #goOn(): Promise<boolean> {
     const { store } = this.#ports
     const { sha256, size, url } = this.artefact
@@ -194,7 +193,7 @@ export class Download {
     const isAlone = hasOrigin && this.#wrongCopies >= WRONG_COPIES_MAX
     return chooseSource({
       sha256,
-      // Without a network, nobody takes turns.
+      // Before the peer network is up there are no peers to coordinate with, so any node ID works.
       self: this.#ports.network()?.id ?? nodeId(''),
       now: clock(),
       bytes: this.#part?.bytes ?? 0,
@@ -241,7 +240,7 @@ export class Download {
     const { gives, isWhole, bytes, pieces } = await this.#peers.take(id, from, others, signal)
     this.#size = this.artefact.size ?? (isWhole ? bytes : null)
     if (gives) return pieces
-    // Another node was quicker, and soon has something for this one.
+    // The peer is busy serving another machine, which will soon have data to share too.
     await sleep(TICK_MS, undefined, { signal })
     return null
   }
@@ -272,7 +271,7 @@ export class Download {
       try {
         if (part.bytes - measuredAt >= UNMEASURED_BYTES) {
           measuredAt = part.bytes
-          // A member can claim any size.
+          // Check free space against the configured size or the origin's size. A peer could claim any size.
           const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
           await this.#needSpace(Math.max(0, end - part.bytes))
         }
@@ -299,18 +298,18 @@ export class Download {
   #got(from: keyof Progress['from'], bytes: number): void {
     this.#from[from] += bytes
     this.#progressAt = clock()
-    // New bytes do not disprove a wrong checksum.
+    // Progress clears the reported problem, except for a checksum mismatch, which may still recur.
     if (this.#problem?.code !== 'MUSTER_E_CONTENT_CHECKSUM') this.#problem = null
   }
 
-  /** Leaves a member that has more, but sends little. */
+  /** Measures the current peer's throughput. Marks a slow peer, and aborts a stalled transfer. */
   #judge(): void {
     const [taking, part] = [this.#taking, this.#part]
     if (taking === null || taking.source === 'origin' || part === null) return
     const { source, trial } = taking
     if (clock() - trial.since < TRIAL_MS) return
     const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
-    // On a thin line a pack of blocks takes longer than a trial, and the file grows only when all of it is here.
+    // Count network bytes too: on a slow link, a batch of blocks may not reach the file within one interval.
     const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
     if (got < Math.min(DEAD_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
@@ -320,7 +319,7 @@ export class Download {
     taking.trial = { since: clock(), from: part.bytes, sent: this.#peers.sentBytes }
   }
 
-  /** Each machine has its own file. */
+  /** Copies the artefact from a `file:` URL, which each machine resolves on its own file system. */
   async #adopt(url: string): Promise<void> {
     try {
       const path = fileURLToPath(url)
@@ -368,7 +367,7 @@ export class Download {
     this.#idleSince = clock()
   }
 
-  /** The origin's fault, a member's or, for data of an earlier run, the disk's. */
+  /** Penalises the origin or the peers that supplied a corrupt file. Bad data resumed from disk penalises neither. */
   async #blame(givers: readonly BytesFrom[], found: string): Promise<void> {
     const { url } = this.artefact
     const peers = givers.filter((giver): giver is NodeId => giver !== 'origin' && giver !== 'an earlier run')
@@ -376,7 +375,7 @@ export class Download {
       return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
-    // Any of them may have lied. Different times keep them from meeting again.
+    // Any of these peers may have sent the bad data. Random ban lengths make the next try use a different set.
     const share = (): number => (peers.length === 1 ? 1 : Math.random())
     for (const peer of peers) this.#peers.ban(peer, 'gave a wrong file', share())
   }
@@ -400,7 +399,7 @@ export class Download {
   async #restFromDisk(error: unknown): Promise<false> {
     this.#signal.throwIfAborted()
     const fault = diskError(error, `cannot store ${this.artefact.name}`)
-    // A broken disk may not have what was written.
+    // After an I/O error, written data may be lost. Close the file so that the next attempt hashes it again.
     if (fault.code !== 'MUSTER_E_CONTENT_SPACE') {
       await this.#part?.close().catch(() => undefined)
       this.#part = null
@@ -411,5 +410,5 @@ export class Download {
   }
 }
 
-/** To tell them from a source's errors. */
+/** Wraps a local disk error, so that it is not attributed to the download source. */
 class WriteError extends Error {}

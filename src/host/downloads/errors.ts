@@ -1,3 +1,4 @@
+/** Defines the errors of file downloads, and maps them to problem codes. */
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
@@ -60,7 +61,7 @@ export const tooLarge = (what: string, bytes: number): ContentError =>
     'make it smaller: leave out what can be downloaded later, such as container images',
   )
 
-/** @param hasOlder machines of another release are connected, and may have it */
+/** @param hasOlder whether a connected peer runs an older release that cannot send the file */
 export const nobodyHas = (
   artefact: { readonly name: string; readonly sha256: string },
   hasOlder = false,
@@ -73,7 +74,7 @@ export const nobodyHas = (
       : 'load the file on one of the machines with `muster bundle load`, or add its address to the configuration',
   )
 
-/** A person can free a full disk, so it has its own code. */
+/** Converts a file system error to a ContentError. A full disk has its own code, because an operator can fix it. */
 export function diskError(error: unknown, what: string): ContentError {
   if (error instanceof ContentError) return error
   const errno = errorCode(error)

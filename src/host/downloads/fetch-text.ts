@@ -1,3 +1,4 @@
+/** Downloads a small HTTP resource into memory, with a size limit. */
 import { errorText } from '../../core/base/error-text.ts'
 import { type OriginOptions, openOrigin, redactedUrl } from './origin.ts'
 

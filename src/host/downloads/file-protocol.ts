@@ -1,35 +1,35 @@
 /**
- * How machines send each other files, one stream per request. Messages are DAG-CBOR, data is raw.
+ * Defines the peer file transfer protocol, with one stream per request. Messages are DAG-CBOR, data is raw.
  *
- *     → {file, from, others}      `from: null` only asks about the file
+ *     → {file, from, others}      `from: null` requests only the file's status
  *     ← {bytes, gives, …}
  *     ← data, data, …, an empty frame     from byte `from` to the end; a growing file is sent as it grows
  *     → {more}, {more}, …         how many further bytes may be sent
  *
- * If both say `inBlocks`, the data is that of blocks/block-stream.ts, and `{lacks}` answers each piece.
+ * If both sides set `inBlocks`, the data is a delta transfer (blocks/block-stream.ts), and `{lacks}` answers each piece.
  */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
 import { cborCodec } from '../net/p2p/streams/typed-stream.ts'
 
 export const FILE_PROTOCOL = '/muster/file/1'
-/** Two downloads, questions about them, and what is just ending. */
+/** The stream limit per peer. It allows for two downloads, their status queries, and streams that are closing. */
 export const STREAMS_MAX = 8
-/** At 1 Mbit/s, a heartbeat waits a quarter of a second for it. */
+/** The maximum size of a data frame. At 1 Mbit/s, one frame delays a heartbeat by a quarter of a second. */
 export const SLICE_BYTES = 32 * 1024
-/** More than is ever in flight (`FlowWindow` in get-file.ts). */
+/** The receive buffer limit. It exceeds the largest flow control window (`FlowWindow` in get-file.ts). */
 const WAITING_BYTES_MAX = 2 * 1024 * 1024
 const bytes = z.number().int().min(0).max(ARTEFACT_BYTES_MAX)
 
-/** Later releases may add fields, here and in the answer. */
+/** A file request. Unknown fields are ignored here and in the response, so that later releases can add fields. */
 export const questionSchema = z.object({
   /** An artefact's SHA-256, or a backup's name. */
   file: z.string().min(1).max(128),
-  /** How much the asking node has; null: it wants no data. */
+  /** The byte offset at which to start sending. Null requests only the status of the file. */
   from: bytes.nullable(),
-  /** No data if more than so many others receive the file. */
+  /** The sender declines if it already sends this file to more than this number of other peers. */
   others: z.number().int().min(0).max(64),
-  /** The asking node has older images, and wants only the blocks that they lack. */
+  /** Requests a delta transfer: only the blocks that are missing from the requester's older images. */
   inBlocks: z.boolean().optional(),
 })
 export type FileRequest = z.infer<typeof questionSchema>
@@ -39,17 +39,17 @@ export const answerSchema = z.object({
   bytes,
   isWhole: z.boolean(),
   wants: z.boolean(),
-  /** Downloads from the origin. */
+  /** Whether the responding machine is downloading the file from its origin URL. */
   asks: z.boolean(),
-  /** Downloads from a member. */
+  /** Whether the responding machine is downloading the file from a peer. */
   follows: z.boolean(),
-  /** Or something wrong. */
+  /** Whether a recent download from the origin URL failed or returned the wrong file. */
   failed: z.boolean(),
-  /** Checksum of the origin's wrong file, only from who asked the origin itself. */
+  /** The SHA-256 of a wrong file that the responding machine itself downloaded from the origin URL. */
   wrong: sum.nullable(),
-  /** Its receivers, who came before the asking node. */
+  /** The number of peers that are receiving this file and started before the requester. */
   followers: z.number().int().min(0),
-  /** Data follows. */
+  /** Whether the file data follows this response. */
   gives: z.boolean(),
   inBlocks: z.boolean().optional(),
 })

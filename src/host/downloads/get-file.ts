@@ -1,3 +1,4 @@
+/** Requests a file from a peer and receives it with flow control. */
 import type { NodeId } from '../../core/base/ids.ts'
 import { startRequest, viaPeer } from '../net/p2p/streams/request-response.ts'
 import type { Streams } from '../net/p2p/streams/streams.ts'
@@ -7,16 +8,16 @@ import { fromBlocks } from './blocks/block-stream.ts'
 import type { ByteRateLimit } from './byte-rate-limit.ts'
 import { FILE_REQUEST, type FileInfo, type FileRequest } from './file-protocol.ts'
 
-/** Bytes in flight. The maximum is a stream's window. */
+/** The initial, minimum and maximum number of bytes in flight. The maximum equals the stream's receive window. */
 const WINDOW_BEGIN = 128 * 1024
 const WINDOW_MIN = 64 * 1024
 const WINDOW_MAX = 1024 * 1024
-/** For all else on the line, such as heartbeats. */
+/** The target queueing delay that a transfer may cause for other traffic on the link, such as heartbeats. */
 const QUEUE_MS = 500
-/** A satellite's; more is others' queue. */
+/** The round-trip time of a satellite link. Any time above this is treated as queueing caused by other traffic. */
 const ROUND_TRIP_MAX_MS = 700
 export interface FileResponse extends FileInfo {
-  /** From the requested offset on. Throws if they break off. */
+  /** The file data from the requested offset. The generator throws if the transfer is interrupted. */
   readonly pieces: AsyncGenerator<Uint8Array, void, undefined>
 }
 
@@ -70,19 +71,19 @@ async function* taken(
 }
 
 /**
- * As much in flight as arrives in a moment: that uses a fast line, and spares a slow one a long queue, like
- * LEDBAT (RFC 6817).
+ * Sizes the flow control window from the measured throughput, like LEDBAT (RFC 6817). A transfer can then fill a fast
+ * link without building a long queue on a slow link.
  */
 export class FlowWindow {
   readonly #aheadMs: number
   #size = WINDOW_BEGIN
   #allowed = WINDOW_BEGIN
   #got = 0
-  /** To measure the round trip of a grant. */
+  /** The window update whose first byte has not arrived yet. It is used to measure throughput. */
   #awaited: { readonly byte: number; readonly since: number; readonly got: number } | null = null
 
   constructor(roundTripMs: number) {
-    // A grant takes effect a round trip later.
+    // The window must also cover the round trip that a window update needs to take effect.
     this.#aheadMs = QUEUE_MS + 1.5 * Math.min(ROUND_TRIP_MAX_MS, roundTripMs)
   }
 

@@ -1,4 +1,4 @@
-/** Finds address and checksum of the binary in a release of k3s. */
+/** Finds the download URL and the checksum of the binary of a k3s release. */
 import type { Artefact } from '../../core/file-sources.ts'
 import {
   K3S_FILES,
@@ -29,11 +29,11 @@ export const releaseArtefact = (
   size: null,
 })
 
-/** A list has some hundred bytes, so a server that takes longer is as good as none. */
+/** The timeout for downloading the checksum list, which has only a few hundred bytes. */
 const LIST_MS = 60_000
 
 /**
- * The pinned checksum, else the one in the release's own list. Only TLS vouches for that list.
+ * Returns the pinned checksum, or else looks it up in the release's checksum list, which only TLS authenticates.
  * @throws ContentError
  */
 export async function releaseChecksum(

@@ -1,13 +1,13 @@
-/** Downloads an artefact from its origin, across broken connections. */
+/** Downloads an artefact from its origin URL, and resumes after dropped connections. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ARTEFACT_BYTES_MAX, type Artefact } from '../../core/file-sources.ts'
 import { sizeMismatch } from './errors.ts'
 import { OriginError, type OriginOptions, openOrigin, originContentError } from './origin.ts'
 
-/** Then another node may try. */
+/** The number of consecutive failures after which this machine stops, so that another machine can try. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
-/** The longest back-off; beyond it, peers take this node for stalled. Longer pauses postpone its next turn. */
+/** The longest Retry-After to wait for here. During a longer wait, peers would consider the download stalled. */
 const REST_MAX_MS = 10_000
 
 export async function* fetchFromOrigin(

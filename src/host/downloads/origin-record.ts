@@ -1,6 +1,6 @@
 /**
- * Remembers an origin's failures, also those that members report: a wrong file is wrong for all. A mere
- * report counts once; then this node checks for itself.
+ * Tracks the failures of an origin URL and computes the retry backoff. A peer's report of a wrong file also counts as a
+ * failure, but only once, after which this machine checks the origin itself.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Millis, millis, type NodeId } from '../../core/base/ids.ts'
@@ -8,16 +8,16 @@ import type { Artefact } from '../../core/file-sources.ts'
 import { type ContentError, checksumMismatch } from './errors.ts'
 import { OriginError, redactedUrl } from './origin.ts'
 
-/** Doubling. */
+/** The initial delay before the origin is retried. The delay doubles after each failure. */
 const RETRY_MS = 60_000
 const RETRY_MAX_MS = 10 * 60_000
-/** The longest that an origin may ask for. */
+/** The upper limit for the delay that an origin can request with Retry-After. */
 const REST_MAX_MS = 60 * 60_000
-/** By then, a member that passed on a wrong file reports it, too. */
+/** How long to wait for a peer that forwarded a wrong file to report that the file came from the origin. */
 const WORD_MS = 5_000
 const LOOK_MS = 100
 
-/** A member got another file from the origin. */
+/** A peer's report that the origin served a file with an unexpected checksum. */
 export interface WrongFileReport {
   readonly id: NodeId
   readonly found: string
@@ -29,7 +29,7 @@ export class OriginRecord {
   #failures = 0
   #until: Millis = millis(0)
   #wrong: string | null = null
-  /** Believed since this node last checked. */
+  /** The peers whose reports were already counted since this machine last tried the origin. */
   readonly #believed = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
@@ -49,12 +49,12 @@ export class OriginRecord {
     return this.hasFailed(now) ? this.#wrong : null
   }
 
-  /** @param hasOthers others may ask meanwhile */
+  /** Records a failed download. @param hasOthers whether other members exist that can try the origin meanwhile */
   failed(error: ContentError, wrong: string | null, hasOthers: boolean, now: number): void {
     this.#wrong = wrong
     this.#believed.clear()
     const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
-    // Those who believe this report check first.
+    // After a wrong file, back off twice as long, so that a different machine checks the origin next.
     this.#putOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, REST_MAX_MS))
   }
 
@@ -72,7 +72,7 @@ export class OriginRecord {
     return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), first.found)
   }
 
-  /** If somebody got it from the origin, who passed it on did not lie. */
+  /** Returns whether a peer got this wrong checksum from the origin, which clears the peers that forwarded it. */
   async gave(found: string, signal: AbortSignal): Promise<boolean> {
     for (const until = performance.now() + WORD_MS; performance.now() < until; ) {
       if (this.#reports().some((report) => report.found === found)) return true

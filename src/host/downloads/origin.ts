@@ -1,6 +1,6 @@
 /**
- * Downloads by HTTP or HTTPS from any offset, with redirects, proxies (HTTP_PROXY, HTTPS_PROXY, NO_PROXY) and
- * a private CA. Redirects may lead anywhere, as the checksum decides.
+ * Downloads over HTTP or HTTPS from any offset, with support for proxies (HTTP_PROXY, HTTPS_PROXY, NO_PROXY) and a
+ * private CA. Redirects to any host are followed, because the caller verifies the checksum.
  */
 import { readFileSync } from 'node:fs'
 import {
@@ -21,14 +21,14 @@ import { retryAfterMs, retryAfterText } from './retry-after.ts'
 
 const REDIRECTS_MAX = 8
 const SILENCE_MS = 30_000
-/** No retry changes these. */
+/** The HTTP status codes that indicate a permanent error, for which a retry is pointless. */
 export const FINAL_STATUS: ReadonlySet<number> = new Set([400, 401, 403, 404, 405, 410, 451])
 
 export interface OriginOptions {
-  /** PEM, beside the usual ones. Reread at each request, as it may be renewed. */
+  /** A PEM file with additional trusted CAs. It is read for each request, because it may be renewed. */
   readonly caFile: string | null
   readonly env: Readonly<Record<string, string | undefined>>
-  /** For what has no checksum: https must not redirect to http. */
+  /** Rejects redirects from HTTPS to HTTP. Set this for downloads that have no checksum. */
   readonly staysSecure?: boolean
 }
 
@@ -39,11 +39,11 @@ export interface OriginBody {
 
 export class OriginError extends Error {
   override readonly name = 'OriginError'
-  /** Retrying soon is useless. */
+  /** Whether the error is permanent, so that an immediate retry would fail too. */
   readonly isFinal: boolean
-  /** As the server asks, in milliseconds. */
+  /** The delay that the server requested with Retry-After, or 0. */
   readonly restMs: number
-  /** Of HTTP; null without an answer. */
+  /** The HTTP status code, or null if there is none. */
   readonly status: number | null
   constructor(
     message: string,
@@ -57,7 +57,7 @@ export class OriginError extends Error {
   }
 }
 
-/** @throws OriginError, also while the pieces are read */
+/** Opens the URL at byte offset `start`. @throws OriginError, which reading the body can also throw */
 export async function openOrigin(
   url: string,
   start: number,
@@ -83,7 +83,7 @@ export async function openOrigin(
       if (Number(range?.[1]) === start) return { size: sizeOf(range?.[2], 0), pieces: from(response, 0) }
     }
     response.destroy()
-    // The checksum tells whether it is complete.
+    // 416 means that no bytes are left after the offset. The checksum then shows whether the file is complete.
     if (statusCode === 416 && start > 0) return { size: null, pieces: nothing() }
     const restMs = retryAfterMs(headers['retry-after'], Date.now())
     const what =
@@ -96,7 +96,7 @@ export async function openOrigin(
   throw new OriginError(`it redirects more than ${REDIRECTS_MAX} times`, true)
 }
 
-/** For messages: credentials and query may be secret. */
+/** Formats a URL for messages, without its credentials and query string, which may be secret. */
 export function redactedUrl(url: string): string {
   try {
     const { protocol, host, pathname } = new URL(url)
@@ -119,7 +119,7 @@ function parseUrl(text: string, base?: URL): URL {
     const url = new URL(text, base)
     if (['http:', 'https:'].includes(url.protocol)) return url
   } catch {
-    // The error below says it.
+    // An unparsable URL gets the same error as an unsupported scheme.
   }
   throw new OriginError('it is not an http or https address', true)
 }
@@ -147,7 +147,7 @@ function ask(url: URL, start: number, options: OriginOptions, signal: AbortSigna
   })
 }
 
-/** For one address of a name. Node's 250 ms never reach servers behind satellites. */
+/** The connection timeout per IP address of a host. Node's default of 250 ms is too short for satellite links. */
 const ATTEMPT_MS = 2_000
 
 export const requestTo = (url: URL, request: RequestOptions, ways: OriginOptions): ClientRequest =>

@@ -1,4 +1,4 @@
-/** An artefact being downloaded: others may read the file while it grows. */
+/** Writes and hashes a partly downloaded file, which peers can read while it grows. */
 import { createHash, type Hash } from 'node:crypto'
 import { constants } from 'node:fs'
 import { type FileHandle, open, rename, rm, stat, truncate } from 'node:fs/promises'
@@ -7,9 +7,9 @@ import { pipeline } from 'node:stream/promises'
 import { syncDirectory } from '../base/files/durable-file.ts'
 import type { ServedFile } from './serve-files.ts'
 
-/** More would hold up the datastore's writes. */
+/** The number of bytes written between syncs. Larger syncs would delay the datastore's writes. */
 const UNSYNCED_BYTES = 4 * 1024 ** 2
-/** Artefacts may be programs. */
+/** Stored files are executable, because some artefacts are programs. */
 export const MODE = 0o755
 
 export class PartialFile implements ServedFile {
@@ -42,7 +42,7 @@ export class PartialFile implements ServedFile {
     }
   }
 
-  /** After a power cut, a file longer than what reached the disk ends in zeros. */
+  /** Truncates the file to the part that was certainly synced. After a power cut, the rest may contain zeros. */
   static async cut(path: string): Promise<void> {
     const { size } = await stat(path)
     await truncate(path, Math.max(0, Math.floor(size / UNSYNCED_BYTES) - 1) * UNSYNCED_BYTES)
@@ -65,11 +65,11 @@ export class PartialFile implements ServedFile {
     return () => this.#watchers.delete(onChange)
   }
 
-  /** After a full disk, it may be called again. */
+  /** Appends data to the file. The call can safely be repeated after it failed on a full disk. */
   async append(piece: Uint8Array): Promise<void> {
     const end = this.#bytes + piece.length
     const isDue = Math.floor(end / UNSYNCED_BYTES) > Math.floor(this.#bytes / UNSYNCED_BYTES)
-    // `cut` relies on all but the last two steps being on the disk.
+    // Wait for the previous sync, because `cut` assumes that only the last two sync intervals can be lost.
     if (isDue) await this.#syncing
     for (let done = 0; done < piece.length; ) {
       const left = piece.length - done
@@ -94,13 +94,13 @@ export class PartialFile implements ServedFile {
     await this.#file.sync()
     await rename(this.source, name)
     await syncDirectory(dirname(name))
-    // A program that is open for writing cannot start.
+    // Linux cannot execute a file that is open for writing (ETXTBSY).
     await this.#file.close()
     this.#isWhole = true
     this.#tell()
   }
 
-  /** The next attempt resumes it. */
+  /** Closes the file but keeps it on disk, so that the next download can resume it. */
   async close(): Promise<void> {
     this.#isGone = true
     this.#tell()

@@ -1,7 +1,6 @@
 /**
- * NO_PROXY as curl and Go read it, so that one value works for k3s and muster. Node's agents know neither
- * networks (`10.0.0.0/8`) nor subdomains (`example.org` for `s3.example.org`), and ignore a proxy without
- * `http://`.
+ * Interprets NO_PROXY as curl and Go do, so that one value works for k3s and muster. Node's HTTP agents match neither
+ * CIDR ranges nor subdomains (`example.org` for `s3.example.org`), and ignore a proxy without `http://`.
  */
 import ipaddr from 'ipaddr.js'
 

@@ -1,6 +1,6 @@
-/** The Retry-After header. */
+/** Parses the HTTP Retry-After header and formats its delay for messages. */
 
-/** Seconds, or a date (RFC 9110, 10.2.3). */
+/** Converts a Retry-After value, which is a number of seconds or a date (RFC 9110, 10.2.3), to milliseconds. */
 export function retryAfterMs(text: string | undefined, now: number): number | null {
   if (text === undefined) return null
   const ms = /^\d+$/.test(text) ? Number(text) * 1_000 : Date.parse(text) - now

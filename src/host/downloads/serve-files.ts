@@ -1,4 +1,4 @@
-/** Serves files to other machines, also while they grow. */
+/** Serves files to other machines, including files that are still being downloaded. */
 import { type FileHandle, open } from 'node:fs/promises'
 import type { Stream } from '@libp2p/interface'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -20,20 +20,20 @@ import {
   STREAMS_MAX,
 } from './file-protocol.ts'
 
-/** It follows its stream at once. */
+/** How long to wait for the request after a peer opens a stream. */
 const QUESTION_MS = 10_000
-/** Two a second for each of two files is a hurry. */
+/** The request rate limit per peer. A normal peer polls at most twice per second for each of two files. */
 const QUESTIONS_PER_SECOND = 20
 const QUESTIONS_BURST = 100
 const READ_BYTES = 256 * 1024
-/** Then the stream is aborted from here. */
+/** How long to wait for the peer to close a finished stream before aborting the stream. */
 const LAST_MS = 30_000
 
 export interface ServedFile {
   readonly source: string | Uint8Array
   readonly bytes: number
   readonly isWhole: boolean
-  /** Wrong, or no longer needed. */
+  /** Whether the file was withdrawn because it is corrupt or no longer needed. */
   readonly isGone: boolean
   watch(onChange: () => void): () => void
 }
@@ -162,7 +162,7 @@ async function sendFile(
     for (let at = from; ; ) {
       await until(() => at < given.bytes || given.isWhole)
       if (at >= given.bytes) break
-      // After a cut in the middle of a block, a short piece leads to the beginning of the next.
+      // If a delta transfer resumes in the middle of a block, send a short piece to reach the next block boundary.
       const most = !inBlocks
         ? READ_BYTES
         : at % BLOCK_BYTES === 0

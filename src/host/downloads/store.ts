@@ -1,10 +1,10 @@
 /**
- * Artefacts in the state directory. A file gets its SHA-256 as name only once all of it is on the disk, so
- * the name is right after any crash.
+ * Stores artefacts in the state directory by content hash. A file is renamed to its SHA-256 only after it is completely
+ * synced, so the name is correct after any crash.
  *
- *     <sha256>           whole, 0755: it may be a program
- *     <sha256>.part      its beginning, while it is downloaded
- *     boot               the boot ID under which the parts were written
+ *     <sha256>           a complete file, with mode 0755 because it may be a program
+ *     <sha256>.part      a partial download
+ *     boot               the boot ID under which the partial downloads were written
  */
 
 import { createHash } from 'node:crypto'
@@ -20,20 +20,20 @@ import { ContentError, diskError, noSpace } from './errors.ts'
 import { MODE, PartialFile } from './partial-file.ts'
 import { type ServedFile, wholeFile } from './serve-files.ts'
 
-/** For muster's state and the datastore. */
+/** The disk space that downloads must leave free for muster's state and the datastore. */
 export const SPACE_RESERVE = 256 * 1024 ** 2
-/** Or a sync at the end could take a minute. */
+/** The number of bytes copied between syncs. A single sync at the end could take a minute. */
 const UNSYNCED_MAX = 64 * 1024 ** 2
 const READ_BYTES = 1024 ** 2
 const NAME = /^([0-9a-f]{64}(\.part)?|boot)$/
-/** Parts that b34da5e0 stored have holes, which the journal beside one lists. */
+/** Matches the journal files in which release b34da5e0 tracked the holes of its sparse partial downloads. */
 const JOURNAL = /^([0-9a-f]{64})\.journal$/
 
 export class ContentStore {
   readonly directory: string
-  /** Verified in this run. */
+  /** The complete files whose checksum this process has verified. */
   readonly #whole = new Map<string, ServedFile>()
-  /** Being verified: read once, however many ask. */
+  /** The checksum verifications in progress, so that concurrent callers share one read of the file. */
   readonly #looking = new Map<string, Promise<ServedFile | null>>()
   readonly #closing = new AbortController()
   #adoptions = 0
@@ -45,7 +45,7 @@ export class ContentStore {
   static async open(directory: string): Promise<ContentStore> {
     await makeDirectoryDurably(directory)
     const names = await readdir(directory)
-    // Last: without its journal, a part would seem to have no holes.
+    // Delete journals last. After a crash, a sparse partial download without its journal would look contiguous.
     const journals = names.filter((name) => JOURNAL.test(name))
     const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
     const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
@@ -67,7 +67,7 @@ export class ContentStore {
     }
   }
 
-  /** Verified once per run, and removed if damaged. */
+  /** Returns the complete file, or null. The file is verified once per process, and deleted if it is corrupt. */
   async whole(sha256: string): Promise<ServedFile | null> {
     const known = this.#whole.get(sha256)
     if (known !== undefined) return known
@@ -85,7 +85,7 @@ export class ContentStore {
     return this.#whole.get(sha256) ?? null
   }
 
-  /** With what an earlier run left of it. */
+  /** Opens or creates the partial download of a file, keeping any data that was downloaded earlier. */
   async partial(sha256: string): Promise<PartialFile> {
     return await PartialFile.open(`${this.path(sha256)}.part`)
   }
@@ -95,7 +95,7 @@ export class ContentStore {
     this.#enter(sha256, part.bytes)
   }
 
-  /** @param wanted null accepts any checksum; a wrong file is not stored */
+  /** Copies a local file into the store, unless its SHA-256 differs from `wanted`. Null accepts any checksum. */
   async adopt(
     source: string,
     wanted: string | null,
@@ -122,7 +122,7 @@ export class ContentStore {
     }
   }
 
-  /** @returns the actual checksum; a wrong file is not stored */
+  /** Stores a stream and returns its actual checksum. On a checksum mismatch, nothing is stored. */
   async take(
     { name, sha256, size }: { readonly name: string; readonly sha256: string; readonly size: number },
     pieces: AsyncIterable<Uint8Array>,
@@ -175,7 +175,7 @@ export class ContentStore {
     await syncDirectory(this.directory)
   }
 
-  /** If it is here already, it need not be written again. */
+  /** Returns the checksum of `source` if an identical file is already stored, so that the copy can be skipped. */
   async #sameSize(size: number, source: string, wanted: string | null): Promise<string | null> {
     const { whole } = await this.names()
     const sizes = await Promise.all(whole.map(async (name) => (await stat(this.path(name))).size))
@@ -230,14 +230,14 @@ export class ContentStore {
   }
 }
 
-/** Unwritten data survives the daemon's end, but not the machine's. */
+/** Truncates partial downloads after a reboot. Unsynced data survives a daemon restart, but not a power cut. */
 async function cutAfterBoot(directory: string): Promise<void> {
   const note = join(directory, 'boot')
   const now = bootId() ?? ''
   if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return
   for (const name of await readdir(directory))
     if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
-  // A full disk must not keep the daemon from starting. Without this file, parts are cut again.
+  // A full disk must not block startup. If this write fails, the next start only truncates the downloads again.
   await writeDurably(note, now).catch(() => undefined)
 }
 

@@ -1,4 +1,4 @@
-/** Carries out the core's orders for this machine's operating system, and prepares images for rollouts. */
+/** Performs the OS upgrade steps that the core requests for this machine, and prepares images for rollouts. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Artefact } from '../../core/file-sources.ts'
@@ -39,7 +39,7 @@ import { Uploads } from './sources/uploads.ts'
 
 export interface OsUpdaterOptions {
   readonly carried?: CarriedConfig
-  /** Outlives the daemon and reboots. */
+  /** The updater's state directory, which persists across daemon restarts and reboots. */
   readonly directory: string
   readonly root: string
   readonly env: Readonly<Record<string, string | undefined>>
@@ -48,41 +48,41 @@ export interface OsUpdaterOptions {
     readonly health: HealthSettings
     readonly registries: ReadonlyMap<string, RegistrySettings>
   }
-  /** In memory, so that a reboot clears its notes. */
+  /** A directory on tmpfs for marker files that must disappear at reboot. */
   readonly notes: string
   readonly drainer: NodeDrainer
   readonly isBroken?: () => boolean
   readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
   readonly bundled?: OfferOptions['bundled']
-  /** Null if muster knows no slots here. */
+  /** Receives the OS status, or null if this machine has no supported A/B update mechanism. */
   onFacts(facts: OsFacts | null): void
-  /** No muster has run on this machine before. */
+  /** Whether this is the first time that muster runs on this machine. */
   readonly isNew?: boolean
-  /** The format level that the muster of a new image must know. */
+  /** Returns the cluster's format level, which the muster version in a new image must support. */
   level?(): number
   readonly againMs?: number
   readonly log: WriteLog
 }
 
 export interface OsUpdater {
-  /** Counts once the slots can be read. */
+  /** Sets the desired OS state. It takes effect as soon as the slots can be read. */
   apply(order: OsOrder): void
   offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
-  /** These two tell how many bytes of a person's file have arrived. */
+  /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
   beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
   addToUpload(piece: UploadPiece, packed: Uint8Array): Promise<number>
   compareBlocks: Uploads['compare']
   stop(): Promise<void>
 }
 
-/** Their branches point to commits. */
+/** The OSTree-based slot kinds, for which a branch name can be pinned to a commit. */
 const BY_COMMIT: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomic'])
 
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
   noteStarted(options.root)
   const { directory, env, os, content, log } = options
   const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root: options.root })
-  // Or a power cut could lose it with its record.
+  // Sync the new directory, so that a power cut cannot lose it together with the upgrade state inside.
   await makeDirectoryDurably(directory)
   const needed: Partial<Record<'images' | 'uploads', readonly string[]>> = {}
   const keep = (what: keyof typeof needed, sha256s: readonly string[]): void => {
@@ -93,7 +93,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     })
   }
   const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => keep('images', sha256s))
-  // A full disk may refuse uploads, but must not keep a machine from its trial boot's checks.
+  // A failure to open the upload store is retried later. A full disk must not block a trial boot's health checks.
   const openUploads = () =>
     Uploads.open({
       directory,
@@ -164,7 +164,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
         .order(order.target?.images.map(({ digest }) => digest) ?? [])
         .catch((error: unknown) => log('warn', 'slots.not-kept', { message: String(error) }))
     },
-    // One at a time, as offers share downloads.
+    // Prepare one image at a time, because all preparations share a download directory.
     offer: (wanted, signal) => {
       const until = AbortSignal.any([signal, stopping.signal])
       return offers.run(() => offer(wanted, until))
@@ -226,7 +226,7 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
   })
 }
 
-/** A new image has most of their blocks. Only the Kairos layout has its systems in files. */
+/** Lists the installed images as a basis for delta transfer. Only the Kairos layout stores its slots as files. */
 function slotFiles(root: string): string[] {
   const { active, passive } = layoutOf(KAIROS_PATHS)
   return [active, passive].map((path) => join(root, path)).filter((path) => existsSync(path))

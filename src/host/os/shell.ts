@@ -1,4 +1,4 @@
-/** How engines run an operating system's tools and read its files. */
+/** Runs programs and reads files on behalf of the slot engines. */
 import { access, constants, mkdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { execa } from 'execa'
@@ -24,20 +24,20 @@ export interface RunOptions {
   readonly timeoutMs?: number
 }
 
-/** Some programs ask a service first. */
+/** The default timeout for an update tool's quick commands. Some tools have to wait for a system service. */
 export const QUESTION_MS = 60_000
-/** 5 GB at 2 Mbit/s. */
+/** The timeout for staging an image, long enough to download 5 GB at 2 Mbit/s. */
 export const STAGE_MS = 6 * 3_600_000
-/** More if the program logs to stdout. */
+/** The number of bytes kept from the end of stdout. Only a program that logs to stdout prints more. */
 const OUTPUT_MAX = 4 * 1024 * 1024
 const LAST_WORDS = 4 * 1024
 const SHOWN = 500
 
 export interface ShellOptions {
   readonly env: Readonly<Record<string, string | undefined>>
-  /** In memory, so that a reboot clears it. */
+  /** A directory on tmpfs for marker files that must disappear at reboot. */
   readonly notes: string
-  /** For reading; programs are always this machine's. */
+  /** The root directory for `read`. It does not affect which programs are run. */
   readonly root?: string
 }
 
@@ -94,10 +94,10 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
   }
 }
 
-/** The program inherits these files. */
+/** Stream options that keep a file open, because the child process inherits its descriptor. */
 const KEPT = { autoClose: false }
 
-/** How tools report a registry's rate limit. */
+/** Matches the messages with which update tools report a registry's rate limit. */
 const LIMITED = /toomanyrequests|too many requests|\bstatus(?: code)?:? 429\b/i
 
 export async function runOrThrow(

@@ -1,4 +1,4 @@
-/** Reads this machine's slots every few seconds, carries out the core's order, and reports the facts. */
+/** Polls this machine's OS slots, performs the upgrade step that the core requests, and reports the status. */
 import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -16,13 +16,13 @@ import type { SlotStatus, StageTarget } from './slot-engine.ts'
 export interface FetchProgress {
   readonly bytes: number
   readonly size: number | null
-  /** What blocks it. The download is retried. */
+  /** The error that currently blocks the download, or null. The download keeps retrying. */
   readonly problem: string | null
 }
 
 export interface SlotControllerOptions extends RolloutStepActionsOptions {
   readonly name: string
-  /** On a disk that every slot sees. */
+  /** The state directory, which must be on a partition that all slots share. */
   readonly directory: string
   prepare(
     target: OsRelease,
@@ -39,9 +39,9 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
 }
 
 const POLL_MS = 5_000
-/** The longest back-off, in polls: each try may read a whole image. */
+/** The maximum retry backoff, in poll intervals. Retries are expensive, because each may read a whole image. */
 const LOOKS_MAX = 12
-/** A download's progress is reported in this many steps: enough for a person, and the gossip stays quiet. */
+/** Download progress is rounded to this many steps, to limit the status updates gossiped to other machines. */
 const STEPS = 20
 
 export class SlotController {
@@ -98,13 +98,13 @@ export class SlotController {
       await this.#tell(record, order)
     } catch (error) {
       this.#options.log('warn', 'slots.status-failed', { message: String(error) })
-      // Without the last facts, others would wait without a reason.
+      // Report the last known status with the error, so that other machines can show why the rollout is waiting.
       const unknown = unreadable(this.#options.name, errorIn(error))
       this.#say({ ...(this.#told ?? unknown), problem: unknown.problem })
     }
   }
 
-  /** The engine begins once, and again in each pass of a trial, as other programs may end the trial. */
+  /** Calls `engine.begin` once, and again on every poll during a trial boot, which other programs may confirm early. */
   async #begin(): Promise<void> {
     if (this.#isBegun && (this.#told?.trial ?? null) === null) return
     try {

@@ -1,34 +1,33 @@
 /**
- * What muster needs of an operating system with A/B updates. Every method is idempotent and may be
- * interrupted anywhere: the machine always boots something that worked (rule 7). Engines decide nothing; the
- * core says when.
- * An engine remembers what must hold while muster does not run or cannot write: which image is on trial, what
- * to fall back to, and why an image was given up.
+ * Defines the interface to an A/B update mechanism. To stage an image is to write it to a slot, and to arm it is to
+ * schedule its trial boot. Every method is idempotent and interruptible: the machine always boots a system that has
+ * worked (rule 7). The core makes all decisions. An engine stores the state that must survive while muster is down or
+ * cannot write: the image on trial, the fallback image, and the reason for a rollback.
  */
 import * as z from 'zod'
 import { HintedError } from '../../core/base/hinted-error.ts'
 
-/** SHA-256 in lower-case hex. */
+/** An image digest: a SHA-256 in lower-case hex. */
 export const imageDigestSchema = z.string().regex(/^[0-9a-f]{64}$/)
 
 const slotSchema = z.object({
   slot: z.string().min(1).max(64),
   digest: z.string().max(256).nullable(),
   version: z.string().max(256).nullable(),
-  /** trial: armed or booted, and not confirmed. */
+  /** `trial` means that the slot is scheduled to boot or has booted, but is not confirmed yet. */
   state: z.enum(['good', 'trial', 'bad', 'empty', 'unknown']),
 })
 
 export const fallbackSchema = z.object({
-  /** What should have booted. */
+  /** The digest of the image that should have booted. */
   from: z.string().max(256),
   attempt: z.number().int().min(0),
   /**
    * - never-armed: the power was cut before the boot loader was switched.
-   * - died: it started to boot, and did not get far enough.
-   * - unreadable: the boot loader could not load it.
-   * - unhealthy: it ran, and was given up.
-   * - unknown: something else runs, perhaps by a person's choice.
+   * - died: the image started to boot, but did not finish.
+   * - unreadable: the boot loader could not load the image.
+   * - unhealthy: the image booted, and muster rolled it back.
+   * - unknown: another slot is running, perhaps because an operator selected it.
    */
   reason: z.enum(['never-armed', 'died', 'unreadable', 'unhealthy', 'unknown']),
   evidence: z.string().max(1_024),
@@ -41,37 +40,37 @@ export const slotStatusSchema = z.object({
     digest: z.string().max(256).nullable(),
     version: z.string().max(256).nullable(),
   }),
-  /** `once`: only for one boot. */
+  /** The slot that boots next. `once` means that the selection applies to a single boot. */
   next: z.object({ slot: z.string().max(64).nullable(), once: z.boolean() }),
   slots: z.array(slotSchema).max(16),
   bootId: z.string().max(64).nullable(),
-  /** In its slot, not armed. */
+  /** The image that is written to disk but not yet scheduled to boot. */
   staged: z.object({ digest: z.string().max(256) }).nullable(),
-  /** Neither confirmed nor given up. */
+  /** The pending or running trial boot, until it is confirmed or rolled back. */
   trial: z
     .object({
       attempt: z.number().int().min(0),
       digest: z.string().max(256),
-      /** Null if the boot loader does not count. */
+      /** The remaining boot attempts, or null if the boot loader does not count them. */
       triesLeft: z.number().int().min(0).nullable(),
-      /** False before the reboot. */
+      /** Whether the machine has already rebooted into the new image. */
       isBooted: z.boolean(),
     })
     .nullable(),
   fallback: fallbackSchema.nullable(),
-  /** The attempt that installed the running image, while a rollback finds the previous one. */
+  /** The attempt that installed the running image, or null if no previous image is available for a rollback. */
   reversible: z.number().int().min(0).nullable(),
 })
 export type SlotStatus = z.infer<typeof slotStatusSchema>
 
 export interface StageTarget {
-  /** The image's name in the whole cluster. */
+  /** The identifier of the image, which is the same on all machines. */
   readonly digest: string
   readonly version: string | null
-  /** Verified; null if the system downloads by itself. */
+  /** The path of the verified image file, or null if the update tool downloads the image itself. */
   readonly path: string | null
   readonly size: number | null
-  /** In the system's notation: a reference, a commit, a revision. */
+  /** The target in the update tool's own notation, such as an image reference, a commit or a revision. */
   readonly ref: string | null
 }
 
@@ -82,9 +81,9 @@ export interface PreparedImage extends StageTarget {
 }
 
 export interface EngineTraits {
-  /** Staging also arms, so it belongs into the machine's turn. */
+  /** Whether staging also sets the image to boot next. If so, staging must wait for the machine's rollout step. */
   readonly stageArms: boolean
-  /** muster must roll back what it then finds unhealthy. */
+  /** Whether the OS confirms a boot by itself. If so, muster must explicitly roll back an unhealthy image. */
   readonly confirmsItself: boolean
   readonly armReboots: boolean
   readonly rollbackReboots: boolean
@@ -98,46 +97,43 @@ export const NO_TRAITS: EngineTraits = {
 }
 
 export interface TrialBoot {
-  /** Over all rollouts of a machine. */
+  /** The attempt number, which increases across all rollouts of this machine. */
   readonly attempt: number
   readonly digest: string
 }
 
 export interface StagedRoot {
-  /** A directory, device, file system image, or UEFI image (`.efi`). */
+  /** The staged root file system: a directory, block device, file system image or unified kernel image (`.efi`). */
   readonly path: string
-  /** Without this tool muster could not identify the image. */
+  /** The update tool that the image must contain, so that muster can identify the image after the reboot. */
   readonly tool: string | null
 }
 
 export interface SlotEngine {
   readonly declares: EngineTraits
-  /** After every boot before anything else, and repeatedly during a trial. */
+  /** Keeps a trial boot unconfirmed. Called first after every boot, and repeatedly during a trial boot. */
   begin(): Promise<void>
   status(): Promise<SlotStatus>
   /**
-   * Writes the target into the slot that does not run. What boots next stays, unless the engine declares
-   * otherwise.
-   * A target with neither file nor reference is in another slot. Engines whose staging arms never get one.
+   * Writes the target to the inactive slot. The next boot is unchanged, unless the engine declares `stageArms`. A
+   * target without a file or reference is already in another slot. `stageArms` engines never get such a target.
    */
   stage(target: StageTarget): Promise<void>
-  /** Downloads ahead, without touching a slot. */
+  /** Downloads the image in advance, without changing any slot. */
   prefetch?: ((target: StageTarget) => Promise<void>) | undefined
   stagedRoot?(): Promise<StagedRoot | null>
-  /** The staged image boots next, and stays only if confirmed. */
+  /** Schedules a trial boot of the staged image. The image becomes permanent only when it is confirmed. */
   arm(trial: TrialBoot): Promise<void>
   confirm(attempt: number): Promise<void>
   renewRecovery?(): Promise<boolean>
   /**
-   * Makes the previous image the default. The caller reboots, unless the engine declares that it does. Must
-   * work while the state's disk is full: the bad image may have filled it.
+   * Makes the previous image the default. The caller reboots, unless the engine declares `rollbackReboots`. This must
+   * work while the state directory's disk is full, because the bad image may have filled it.
    */
   rollback(attempt: number, reason: string): Promise<void>
-  /**
-   * If staging arms: makes the running image boot next. The tool may have completed an interrupted staging.
-   */
+  /** Makes the running image boot next again, for tools whose staging (even if interrupted) changes the next boot. */
   unstage?: (() => Promise<void>) | undefined
-  /** Only if the service manager cannot do it. */
+  /** Reboots the machine. Defined only on systems where the service manager cannot do so. */
   reboot?: (() => Promise<void>) | undefined
 }
 

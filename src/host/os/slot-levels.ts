@@ -1,6 +1,6 @@
 /**
- * Tells which format level muster reads in the slots that do not run. Most systems cannot be looked into, so each
- * muster notes the image that it runs on. An image without a note counts as one of the first level.
+ * Tracks which format level the muster in each inactive slot supports. Most slots cannot be inspected, so each muster
+ * records its level for the image that it runs on. An unrecorded image is assumed to be at the first level.
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -12,11 +12,11 @@ import { makeDirectoryDurably, writeDurably } from '../base/files/durable-file.t
 import { jsonOrNull } from '../base/files/json.ts'
 import type { SlotStatus } from './slot-engine.ts'
 
-/** Digests with their levels, oldest first. The image that an installer put into all slots has no digest. */
+/** Pairs of image digest and format level, oldest first. The originally installed image has a null digest. */
 const notesSchema = z.array(z.tuple([z.string().nullable(), levelSchema])).catch([])
 const NOTES_MAX = 32
 
-/** @param isNew no older muster has run on this machine */
+/** @param isNew whether this is the first time that muster runs on this machine */
 export function trackSlotLevels(directory: string, isNew: boolean) {
   const path = join(directory, 'levels.json')
   let notes: Map<string | null, number> | null = null
@@ -28,7 +28,7 @@ export function trackSlotLevels(directory: string, isNew: boolean) {
     notes ??= new Map(notesSchema.parse(jsonOrNull(await readFile(path, 'utf8').catch(() => ''))))
     if (notes.get(booted.digest) !== LEVEL && (booted.digest !== null || isNew)) {
       notes.set(booted.digest, LEVEL)
-      // A full disk must not hide the slots. Without the note people are only warned once too often.
+      // Ignore write errors, so that a full disk does not block the status. A lost entry only causes an extra warning.
       const text = JSON.stringify([...notes].slice(-NOTES_MAX))
       await makeDirectoryDurably(directory)
         .then(() => writeDurably(path, text))

@@ -1,4 +1,4 @@
-/** The configuration under `os:`. */
+/** Defines the types of the `os:` section of the configuration. */
 export const SLOT_KINDS = [
   'kairos',
   'kairos-agent',
@@ -21,12 +21,12 @@ export type SlotKind = (typeof SLOT_KINDS)[number]
 export interface SlotsSettings {
   readonly slots: SlotKind | 'auto'
   readonly exec: string | null
-  /** This node, for talosctl. */
+  /** The address of this node, which is passed to `talosctl -n`. */
   readonly talosNode: string | null
 }
 
 export interface HealthSettings {
-  /** By /bin/sh, up to the first failure. */
+  /** The health check commands. /bin/sh runs them in order until one fails. */
   readonly commands: readonly string[]
   readonly timeoutMs: number
 }

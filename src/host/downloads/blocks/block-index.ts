@@ -1,18 +1,18 @@
 /**
- * Finds blocks in the images that a machine has. Each is checked as it is read, so a file that is damaged, replaced or gone
- * only costs bytes. No file stays open: a slot's partition could not be made read-only again.
+ * Indexes the blocks of this machine's images. Blocks are verified when read, so a damaged or missing image only costs
+ * extra transfer. No file stays open, because an open file can block remounting the slot partition read-only.
  */
 import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 import { BLOCK_BYTES, blocksOf, ID_BYTES, ID_OF_ZEROS, idOf, PieceWithGaps, STEP_BLOCKS } from './blocks.ts'
 
-/** The hash table takes 32 MiB whatever the images' size, and holds 12 GiB of different blocks. It ignores further ones. */
+/** The hash table has a fixed size of 32 MiB and indexes up to 12 GiB of distinct blocks. The rest are ignored. */
 const BUCKETS = 2 ** 22
 const ENTRIES_MAX = 0.75 * BUCKETS
-/** A place is the file's number, from 1, times this, plus the block's. */
+/** The maximum number of blocks per file. A block's position is `fileNumber * FILE_BLOCKS + blockNumber`. */
 const FILE_BLOCKS = 2 ** 28
 
-/** Blocks that follow each other both in the piece and in a file. */
+/** A range of blocks that are consecutive both in the requested piece and in a local file. */
 interface Run {
   readonly first: number
   readonly place: number
@@ -22,7 +22,7 @@ interface Run {
 export class BlockIndex {
   readonly #paths: readonly string[]
   readonly #sums = new Uint32Array(BUCKETS)
-  /** 0 is an empty bucket. */
+  /** The block position stored in each bucket. File numbers start at 1, so 0 marks an empty bucket. */
   readonly #places = new Uint32Array(BUCKETS)
   #entries = 0
 
@@ -30,7 +30,7 @@ export class BlockIndex {
     this.#paths = paths
   }
 
-  /** Reads all of the files, or as much as it can until the signal. */
+  /** Builds the index by reading the files. If the signal aborts, returns the partial index. */
   static async of(paths: readonly string[], signal?: AbortSignal): Promise<BlockIndex> {
     const index = new BlockIndex(paths)
     const step = Buffer.alloc(STEP_BLOCKS * BLOCK_BYTES)
@@ -45,7 +45,7 @@ export class BlockIndex {
     return index
   }
 
-  /** @returns null if these are not the IDs of so many bytes */
+  /** Assembles a piece from local blocks. Returns null if the number of block IDs does not match `length`. */
   async pieceOf(ids: Buffer, length: number): Promise<PieceWithGaps | null> {
     if (length <= 0 || ids.length !== Math.ceil(length / BLOCK_BYTES) * ID_BYTES) return null
     const bytes = Buffer.alloc(length)
@@ -77,7 +77,7 @@ export class BlockIndex {
         await using file = await open(path, 'r')
         await read(file, (i + 1) * FILE_BLOCKS)
       } catch {
-        // What cannot be read is sent.
+        // Skip an unreadable file. Its blocks are requested from the sender instead.
       }
     }
   }
@@ -90,7 +90,7 @@ export class BlockIndex {
     this.#entries += 1
   }
 
-  /** The one with this sum, or the empty one where it belongs. */
+  /** Returns the bucket that holds this checksum, or else the next empty bucket (linear probing). */
   #bucketOf(sum: number): number {
     let bucket = sum % BUCKETS
     while (this.#places[bucket] !== 0 && this.#sums[bucket] !== sum) bucket = (bucket + 1) % BUCKETS

@@ -1,6 +1,6 @@
 /**
- * The exchange of blocks.ts between two machines, as the data of a file request. Each message is packed, and follows its
- * length: first a piece's length with its IDs, then the lacking blocks in packs.
+ * Encodes the delta transfer of blocks.ts as the data stream of a file request. Messages are compressed and
+ * length-prefixed. For each piece, the sender sends its length and block IDs, then the missing blocks in batches.
  */
 import { promisify } from 'node:util'
 import { zstdCompress, zstdDecompress } from 'node:zlib'
@@ -9,16 +9,16 @@ import { ProtocolViolation } from '../../net/p2p/streams/typed-stream.ts'
 import type { BlockIndex } from './block-index.ts'
 import { BLOCK_BYTES, idsOf, lackingIn, type PieceWithGaps } from './blocks.ts'
 
-/** Each piece costs a round trip. */
+/** The size of the pieces in which an image is compared. Each piece costs one network round trip. */
 export const PIECE_BYTES = 1024 * BLOCK_BYTES
-/** A cut loses at most one pack. */
+/** Missing blocks are compressed in batches of this size. A dropped connection loses at most one batch. */
 const PACK_BYTES = 64 * BLOCK_BYTES
 const LENGTH_BYTES = 4
 
 const message = async (bytes: Uint8Array): Promise<Uint8Array> =>
   encode.single(await promisify(zstdCompress)(bytes)).subarray()
 
-/** The sender's side, for one piece. */
+/** Encodes one piece for sending: first its block IDs, then the blocks that the receiver reports as missing. */
 export async function* asBlocks(
   piece: Uint8Array,
   hearLacks: () => Promise<Uint8Array>,
@@ -31,7 +31,7 @@ export async function* asBlocks(
     yield await message(lacking.subarray(at, at + PACK_BYTES))
 }
 
-/** The receiver's side. Yields the file's own bytes. */
+/** Decodes a delta transfer on the receiver, and yields the bytes of the reconstructed file. */
 export async function* fromBlocks(
   data: AsyncIterable<Uint8Array>,
   index: BlockIndex,

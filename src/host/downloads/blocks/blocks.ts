@@ -1,21 +1,21 @@
 /**
- * Sends only those blocks of an image that the receiver lacks, like RAUC's adaptive updates. For each piece of the image:
+ * Implements delta transfer of OS images, like RAUC's adaptive updates. The exchange for each piece of an image is:
  *
- *     → the IDs of its blocks
- *     ← one bit for each block that is in none of the receiver's slots
- *     → these blocks, packed with Zstandard
+ *     → the IDs of the piece's blocks
+ *     ← a bitmap of the blocks that are in none of the receiver's slots
+ *     → the missing blocks, compressed with Zstandard
  *
- * A file system begins each file at a block, so a file that only moved has the same blocks, and no rolling checksum is
- * needed. The IDs only save bytes: the SHA-256 of the whole image decides whether it is right.
+ * File systems align files to blocks, so a moved file keeps its blocks and no rolling checksum is needed. Block IDs are
+ * only an optimisation: integrity comes from the SHA-256 of the whole image.
  */
 import { hash } from 'node:crypto'
 import { setImmediate as breathe } from 'node:timers/promises'
 import { crc32 } from 'node:zlib'
 
 export const BLOCK_BYTES = 4096
-/** A CRC-32, by which gigabytes are indexed quickly, and 8 bytes of the SHA-256. They are 0.3 % of an image. */
+/** A block ID is a CRC-32 (for fast indexing) plus 8 bytes of the SHA-256. The IDs total 0.3 % of an image. */
 export const ID_BYTES = 12
-/** Hashing more at once would hold up heartbeats. */
+/** The number of blocks to hash before yielding to the event loop, so that heartbeats are not delayed. */
 export const STEP_BLOCKS = 256
 
 const ZEROS = Buffer.alloc(BLOCK_BYTES)
@@ -30,7 +30,7 @@ export const ID_OF_ZEROS = computeId(ZEROS)
 
 export const idOf = (block: Uint8Array): Buffer => (ZEROS.equals(block) ? ID_OF_ZEROS : computeId(block))
 
-/** The last one may be short. */
+/** Splits a piece into blocks. The last block may be shorter than the others. */
 export const blocksOf = (piece: Uint8Array): Uint8Array[] =>
   Array.from({ length: Math.ceil(piece.length / BLOCK_BYTES) }, (_, i) =>
     piece.subarray(i * BLOCK_BYTES, (i + 1) * BLOCK_BYTES),
@@ -42,18 +42,18 @@ export async function idsOf(piece: Uint8Array): Promise<Buffer> {
   return Buffer.concat(ids)
 }
 
-/** @param lacks the receiver's {@link PieceWithGaps.lacks} */
+/** Concatenates the blocks that the receiver marked as missing in the bitmap `lacks`. */
 export const lackingIn = (piece: Uint8Array, lacks: Uint8Array): Buffer =>
   Buffer.concat(blocksOf(piece).filter((_, i) => ((lacks[i >> 3] ?? 0) >> (i & 7)) & 1))
 
-/** A piece at the receiver, which waits for the blocks that it lacks. */
+/** A partly assembled piece of an image, waiting for the sender to supply the missing blocks. */
 export class PieceWithGaps {
   readonly lacks: Buffer
   readonly #bytes: Buffer
   readonly #gaps: number[]
   #taken = 0
 
-  /** @param gaps numbers of blocks, in their order */
+  /** @param gaps the indexes of the missing blocks, in ascending order */
   constructor(bytes: Buffer, gaps: number[]) {
     this.#bytes = bytes
     this.#gaps = gaps
@@ -65,7 +65,7 @@ export class PieceWithGaps {
     return this.#gaps.length === 0
   }
 
-  /** Fills the next gaps. @returns false if the blocks do not fit them */
+  /** Copies received blocks into the next gaps. Returns false if their number or size does not fit. */
   fill(lacking: Uint8Array): boolean {
     for (const block of blocksOf(lacking)) {
       const at = (this.#gaps.shift() ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES
@@ -75,7 +75,7 @@ export class PieceWithGaps {
     return lacking.length > 0
   }
 
-  /** The bytes before the first gap that were not taken yet, in steps. */
+  /** Yields the unconsumed bytes up to the first missing block, in chunks. */
   *take(): Generator<Buffer> {
     const end = Math.min(this.#bytes.length, (this.#gaps[0] ?? Number.POSITIVE_INFINITY) * BLOCK_BYTES)
     while (this.#taken < end) {

@@ -1,7 +1,4 @@
-/**
- * Redacts secrets in facts and problems: failing programs' output goes into the plan, onto the page, to
- * webhooks.
- */
+/** Redacts secrets in status reports, which quote program output and reach the plan, the dashboard and webhooks. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { redactOwnSentence } from '../../../core/base/redact.ts'
 import type { OsFacts } from '../../../core/plan/os.ts'
@@ -45,9 +42,9 @@ export class FactRedactor {
   }
 }
 
-/** Output may be cut in the middle of a secret. */
+/** Returns a secret and its two halves, because program output may be truncated in the middle of the secret. */
 function andHalves(text: string): string[] {
-  // Half of an address may begin another one.
+  // Do not split URLs, because the first half could match unrelated URLs.
   if (text.includes('://')) return [text]
   const half = Math.ceil(text.length / 2)
   return [text, text.slice(0, half), text.slice(-half)]

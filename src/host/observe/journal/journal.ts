@@ -1,4 +1,4 @@
-/** This machine's logs for people: muster's and those of the program on the mesh. */
+/** Reads, merges and redacts this machine's logs: those of muster, and those of k3s, k0s or etcd. */
 import { setImmediate as breathe } from 'node:timers/promises'
 import type { Log } from '../../base/log/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
@@ -10,13 +10,13 @@ import { outputReader } from './output-reader.ts'
 import { Redactor } from './redactor.ts'
 
 export const LOG_LINES_MAX = 10_000
-/** A slow reader learns how many more it missed. */
+/** The maximum number of lines buffered for a slow client. Further lines are dropped, and their count is reported. */
 const WAITING_MAX = 2_000
 
 export interface ProgramLog {
   readonly source: ProgramLogSource
   readonly file: string
-  /** Empty if it does not log to systemd's journal. */
+  /** The program's systemd units. Empty if the program does not log to the systemd journal. */
   readonly units: readonly string[]
 }
 
@@ -29,7 +29,7 @@ export interface JournalQuery {
 
 export interface JournalOptions {
   readonly log: Pick<Log, 'subscribe'>
-  /** Null if muster does not log to systemd's journal. */
+  /** muster's systemd unit, or null if muster does not log to the systemd journal. */
   readonly unit: string | null
   readonly program: () => ProgramLog | null
   readonly secrets: () => Promise<readonly string[]>
@@ -42,7 +42,7 @@ export interface Journal {
 
 export function startJournal({ log, unit, program, secrets }: JournalOptions): Journal {
   const ring = startLogRingBuffer(log)
-  /** One at a time: each takes time and memory. */
+  /** Serialises log queries to limit their CPU and memory use. */
   const reads = new SerialQueue()
 
   const readersFor = (of: JournalQuery['of']): LogReader[] => {
@@ -80,7 +80,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
   }
 }
 
-/** Lines without a time stay behind the one before. */
+/** Merges logs by timestamp. A line without a timestamp stays after the line that precedes it. */
 function inOrder(all: readonly (readonly LogLine[])[], since: number | null): LogLine[] {
   const from = since === null ? '' : new Date(since).toISOString()
   return all

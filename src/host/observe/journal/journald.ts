@@ -1,3 +1,4 @@
+/** Reads and follows the logs of systemd units through journalctl. */
 import { readFileSync } from 'node:fs'
 import { execa } from 'execa'
 import * as z from 'zod'
@@ -7,13 +8,13 @@ import type { LogEvent } from '../../base/log/log.ts'
 import { type LogLine, type LogSource, lineOfEvent, lineOfProgram } from './log-line.ts'
 import { type LogReader, linesOf } from './log-reader.ts'
 
-/** For slow SD cards. What was read until then counts. */
+/** The timeout for journalctl, long enough for slow SD cards. On a timeout, the partial output is used. */
 const READ_MS = 15_000
-/** Lines are about 1 KiB each. */
+/** The maximum size of journalctl's output in bytes. Each entry takes about 1 KiB. */
 const READ_MAX = 16 * 1024 * 1024
 
 const entrySchema = z.object({
-  /** Bytes if not UTF-8. */
+  /** journalctl prints a message that is not valid UTF-8 as an array of bytes. */
   MESSAGE: z.union([z.string(), z.array(z.number())]),
   __REALTIME_TIMESTAMP: z.string().regex(/^\d{1,18}$/),
   __CURSOR: z.string(),
@@ -36,7 +37,7 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
   let cursor: string | null = null
   const argumentsFor = (more: readonly string[]): string[] => [
     ...units.map((unit) => `--unit=${unit}`),
-    // Without --all, messages above 4 KiB come as null.
+    // Without --all, journalctl prints null for messages longer than 4 KiB.
     ...['--output=json', '--output-fields=MESSAGE', '--all', '--no-pager', '--quiet'],
     ...more,
   ]
@@ -83,7 +84,7 @@ function lineOfEntry(source: LogSource, entry: z.infer<typeof entrySchema>): Log
   return lineOfProgram(source, message, new Date(Number(microseconds) / 1_000).toISOString())
 }
 
-/** Null for output of a program that muster started. */
+/** Parses one of muster's JSON log events. Returns null for other lines, such as a child process's output. */
 function eventIn(message: string): LogEvent | null {
   const found = eventSchema.safeParse(message.startsWith('{') ? jsonOrNull(message) : null)
   if (!found.success) return null

@@ -1,13 +1,13 @@
-/** This machine's secrets, in every encoding that a program might print. */
+/** Collects secrets for log redaction, in every encoding that a program might print. */
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { base58btc } from 'multiformats/bases/base58'
 
-/** Keys, tokens and kubeconfigs are smaller. */
+/** Larger files are not scanned for secrets, because keys, tokens and kubeconfigs are smaller than this. */
 const FILE_MAX = 256 * 1024
-/** A server has about fifty. */
+/** The maximum number of files scanned for secrets. A server has about fifty. */
 const FILES_MAX = 1_000
-/** Shorter words would match by chance. */
+/** The minimum length of a word that is treated as a secret. Shorter words would match log text by chance. */
 const WORD_MIN = 16
 
 export function encodingsOfBytes(bytes: Uint8Array): string[] {
@@ -44,14 +44,14 @@ export async function secretsIn(places: readonly string[]): Promise<string[]> {
 
 const CERTIFICATE = /-----BEGIN (?:CERTIFICATE|PUBLIC KEY)-----[\s\S]*?-----END [A-Z ]+-----/g
 const PRIVATE_KEY = /-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----([\s\S]*?)-----END/g
-/** Public parts of kubeconfigs and the like. */
+/** Matches the kubeconfig fields that are not secret. */
 const OPEN = /^[\s-]*(?:certificate-authority-data|client-certificate-data|server): .*$/gm
 
 export function secretWords(text: string): string[] {
   const keys = [...text.matchAll(PRIVATE_KEY)].map(([, body = '']) => body)
   const rest = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(OPEN, '')
   const plain = rest.split(/[\s"',:=(){}[\]]+/).filter((word) => word.length >= WORD_MIN && !isOpen(word))
-  // A program may print a kubeconfig's key decoded.
+  // Decode base64-encoded PEM data too, because a program may print a kubeconfig's key in decoded form.
   const coded = plain
     .filter((word) => word.startsWith('LS0t'))
     .map((word) => Buffer.from(word, 'base64').toString('utf8'))
@@ -62,6 +62,6 @@ export function secretWords(text: string): string[] {
   ]
 }
 
-/** Names and paths: logs are useless without them. */
+/** Returns whether a word looks like a name or a path. Redacting those would make logs useless. */
 const isOpen = (word: string): boolean =>
   /^[a-z._-]+$/i.test(word) || /^[a-z0-9]+(?:[.-][a-z0-9]+)+$/.test(word) || /^(?:\/[\w.-]+){2,}$/.test(word)

@@ -1,3 +1,4 @@
+/** Converts muster's log events and other programs' output to a common log line format. */
 import * as z from 'zod'
 import type { LogEvent } from '../../base/log/log.ts'
 
@@ -5,17 +6,17 @@ export const LOG_SOURCES = ['muster', 'k3s', 'k0s', 'etcd'] as const
 export type LogSource = (typeof LOG_SOURCES)[number]
 export type ProgramLogSource = Exclude<LogSource, 'muster'>
 
-/** Dumped documents are longer. */
+/** The maximum length of a log line. Longer lines, such as dumped documents, are truncated. */
 const TEXT_MAX = 4_096
-/** Cut before redaction, which changes the length. */
+/** The maximum length of a line before redaction. It exceeds the final limit because redaction can shorten text. */
 const RAW_MAX = 4 * TEXT_MAX
 
 export const logLineSchema = z.object({
-  /** RFC 3339, by the writer's clock; null if unknown. */
+  /** The RFC 3339 timestamp from the clock of the machine that logged the line, or null if unknown. */
   at: z.string().max(64).nullable(),
   source: z.enum(LOG_SOURCES),
   level: z.enum(['debug', 'info', 'warn', 'error']).nullable(),
-  /** muster's event, or another program's line. */
+  /** The event name for muster's own log, or the whole line for another program's log. */
   text: z.string().max(TEXT_MAX + 1),
   fields: z.record(z.string(), z.union([z.string(), z.number(), z.boolean(), z.null()])),
 })
@@ -33,11 +34,11 @@ export function lineOfProgram(source: LogSource, text: string, at: string | null
   return { at: at ?? timeIn(text), source, level: levelIn(text), text: text.slice(0, RAW_MAX), fields: {} }
 }
 
-/** Only after redaction, which would not recognise a cut secret. */
+/** Truncates a long line. Call this after redaction, which would not recognise a truncated secret. */
 export const clipped = (text: string): string =>
   text.length <= TEXT_MAX ? text : `${text.slice(0, TEXT_MAX)}…`
 
-/** logrus writes `time="…"`, zap `"ts":"…"` or seconds since 1970. */
+/** Extracts a line's timestamp. logrus writes `time="…"`, and zap writes `"ts"` as a string or as Unix seconds. */
 function timeIn(text: string): string | null {
   const [, written, seconds] = /(?:\btime="|"ts":")([^"]{10,40})"|"ts":(\d{9,11}(?:\.\d+)?)/.exec(text) ?? []
   const at = seconds === undefined ? Date.parse(written ?? '') : Number(seconds) * 1_000

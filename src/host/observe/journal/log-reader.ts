@@ -1,14 +1,15 @@
+/** Defines the interface and helpers that all log sources share. */
 import { setImmediate as breathe } from 'node:timers/promises'
 import type { LogLine } from './log-line.ts'
 
 export interface LogRange {
-  /** Milliseconds since 1970. */
+  /** The start of the time range in Unix milliseconds, or null for no limit. */
   readonly since: number | null
   readonly lines: number
 }
 
 export interface LogReader {
-  /** Oldest first. Some may be from before `since`. */
+  /** Returns the latest lines, oldest first. The result may include lines from before `since`. */
   recent(wanted: LogRange): Promise<readonly LogLine[]>
   follow(onLine: (line: LogLine) => void): () => void
 }
@@ -16,7 +17,7 @@ export interface LogReader {
 export const lastOf = <T>(items: readonly T[], count: number): T[] =>
   items.slice(Math.max(0, items.length - count))
 
-/** About a millisecond's work between turns of the event loop. */
+/** The number of lines to process before yielding to the event loop, which is about a millisecond of work. */
 export const SLICE = 32
 
 export async function linesOf(

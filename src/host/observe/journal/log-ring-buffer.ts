@@ -1,12 +1,13 @@
+/** Keeps muster's most recent log events in memory. */
 import type { Log, LogEvent } from '../../base/log/log.ts'
 import { type LogLine, lineOfEvent } from './log-line.ts'
 import { type LogReader, lastOf } from './log-reader.ts'
 
-/** Hours of a quiet machine; at most half a megabyte. */
+/** The capacity of the ring buffer. It holds hours of events on an idle machine, in at most half a megabyte. */
 const EVENTS_MAX = 1_000
 
 export interface LogRingBuffer {
-  /** @param earlier has what was logged before */
+  /** @param earlier supplies the lines that are older than the contents of the buffer */
   reader(earlier: Pick<LogReader, 'recent'> | null): LogReader
   stop(): void
 }

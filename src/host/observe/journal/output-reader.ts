@@ -1,10 +1,10 @@
-/** Tails a program's output file, which may be truncated at any time, once copied to `.1`. */
+/** Tails a program's log file. Log rotation may copy the file to `.1` and truncate it at any time. */
 import { open, stat } from 'node:fs/promises'
 import { type LogLine, type LogSource, lineOfProgram } from './log-line.ts'
 import { type LogReader, lastOf, linesOf } from './log-reader.ts'
 
 const READ_MAX = 2 * 1024 * 1024
-/** Each poll costs one system call. */
+/** The interval for checking whether the log file has grown. Each check costs one system call. */
 const LOOK_MS = 300
 const LINE_FEED = 0x0a
 
@@ -21,7 +21,7 @@ export function outputReader(source: LogSource, path: string): LogReader {
     const begin = Math.max(from, size - READ_MAX)
     const bytes = await bytesOf(file, begin, size)
     const end = bytes.lastIndexOf(LINE_FEED) + 1
-    // The first line may be cut.
+    // If older data was skipped, drop the first line, which may be incomplete.
     const first = begin === from ? 0 : bytes.indexOf(LINE_FEED) + 1
     return { lines: await linesIn(bytes.subarray(first, end)), end: begin + end }
   }

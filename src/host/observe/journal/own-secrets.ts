@@ -1,4 +1,4 @@
-/** muster's own secrets: keys, tokens, passwords from the configuration. */
+/** Lists muster's own secrets for log redaction: keys, tokens, and passwords from the configuration. */
 import type { Secret } from '../../../core/base/secret.ts'
 import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
 import { readKeys } from '../../base/s3/s3-keys.ts'
@@ -19,7 +19,7 @@ export function ownSecrets(
   settings: SettingsWithPasswords,
 ): string[] {
   const keys = [identity.privateKeyProtobuf, identity.sealKey.privateKey, identity.wireguard.privateKey]
-  // libp2p's encoding ends with the Ed25519 key: seed, then public key, 64 bytes.
+  // libp2p's key encoding ends with the 32-byte Ed25519 seed followed by the 32-byte public key.
   const seed = identity.privateKeyProtobuf.reveal().slice(-64, -32)
   return [
     ...[...keys.map((key) => key.reveal()), seed].flatMap(encodingsOfBytes),
@@ -34,7 +34,7 @@ export const tokenEncodings = (token: Token): string[] => [
   ...encodingsOfBytes(deriveKeys(token).psk.reveal()),
 ]
 
-/** muster rereads them each time. */
+/** Returns the encodings of the S3 credentials. The file is read on every call, because it can change at any time. */
 export function passwordsInFiles({ backups }: Pick<SettingsWithPasswords, 'backups'>): string[] {
   if (backups.s3 === null) return []
   try {

@@ -1,4 +1,4 @@
-/** Where the program on the mesh logs, and keeps its secrets. */
+/** Locates the logs and the secret files of k3s, k0s and etcd. */
 import { join } from 'node:path'
 import type { DistributionKind, KubernetesKind } from '../../../core/base/settings.ts'
 import { K0S } from '../../distribution/k0s/program.ts'
@@ -27,7 +27,7 @@ export function programLogOf(
   }
 }
 
-/** They hold only keys, tokens and passwords. */
+/** Lists the files and directories that hold the keys, tokens and passwords to redact from logs. */
 export function secretPathsOf(where: DaemonPaths): string[] {
   const { runDirectory, kubernetes } = distributionPaths(where)
   const { directories, dataDirectory } = kubernetes

@@ -1,12 +1,12 @@
-/** Redacts secrets in what leaves this machine: known ones, and what looks like one. */
+/** Redacts known secrets, and text that looks like a secret, from output that leaves this machine. */
 import { mapTexts, REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 
-/** Shorter words would match by chance. */
+/** The minimum length of a secret to redact. Shorter strings would match ordinary text by chance. */
 const KNOWN_MIN = 8
 
 const KEY_BEGINS = /-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----(?![\s\S]*-----END)/
 const KEY_ENDS = /-----END [A-Z0-9 ]*PRIVATE KEY-----/
-/** An 8,192-bit key has a hundred. */
+/** The maximum number of lines redacted after a PEM private key header. An 8,192-bit key has about 100 lines. */
 const KEY_LINES_MAX = 128
 
 export class Redactor {
@@ -17,11 +17,11 @@ export class Redactor {
   /** @param known every encoding of each secret */
   constructor(known: Iterable<string>) {
     const long = [...new Set(known)].filter((text) => text.length >= KNOWN_MIN)
-    // Longest first: redacting a part would hide the whole.
+    // Replace the longest secrets first. Once a substring is redacted, the longer secret would no longer match.
     this.#known = long.sort((a, b) => b.length - a.length)
   }
 
-  /** @param byShape redacts what is not known, but looks like a secret */
+  /** @param byShape redacts unknown secrets by pattern, after the known secrets are replaced */
   redact(text: string, byShape = redactSecrets): string {
     let shown = text
     for (const secret of this.#known) if (shown.includes(secret)) shown = shown.replaceAll(secret, REDACTED)

@@ -1,6 +1,6 @@
 /**
- * Problems that a machine finds before the founding. Checks change nothing, and report the same problem as
- * the part that would fail later.
+ * Defines the preflight checks that a machine runs before the cluster forms. A check changes nothing, and reports the
+ * same problem as the component that would otherwise fail later.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -46,7 +46,7 @@ export interface PreflightConfig {
   readonly stateDirectory: string
   readonly interfaceName: string
   readonly k3s: { readonly dataDirectory: string | null }
-  /** UDP. */
+  /** The UDP port of the WireGuard mesh. */
   readonly meshPort: number
   readonly mayServe: boolean
   readonly root?: string
@@ -66,7 +66,7 @@ const CHECKS = {
 } satisfies Readonly<Record<string, Check>>
 export type CheckName = keyof typeof CHECKS
 export const CHECK_NAMES = Object.keys(CHECKS) as readonly CheckName[]
-/** The cluster itself holds the ports and uses the ranges. */
+/** The checks that are valid while the cluster runs. The port and IP range checks would flag the cluster itself. */
 export const CHECKS_BESIDE_MESH: readonly CheckName[] = ['programs', 'disk']
 
 export interface PreflightResult {
@@ -79,14 +79,12 @@ export async function runChecks(prospect: PreflightConfig): Promise<PreflightRes
   return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, prospect)))).flat() }
 }
 
-/** The part concerned reports the problem later. */
+/** Runs one check. Unexpected errors are ignored, because the affected component reports them when it starts. */
 export const runCheck = (name: CheckName, prospect: PreflightConfig): Promise<readonly HostProblem[]> =>
   CHECKS[name](prospect).catch(asProblem)
 
 const asProblem = (error: unknown): HostProblem[] =>
   error instanceof MeshError || error instanceof DatastoreError ? [error.problem] : []
-
-// --- programs ----------------------------------------------------------------------------------------------
 
 async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]> {
   if (cluster.vpnMode === 'none') return []
@@ -119,15 +117,13 @@ async function etcdProgram({ cluster, etcd, mayServe }: PreflightConfig): Promis
   return []
 }
 
-// --- ranges ------------------------------------------------------------------------------------------------
-
 async function meshRange({ cluster, interfaceName }: PreflightConfig): Promise<HostProblem[]> {
   if (cluster.vpnMode === 'none') return []
   const route = overlappingRoute(cluster.vpnCidr, (await surveyNetwork()).routes, interfaceName)
   return route === null ? [] : [rangeOverlap(cluster.vpnCidr, route).problem]
 }
 
-/** The mesh itself reports what keeps it down. */
+/** Finds routes that conflict with a running mesh's IP range. A mesh that is down reports its own errors. */
 export async function meshRangeConflicts(
   { vpnMode, vpnCidr }: Pick<ClusterSettings, 'vpnMode' | 'vpnCidr'>,
   interfaceName: string,
@@ -158,8 +154,6 @@ function podRanges({ cluster }: PreflightConfig): HostProblem[] {
   ]
 }
 
-// --- ports -------------------------------------------------------------------------------------------------
-
 async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<HostProblem[]> {
   if (cluster.vpnMode === 'none') return []
   const socket = createSocket('udp4')
@@ -175,8 +169,8 @@ async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<H
 }
 
 /**
- * The datastore will listen on the mesh, which does not exist yet. On this loopback address, a port is taken
- * only if a program listens on all.
+ * An unused loopback address on which to test the datastore's ports, because the mesh address does not exist yet.
+ * Binding to it fails only if another program listens on all addresses.
  */
 const ANY_OTHER = '127.0.0.86'
 
@@ -197,10 +191,8 @@ async function datastorePorts({
   return []
 }
 
-// --- disk --------------------------------------------------------------------------------------------------
-
 const GIB = 2 ** 30
-/** Kubernetes also needs room for images; etcd stops at 2 GiB. */
+/** The free disk space required by each distribution. Kubernetes also stores images, and etcd is capped at 2 GiB. */
 const NEEDED_BYTES = { kubernetes: 4 * GIB, etcd: GIB, none: GIB / 8 }
 
 async function diskSpace({ cluster, stateDirectory }: PreflightConfig): Promise<HostProblem[]> {

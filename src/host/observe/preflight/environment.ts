@@ -1,4 +1,4 @@
-/** Checks of `muster doctor` alone: none delays a founding. */
+/** Defines the checks that only `muster doctor` runs. They never delay cluster bootstrap. */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
@@ -39,9 +39,7 @@ export async function checkEnvironment(
   ]
 }
 
-// --- kernel ------------------------------------------------------------------------------------------------
-
-/** Without these a kubelet exits at once. */
+/** The cgroup controllers without which the kubelet exits at startup. */
 const CONTROLLERS = ['cpu', 'cpuset', 'memory', 'pids']
 
 function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root: string): HostProblem[] {
@@ -54,7 +52,7 @@ function kernelProblems({ distribution: kind }: PreflightConfig['cluster'], root
 function controllersIn(root: string): readonly string[] | null {
   const unified = textOf(join(root, 'sys/fs/cgroup/cgroup.controllers'))
   if (unified !== null) return unified.trim().split(/\s+/)
-  // Columns: name, hierarchy, groups, enabled (cgroups(7)).
+  // Fall back to cgroup v1. The columns of /proc/cgroups are name, hierarchy, num_cgroups and enabled.
   const lines = textOf(join(root, 'proc/cgroups'))?.split('\n') ?? null
   return (
     lines?.map((line) => line.split('\t')).flatMap(([name, , , on]) => (on === '1' && name ? [name] : [])) ??
@@ -62,9 +60,7 @@ function controllersIn(root: string): readonly string[] | null {
   )
 }
 
-// --- clock -------------------------------------------------------------------------------------------------
-
-/** Without a clock battery, machines start in 1970, or when their image was built. */
+/** The earliest plausible time. A machine without an RTC battery starts in 1970 or at its image's build time. */
 const RELEASED = Date.UTC(2026, 0, 1)
 
 function clockProblems(root: string, now: number): HostProblem[] {
@@ -74,23 +70,21 @@ function clockProblems(root: string, now: number): HostProblem[] {
     const message = `the clock says ${new Date(now).toISOString()}, which is far in the past`
     return [{ code: 'clock.past', severity: 'error', message, hint }]
   }
-  // systemd-timesyncd creates the directory when it starts, and the file after hearing a time server.
+  // systemd-timesyncd creates this directory at startup, and the file `synchronized` after the first NTP sync.
   const timesync = join(root, 'run/systemd/timesync')
   if (!existsSync(timesync) || existsSync(join(timesync, 'synchronized'))) return []
   const message = 'no time server has set the clock yet'
   return [{ code: 'clock.unset', severity: 'warning', message, hint }]
 }
 
-// --- watchdog ----------------------------------------------------------------------------------------------
-
-/** The kernel's timer, and Intel's management engine, which only raises an alarm. */
+/** Matches devices that are not hardware watchdogs: softdog, and Intel AMT, which only raises an alert. */
 const NO_HARDWARE = /^(Software Watchdog|iamt_wdt)$/
 
 function checkWatchdog(root: string): CheckResult[] {
   if (!existsSync(join(root, 'sys/class'))) return []
   const all = globSync(join(root, 'sys/class/watchdog/watchdog*')).map((directory) => {
     const read = (name: string): string | null => textOf(join(directory, name))?.trim() ?? null
-    // Some kernels tell neither.
+    // Some kernels expose neither `identity` nor `state` in sysfs.
     return { name: read('identity') ?? 'unknown', isOn: read('state') !== 'inactive' }
   })
   const real = all.filter(({ name }) => !NO_HARDWARE.test(name))
@@ -111,9 +105,7 @@ function checkWatchdog(root: string): CheckResult[] {
   return [{ name: 'watchdog', about: used?.name ?? '', problems }]
 }
 
-// --- peers -------------------------------------------------------------------------------------------------
-
-/** UDP reveals nothing until muster runs on both sides; then the daemons check it. */
+/** Probes a peer's TCP port. UDP can only be tested once muster runs on both sides, so the daemons test it. */
 async function checkPeer(text: string): Promise<CheckResult> {
   const { host, port } = endpointOf(parseAddress(text))
   const name = `way to ${text}`

@@ -1,3 +1,4 @@
+/** Detects missing kernel modules. */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { release } from 'node:os'
@@ -6,7 +7,7 @@ import { runProgram } from '../../base/run-program.ts'
 import { TOOL_TIMEOUT_MS } from '../../net/mesh/mesh-timing.ts'
 import { toolEnvironment } from '../../net/mesh/network-tools.ts'
 
-/** True only if certain: a container cannot see its kernel's modules. */
+/** Returns true only if the module is certainly missing. A container usually cannot see the host's module lists. */
 export async function lacksKernelModule(name: string, root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'sys/module', name))) return false
   const modules = join(root, 'lib/modules', release())
@@ -16,8 +17,8 @@ export async function lacksKernelModule(name: string, root = '/'): Promise<boole
 }
 
 /**
- * Many kernels have no list of modules, such as those of containers and of small virtual machines. So the
- * kernel is asked for an interface, in a network namespace that ends with the question.
+ * Tests for kernel WireGuard by creating an interface in a temporary network namespace. Module lists are not enough,
+ * because containers and small virtual machines often have none.
  */
 export async function lacksKernelWireguard(): Promise<boolean> {
   if (existsSync('/sys/module/wireguard')) return false

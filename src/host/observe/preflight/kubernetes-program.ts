@@ -1,4 +1,4 @@
-/** Checks the k3s or k0s that a person installed. */
+/** Checks a k3s or k0s installation that already exists on this machine. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Secret } from '../../../core/base/secret.ts'
@@ -19,7 +19,7 @@ import type { CheckResult } from './environment.ts'
 
 const PATHS = { k3s: placesOfK3s, k0s: placesOfK0s }
 
-/** Null also if it is muster's. */
+/** Returns an error if this machine has data of a Kubernetes cluster that muster did not create, and otherwise null. */
 export function existingKubernetes(
   kind: KubernetesKind,
   dataDirectory: string | null,
@@ -40,7 +40,7 @@ export function existingKubernetes(
   return findExistingCluster(places, readDataOfK3s(places), root)
 }
 
-/** Empty if muster downloads the program, or a cluster ran here before, whose own settings count. */
+/** Checks the k3s or k0s binary, unless a download is configured or an existing cluster's settings apply instead. */
 export async function checkKubernetesProgram(
   config: DaemonPaths & {
     readonly settings: Settings

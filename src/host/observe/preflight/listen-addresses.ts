@@ -1,3 +1,4 @@
+/** Checks that the daemon can bind its configured listen addresses. */
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Multiaddr } from '@multiformats/multiaddr'
@@ -10,7 +11,7 @@ import type { CheckResult } from './environment.ts'
 export async function checkListenAddresses(listen: readonly string[]): Promise<CheckResult> {
   const addresses = listen.map((text) => parseAddress(text))
   const problems: HostProblem[] = []
-  // In a row: some systems take `::` and `0.0.0.0` for the same.
+  // Test one address at a time, because on some systems binding `::` conflicts with binding `0.0.0.0`.
   for (const address of addresses) {
     const problem = await problemAt(address)
     if (problem !== null) problems.push(problem)
@@ -27,7 +28,7 @@ async function problemAt(address: Multiaddr): Promise<HostProblem | null> {
     return null
   } catch (error) {
     const isTaken = errorCode(error) === 'EADDRINUSE'
-    // The daemon then skips `::`.
+    // A machine without IPv6 is fine, because the daemon skips `::` there.
     if (ip === '::' && !isTaken) return null
     const { message, hint } = listenError(error, [address])
     return { code: isTaken ? 'listen.port-taken' : 'listen.failed', severity: 'error', message, hint }

@@ -1,6 +1,6 @@
 /**
- * Machines tell each other what gets lost between them and, before the founding, their problems. Newer
- * releases' fields are ignored.
+ * Defines the protocol by which peers report packet loss between them and, before the cluster forms, their preflight
+ * problems. Unknown fields from newer releases are ignored.
  */
 import type { Stream } from '@libp2p/interface'
 import * as z from 'zod'
@@ -9,17 +9,17 @@ export const NEIGHBOUR_PROTOCOL = '/muster/neighbour/1'
 export const STREAMS_MAX = 2
 const WORD_BYTES_MAX = 16 * 1024
 
-/** WireGuard's datagrams, and traffic inside the mesh. */
+/** The network paths that are probed: WireGuard's UDP port, and traffic inside the mesh tunnel. */
 export const NEIGHBOUR_PATHS = ['udp', 'mesh'] as const
 export type NeighbourPath = (typeof NEIGHBOUR_PATHS)[number]
 
 const wordSchema = z.object({
   name: z.string().regex(/^[A-Za-z0-9_.-]{1,64}$/),
-  /** Milliseconds since 1970. */
+  /** The sender's wall-clock time in Unix milliseconds. */
   now: z.number().int().min(0),
-  /** The mesh's UDP port before WireGuard listens; null from then on. */
+  /** The sender's mesh UDP port, which peers can probe until WireGuard binds it. Null after that. */
   idlePort: z.number().int().min(1).max(65_535).nullable(),
-  /** Paths on which the sender's data gets lost. */
+  /** The network paths (`udp`, `mesh`) on which the sender's probes do not reach the recipient. */
   lost: z.array(z.string().max(16)).max(8),
   problems: z
     .array(

@@ -1,23 +1,24 @@
+/** Turns peer reports and probe results into warnings about firewalls and clock skew. */
 import { codeOfNeighbour, type HostProblem } from '../../../core/base/problem.ts'
 import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
 
-/** Beyond it, fresh certificates are not yet valid elsewhere. */
+/** The largest tolerated clock skew. With more, one machine's new certificates are not yet valid on another. */
 const CLOCK_OFF_MS = 60_000
-/** After a change of a site's addresses or the token, the mesh needs some 20 s to find its paths. */
+/** How long a failure must last to be reported. The mesh needs about 20 s to recover from an IP or token change. */
 export const LASTS_MS = 30_000
 export const FORGET_MS = 30_000
 
 interface Neighbour {
   word: NeighbourReport
   aheadMs: number
-  /** Monotonic; null while they agree. Machines set their clocks soon after boot. */
+  /** The monotonic time when clock skew was first seen, or null. Brief skew after a boot is not reported. */
   apartSince: number | null
   heardAt: number
 }
 
 export class Neighbours {
   readonly #heard = new Map<string, Neighbour>()
-  /** When data first did not arrive, and when last tried. */
+  /** The times of the first and the latest failed probe, for each peer and network path. */
   readonly #failures = new Map<string, { readonly since: number; readonly at: number }>()
 
   hear(peer: string, word: NeighbourReport, wallMs: number, now: number): void {
@@ -35,13 +36,13 @@ export class Neighbours {
     else this.#failures.set(key, { since: isOngoing ? known.since : now, at: now })
   }
 
-  /** Disconnected peers may return on another path. */
+  /** Clears the probe failures of disconnected peers, which may reconnect over a different route. */
   forgetBut(connected: ReadonlySet<string>): void {
     for (const key of this.#failures.keys())
       if (!connected.has(key.slice(0, key.indexOf(' ')))) this.#failures.delete(key)
   }
 
-  /** Earlier failures no longer count. */
+  /** Clears a peer's probe failures after it reconnected or this machine's IP addresses changed. */
   changed(peer: string): void {
     for (const path of NEIGHBOUR_PATHS) this.#failures.delete(`${peer} ${path}`)
     const known = this.#heard.get(peer)

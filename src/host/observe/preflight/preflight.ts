@@ -1,6 +1,6 @@
 /**
- * Finds problems until this machine is ready, on itself and on the paths to others. The core decides which
- * delay the founding. Later it only watches for networks that use the mesh's range.
+ * Checks this machine and its connectivity to peers until the machine is ready. The core decides which problems delay
+ * cluster bootstrap. After bootstrap, this module watches for new networks that overlap the mesh's IP range.
  */
 
 import type { NodeId } from '../../../core/base/ids.ts'
@@ -35,9 +35,9 @@ import { Neighbours } from './neighbours.ts'
 
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
-/** WireGuard answers data within 10 s, even if a firewall drops the content. */
+/** A tunnel is down after this long without traffic. WireGuard replies within 10 s even if the payload is filtered. */
 const HEARD_MS = 30_000
-/** Per round, and as many again where something fails. */
+/** The number of peers probed per round. Up to the same number of peers with failures are probed in addition. */
 const PEERS_MAX = 8
 const PROBLEMS_MAX = 8
 
@@ -45,7 +45,7 @@ const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
 
 const isOfRanges = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
-/** A possible overlap delays the founding like a real one. */
+/** A placeholder problem code that delays cluster bootstrap while new routes are checked for IP range overlaps. */
 const PERHAPS = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
@@ -61,7 +61,7 @@ export interface PreflightOptions {
 
 export interface Preflight {
   problems(): HostProblem[]
-  /** Before the core hears of the peer, with which it may found a cluster at once. */
+  /** Call this before notifying the core of the peer, because the core may form a cluster with it immediately. */
   connected(peer: NodeId, addresses: readonly string[]): void
   join(network: Pick<Network, 'streams' | 'connected'>): Promise<void>
   stop(): Promise<void>
@@ -95,7 +95,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
     take(found?.problems ?? [])
     tell()
   }
-  /** DHCP may answer, or a cable be plugged in, long after the first check. */
+  /** Rechecks the IP ranges if the routes changed, as they do after a late DHCP lease or a newly connected cable. */
   const lookAtNewNetworks = async (): Promise<void> => {
     const routesNew = routes()
     if (routesNew === routesThen) return
@@ -133,7 +133,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
     const address = addresses.get(peer)
-    // Once WireGuard listens there, the mesh knows the path. Between sites, hole punching comes later.
+    // Probe the UDP port only before WireGuard binds it, and only on the LAN: NAT hole punching happens later.
     const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
     const tried = (way: NeighbourPath, arrives: boolean): void =>
       neighbours.tried(peer, way, arrives, performance.now())
@@ -145,7 +145,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
     tried('mesh', arrives || !(await isHeard(peer)))
   }
 
-  /** If not, the path itself is lost, not blocked by a firewall on the mesh. */
+  /** Whether WireGuard recently received data from the peer. If not, the tunnel is down rather than firewalled. */
   const isHeard = async (peer: NodeId): Promise<boolean> => {
     const bytes = (await traffic()).find(({ id }) => id === peer)?.receivedBytes ?? 0
     const [now, known] = [performance.now(), received.get(peer)]
@@ -173,7 +173,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
 
   const live = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     while (!ending.signal.aborted) {
-      // Only after a problem: trying a port could disturb its user.
+      // Repeat the checks only if they found a problem, because test-binding a port could disturb its real user.
       if (own.length > 0) await look()
       await lookAtNewNetworks()
       const peers = network.connected()
@@ -184,7 +184,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
       ownAddresses = addressesNow
       for (const peer of addresses.keys()) if (!here.has(peer)) addresses.delete(peer)
       for (const peer of received.keys()) if (!here.has(peer)) received.delete(peer)
-      // Somebody may have fixed them.
+      // Keep probing peers with known problems, to notice when an operator has fixed them.
       const doubted = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_MAX)
       const asked = new Set([...doubted, ...(status().self.stage === 'ready' ? [] : nextPeers(peers))])
       await Promise.all([...asked].map((peer) => visit(peer, network).catch(() => undefined)))
@@ -211,7 +211,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
           const word = await readReport(stream)
           hearOf(from, word)
           await sendReport(stream, reportFor(from))
-          // Ready machines ask nobody, and learn of paths only here.
+          // Probe in return, because a ready machine starts no routine exchanges of its own.
           await probePaths(from, word)
         }
         answer().catch((error: unknown) =>

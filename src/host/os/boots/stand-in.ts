@@ -1,4 +1,4 @@
-/** Whether passive or recovery runs in place of this machine's system, and what to tell a person then. */
+/** Detects that the machine booted the passive or recovery slot instead of its normal OS, and builds the warning. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandIn } from '../../../core/state.ts'
@@ -8,10 +8,10 @@ import { bootedSlot, type FallCause, fallCause } from '../engines/kairos/booted-
 import { parseEnvBlock } from '../engines/kairos/grub-env.ts'
 import { KAIROS_PATHS, layoutOf } from '../engines/kairos/layout.ts'
 
-/** Written by config/debian/initramfs-tools/scripts/recovery. Kairos' own recovery has neither. */
+/** config/debian/initramfs-tools/scripts/recovery writes these two files. Kairos' recovery system does not. */
 const PARTITIONS = 'run/slots/partitions'
 const ERROR_IN_RECOVERY = 'run/slots/boot-fault'
-/** The message, with this in it, fits into what other machines are told. */
+/** The maximum length of a quoted boot error, so that the message fits into the status sent to other machines. */
 const REASON_MAX = 120
 
 const CAUSES: Readonly<Record<FallCause, string>> = {
@@ -19,7 +19,7 @@ const CAUSES: Readonly<Record<FallCause, string>> = {
   unreadable: 'cannot be loaded from the disk',
 }
 
-/** It does not wait, because the answer decides whether k3s may start. */
+/** Detects a fallback boot. The function is synchronous, because its result decides whether k3s may start. */
 export function readStandIn(root: string): StandIn | null {
   const read = (path: string): Buffer => {
     try {
@@ -41,7 +41,7 @@ export function readStandIn(root: string): StandIn | null {
   return partitions === '' ? null : inRecovery(why, partitionsIn(partitions))
 }
 
-/** The file may be on a damaged disk. */
+/** Reduces text to a short printable ASCII string, because it may come from a corrupt file. */
 const printable = (text: string): string =>
   text
     .replace(/[^ -~]+/g, ' ')
@@ -66,7 +66,7 @@ const partitionsIn = (text: string): Partition[] =>
     return state === '' ? [] : [{ label, state, device }]
   })
 
-/** In ASCII, for the machine's screen. @param why null: a person chose it, or an old GRUB does not say */
+/** Describes a recovery boot in ASCII for the console. `why` is null after a manual choice or with an old GRUB. */
 function inRecovery(why: string | null, partitions: readonly Partition[]): StandIn {
   const found = partitions
     .filter(({ state }) => state !== 'sound')

@@ -1,3 +1,4 @@
+/** Defines the error type for disk encryption. */
 import { HintedError } from '../../../core/base/hinted-error.ts'
 
 export class EncryptionError extends HintedError<'MUSTER_E_ENCRYPTION'> {

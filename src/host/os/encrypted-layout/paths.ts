@@ -1,30 +1,30 @@
-/** Where a machine with an encrypted disk has what. config/debian/files/usr/lib/muster/disk has the same paths. */
+/** Defines the paths used for disk encryption. They must match those in config/debian/files/usr/lib/muster/disk. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** On the partition COS_OEM, where it marks the disk as encrypted. */
+/** The directory on the COS_OEM partition whose presence marks the disk as encrypted. */
 const ENCRYPTED_FOLDER = 'encrypted'
-/** Of the open partition, in /dev/mapper. */
+/** The name of the unlocked data partition in /dev/mapper. */
 export const MAPPED_NAME = 'muster-data'
-/** TCP for tang, and UDP to find it. */
+/** The port of the unlock server: TCP for tang requests, and UDP for discovery. */
 export const UNLOCK_SERVER_PORT = 7945
 
 export function diskPlaces(root: string) {
   const run = join(root, 'run/muster-disk')
   const clear = join(run, 'clear')
   return {
-    /** In memory, and for root alone. */
+    /** The runtime directory, which is on tmpfs and accessible only to root. */
     run,
-    /** The partition COS_OEM. Once the disk is open, /oem is a folder inside that. */
+    /** The mount point of the unencrypted COS_OEM partition. After unlocking, /oem is on the encrypted partition. */
     clear,
     device: join(run, 'device'),
-    /** It exists until the data is mounted. */
+    /** A marker file that exists until the disk is unlocked and its data is mounted. */
     shut: join(run, 'shut'),
-    /** The mark of a partition that is still to be formatted. */
+    /** A marker file that means that the encrypted partition has not been formatted yet. */
     isNew: join(clear, ENCRYPTED_FOLDER, 'new'),
     tang: join(clear, ENCRYPTED_FOLDER, 'tang'),
     recovery: join(clear, ENCRYPTED_FOLDER, 'recovery.jwk'),
-    /** That of the recovery key's slot. cryptsetup asks for one before it adds another. */
+    /** The passphrase of the recovery key's LUKS key slot. cryptsetup needs an existing passphrase to add a key. */
     passphrase: join(root, 'usr/local/.disk-passphrase'),
   }
 }
@@ -32,7 +32,7 @@ export type DiskPlaces = ReturnType<typeof diskPlaces>
 
 export const isEncrypted = (root: string): boolean => existsSync(diskPlaces(root).device)
 
-/** What makes a disk image an encrypted one, by the paths on COS_OEM. */
+/** Returns the files (path on COS_OEM, content) that enable encryption in a disk image. */
 export const encryptionFiles = (publicHalf: string): [string, string][] => [
   [`${ENCRYPTED_FOLDER}/new`, ''],
   [`${ENCRYPTED_FOLDER}/recovery.jwk`, publicHalf],

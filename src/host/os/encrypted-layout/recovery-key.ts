@@ -1,6 +1,6 @@
 /**
- * The recovery key is the private half of a key pair. Images and machines have only the public half, to which jose
- * encrypts a passphrase of each disk. So a stick that lies beside the machines does not open them.
+ * Generates and parses disk recovery keys. A recovery key is a private key. Images and machines hold only the public
+ * key, to which jose encrypts each disk's passphrase, so a stolen installer USB stick cannot unlock the disks.
  */
 import { createECDH, hash, randomBytes } from 'node:crypto'
 import { EncryptionError } from './errors.ts'
@@ -21,7 +21,7 @@ function written(secret: string): string {
 export const newRecoveryKey = (): string =>
   written(inLetters(randomBytes(SECRET_LETTERS / 2).toString('hex')))
 
-/** Both halves as JWK. Only the letters of the text count. @throws EncryptionError */
+/** Derives the JWK key pair from a recovery key, ignoring case and non-letters. @throws EncryptionError */
 export function recoveryPair(typed: string): { readonly publicHalf: string; readonly privateHalf: string } {
   const letters = typed.toLowerCase().replace(/[^a-z]/g, '')
   const secret = letters.slice(0, SECRET_LETTERS)
@@ -45,5 +45,5 @@ export function recoveryPair(typed: string): { readonly publicHalf: string; read
   }
 }
 
-/** By this a person tells which key a machine asks for. */
+/** Returns a short fingerprint that tells an operator which recovery key a machine needs. */
 export const recoveryName = (publicHalf: string): string => hash('sha256', publicHalf).slice(0, 6)

@@ -1,10 +1,9 @@
 /**
- * bootc (bootc: docs/src) switches to an image reference, and writes the image at shutdown. `bootc rollback`
- * swaps the order and drops what is staged. bootc-fetch-apply-updates.timer must be off: it would undo a
- * rollback, and boot a staged image at any moment.
- * With composefs instead of OSTree there is no /run/ostree-booted, and no command that only drops a staged
- * image: that is a file in memory, without which the shutdown writes nothing (bootc:
- * bootc_composefs/finalize.rs).
+ * Upgrades the OS with bootc (bootc: docs/src), which stages an image and finalises it at shutdown. `bootc rollback`
+ * swaps the boot order and discards the staged image. bootc-fetch-apply-updates.timer must be disabled, because it
+ * would undo a rollback and could boot a staged image at any time.
+ * The composefs backend has no /run/ostree-booted and no command that only discards a staged image. Deleting the staged
+ * deployment's file in /run has that effect (bootc: bootc_composefs/finalize.rs).
  */
 import * as z from 'zod'
 import { refuseBesideAutoReboot } from '../rebooters/rebooters.ts'
@@ -22,9 +21,9 @@ const COMPOSEFS_STAGED = '/run/composefs/staged-deployment'
 const entrySchema = z
   .object({
     image: z.object({ imageDigest: z.string(), version: z.string().nullish() }).nullable(),
-    /** Missing with composefs. */
+    /** The OSTree commit of the deployment. Absent with bootc's composefs backend. */
     ostree: z.object({ checksum: z.string() }).nullish(),
-    /** `bootc upgrade --download-only`: not written at shutdown. */
+    /** Set by `bootc upgrade --download-only`. Such a deployment is not finalised at shutdown. */
     downloadOnly: z.boolean().nullish(),
   })
   .nullable()
@@ -53,7 +52,7 @@ export class BootcTool implements SlotTool {
 
   async facts(): Promise<ToolFacts> {
     const { staged, booted, rollback, rollbackQueued } = await this.#status()
-    // An image that is staged after a rollback was queued goes in front of it.
+    // A staged image comes first in the boot order, even if a rollback was queued earlier.
     const order = rollbackQueued === true ? [staged, rollback, booted] : [staged, booted, rollback]
     const first = order.filter((entry) => entry?.downloadOnly !== true).map(digestOf)
     return {
@@ -99,7 +98,7 @@ export class BootcTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // greenboot judges by its own checks.
+    // bootc needs no confirmation. greenboot, if installed, runs its own health checks.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
@@ -114,7 +113,7 @@ export class BootcTool implements SlotTool {
     const { booted, next } = await this.facts()
     if (from !== null && next.slot === from) return
     const { staged, rollbackQueued } = await this.#status()
-    // `bootc rollback` also takes a queued rollback back. If the order is right, only the staged image is in the way.
+    // `bootc rollback` toggles the boot order. If the order is already right, only discard the staged image.
     const isOrderRight = (rollbackQueued === true) === (booted !== from)
     if (!isOrderRight) await runOrThrow(this.#shell, 'bootc', ['rollback'])
     else if (staged !== null) await this.#dropStaged()

@@ -1,4 +1,4 @@
-/** Detects this machine's engine. Specific systems come first, as some use another's tools. */
+/** Detects this machine's OS update mechanism. Specific systems are tested first, because some share their tools. */
 import { join } from 'node:path'
 import * as z from 'zod'
 import type { Shell } from '../shell.ts'
@@ -38,7 +38,7 @@ export async function detectSlots(machine: EngineContext, settings: SlotsSetting
   const commandLine = (await shell.read('/proc/cmdline')) ?? ''
   if ((await shell.read('/etc/kairos-release')) !== null)
     return isUki(commandLine) ? 'kairos-agent' : 'kairos'
-  // muster's GRUB configuration without Kairos.
+  // A non-Kairos system that boots with muster's GRUB configuration uses the Kairos slot layout too.
   if (bootedSlot(commandLine) !== null) return 'kairos'
   if ((await shell.has('rauc')) && (await shell.read('/etc/rauc/system.conf')) !== null) return 'rauc'
   if ((await shell.has('bootc')) && (await isOfImage(shell)) && !(await isByRpmOstree(machine)))
@@ -56,12 +56,12 @@ export async function detectSlots(machine: EngineContext, settings: SlotsSetting
   return 'none'
 }
 
-/** `booted.image` is null on hosts made from a commit (bootc: status.rs). */
+/** Matches the status of an image-based host. On a commit-based host, `booted.image` is null (bootc: status.rs). */
 const bootcSchema = z.object({
   status: z.object({ booted: z.object({ image: z.object({}), incompatible: z.literal(false).optional() }) }),
 })
 
-/** bootc may only change hosts made from an image, without layered packages. */
+/** Returns whether bootc can manage this host, which must run a container image without layered packages. */
 async function isOfImage(shell: Shell): Promise<boolean> {
   const { exitCode, stdout } = await shell.run('bootc', ['status', '--json'])
   if (exitCode !== 0) return false
@@ -72,7 +72,7 @@ async function isOfImage(shell: Shell): Promise<boolean> {
   }
 }
 
-/** rpm-ostree names slots by commit, bootc by image: only the tool that armed an image recognises it. */
+/** Whether rpm-ostree did the last upgrade. bootc names slots by image, not commit, and would not recognise it. */
 async function isByRpmOstree({ shell, stateDirectory }: EngineContext): Promise<boolean> {
   const last = await lastArmed(join(stateDirectory, RECORD))
   if (last === null || !(await shell.has('rpm-ostree'))) return false

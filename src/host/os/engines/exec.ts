@@ -1,4 +1,4 @@
-/** Slots through a program of the user's. docs/systems.md has its contract. */
+/** Delegates OS slot operations to a user-supplied program. docs/systems.md defines the program's interface. */
 import * as z from 'zod'
 import {
   type ProgramResult,
@@ -23,7 +23,7 @@ const statusSchema = z.object({
         digest: text.nullable(),
         version: text.nullable(),
         state: z.enum(['good', 'trial', 'bad', 'empty', 'unknown']),
-        /** The next download may reuse it. */
+        /** The path of the slot's content, which a later download is allowed to reuse. */
         content: z.string().startsWith('/').max(4_096).optional(),
       }),
     )

@@ -1,6 +1,6 @@
 /**
- * Finds this machine's engine. Retries while the slots cannot be read, as when a service starts: or a running
- * trial would never be confirmed.
+ * Finds this machine's slot engine. Detection is retried while the slots are unreadable, for example while the update
+ * service starts. Without retries, a trial boot in progress would never be confirmed.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'

@@ -1,8 +1,9 @@
 /**
- * Flatcar (update_engine; init: bin/flatcar-update; docs: manual rollbacks) has two /usr partitions, with
- * priority, tries and success in their GPT entries. What update_engine wrote boots next, once.
- * flatcar-setgoodroot confirms it 45 s after update_engine starts, unless that unit requires muster's health.
- * Partitions go by label: `cgpt find` prints /dev/nvme0n13 for /dev/nvme0n1p3 (seismograph: cgpt_find.c).
+ * Upgrades Flatcar (update_engine; init: bin/flatcar-update; docs: manual rollbacks). Its two /usr partitions have
+ * priority, tries and success flags in the GPT. A newly written partition gets one trial boot, which
+ * flatcar-setgoodroot confirms 45 s after update_engine starts, unless that unit depends on muster's health check.
+ * Partitions are found by label, because `cgpt find` prints /dev/nvme0n13 for /dev/nvme0n1p3 (seismograph:
+ * cgpt_find.c).
  */
 
 import { refuseBesideAutoReboot } from '../rebooters/rebooters.ts'
@@ -13,9 +14,9 @@ import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './
 
 const LABELS = ['USR-A', 'USR-B'] as const
 const NEEDS_REBOOT = 'UPDATE_STATUS_UPDATED_NEED_REBOOT'
-/** The other partition is being written, or was since the last boot. */
+/** Matches the update_engine states in which the inactive partition is being, or has been, overwritten. */
 const WRITING = /^UPDATE_STATUS_(DOWNLOADING|VERIFYING|FINALIZING|UPDATED_NEED_REBOOT)$/
-/** flatcar-update serves update_engine on two ports. */
+/** The candidates for the two local ports on which flatcar-update serves the payload to update_engine. */
 const PORTS = Array.from({ length: 100 }, (_, i) => 9_090 + i)
 
 interface Partition {
@@ -58,7 +59,7 @@ export class FlatcarTool implements SlotTool {
     await this.#refuseBesideOthers()
   }
 
-  /** `ref` is a version, perhaps with a payload file. */
+  /** Writes a Flatcar release to the inactive partition. `ref` is its version, and `path` an optional payload file. */
   async stage({ ref, version, path }: StageTarget): Promise<string> {
     const to = ref ?? version
     if (to === null) {
@@ -69,15 +70,15 @@ export class FlatcarTool implements SlotTool {
       )
     }
     await this.#refuseBesideOthers()
-    // Flatcar's own update would block this one.
+    // Reset a pending automatic update, which would block this update.
     if ((await this.#operation().catch(() => undefined)) === NEEDS_REBOOT)
       await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
     const payload = path === null ? [] : ['--to-payload', path]
     const options = ['--to-version', to, ...payload, ...(await this.#ports())]
-    // Or update_engine's next update would overwrite the fallback.
+    // Disable automatic updates, because the next one would overwrite the fallback partition.
     const words = [...options, '--disable-afterwards']
     const ended = await this.#shell.run('flatcar-update', words, { timeoutMs: STAGE_MS })
-    // All it says of a damaged, unsigned or missing update.
+    // flatcar-update prints only this generic error for a corrupt, unsigned or missing update.
     if (/^Error: update failed$/m.test(ended.stderr)) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
@@ -124,11 +125,11 @@ export class FlatcarTool implements SlotTool {
     }
     await runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device])
     if (!previous.successful) await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previous.device])
-    // Otherwise no update is accepted before a reboot.
+    // Without this reset, update_engine accepts no further update until the next reboot.
     if (previous === booted) await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
   }
 
-  /** Flatcar's update operator runs as a pod on each machine, with locksmithd off. */
+  /** Throws if locksmithd or the Flatcar update operator would reboot the machine as soon as an update is staged. */
   async #refuseBesideOthers(): Promise<void> {
     await refuseBesideAutoReboot(this.#shell)
     const { exitCode } = await this.#shell.run('pgrep', ['-x', 'update-agent'])
@@ -141,8 +142,8 @@ export class FlatcarTool implements SlotTool {
   }
 
   /**
-   * flatcar-update exits if one of its ports is taken, by this same check. Its first releases have no such
-   * option.
+   * Returns options that select two free ports, using the same test as flatcar-update, which exits if a port is in use.
+   * Returns no options if the default ports are free, because early releases do not support these options.
    */
   async #ports(): Promise<string[]> {
     const taken = await runOrThrow(this.#shell, 'ss', ['-tan'])
@@ -171,7 +172,7 @@ export class FlatcarTool implements SlotTool {
 const isBootable = ({ priority, tries, successful }: Partition): boolean =>
   priority > 0 && (tries > 0 || successful)
 
-/** Only a partition that never held an image has priority 0. */
+/** Maps GPT flags to a slot state. Only a partition that never held an image has priority 0. */
 function stateOf(partition: Partition): ToolSlot['state'] {
   if (partition.priority === 0) return 'empty'
   if (partition.successful) return 'good'

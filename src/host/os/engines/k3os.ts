@@ -1,8 +1,7 @@
 /**
- * k3OS, for machines that still have it (rancher/k3os: pkg/cli/upgrade, and the Plan in
- * overlay/share/rancher). A symlink in /k3os/system selects the version; there are no trial boots. A release
- * is a container that copies itself there. It exits with 0 even if it could not write, so only the symlink
- * counts.
+ * Upgrades legacy k3OS machines (rancher/k3os: pkg/cli/upgrade, and the Plan in overlay/share/rancher). A symlink in
+ * /k3os/system selects the version, and there are no trial boots. A release is a container that copies itself there.
+ * The container exits with 0 even if the copy fails, so success is checked by reading the symlink.
  */
 
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
@@ -45,7 +44,7 @@ export class K3osTool implements SlotTool {
     }
     const image = `${RELEASES}:${ref}`
     await runOrThrow(this.#shell, 'k3s', ['ctr', 'images', 'pull', image], { timeoutMs: STAGE_MS })
-    // An interrupted run leaves a container with this name.
+    // Remove the container that an interrupted upgrade may have left behind.
     await this.#shell.run('k3s', ['ctr', 'containers', 'rm', CONTAINER])
     const host = ['--privileged', '--mount', 'type=bind,src=/,dst=/host,options=rbind:rw']
     const copy = [
@@ -75,14 +74,14 @@ export class K3osTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // Whatever booted is already the default.
+    // k3OS needs no confirmation, because the booted version is already the default.
   }
 
   async why(): Promise<FallbackCause | null> {
     return null
   }
 
-  /** The previous kernel works with both systems, so it goes first. */
+  /** Restores the previous version. The kernel is switched first, because it works with both root file systems. */
   async rollback({ from }: ArmedSlot): Promise<void> {
     if (from === null || (await this.#link(`${ROOT}/current`)) === from) return
     await runOrThrow(this.#shell, 'mount', ['-o', 'remount,rw', SYSTEM])

@@ -1,10 +1,9 @@
 /**
- * kairos-agent, for UEFI images (UKI), and for owners who want it to do upgrades (kairos-agent:
- * pkg/action/upgrade.go). It moves the running image to passive and the new one to active, and confirms as
- * soon as userspace starts, so muster must roll back an unhealthy system.
- * systemd-boot starts UEFI images (kairos-agent: pkg/uki/upgrade.go, pkg/action/bootentries.go; systemd:
- * src/boot). There an upgrade moves active to passive even while passive runs, although active is what
- * failed.
+ * Upgrades Kairos through kairos-agent, for unified kernel images (UKI) or when configured (kairos-agent:
+ * pkg/action/upgrade.go). The agent moves the running image to the passive slot and the new image to the active slot.
+ * It confirms a boot as soon as userspace starts, so muster must roll back an unhealthy system.
+ * UKIs use systemd-boot (kairos-agent: pkg/uki/upgrade.go, pkg/action/bootentries.go; systemd: src/boot). A UKI upgrade
+ * always moves the active image to the passive slot, even if the active image has failed.
  */
 
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
@@ -17,12 +16,12 @@ const MODES: Readonly<Record<string, string>> = {
   passive_boot: 'passive',
   recovery_boot: 'recovery',
 }
-/** Set in the boot in which an upgrade replaced active. */
+/** The name of the marker that records that an upgrade replaced the active image during the current boot. */
 const STAGED = 'kairos-staged'
 const EFI = '/efi'
 const IMAGES = `${EFI}/EFI/kairos`
 const ENTRIES = `${EFI}/loader/entries`
-/** Matches passive.conf, and passive+3.conf of systemd-boot 256, but no entry with another command line. */
+/** Matches the boot entries passive.conf and passive+3.conf (systemd-boot 256), but not command line variants. */
 const PASSIVE = 'passive[.+]*'
 
 export class KairosAgentTool implements SlotTool {
@@ -44,7 +43,7 @@ export class KairosAgentTool implements SlotTool {
     const mode = MODES[(await this.#agent('state', 'get', 'boot')).trim()] ?? null
     const version = (await this.#agent('state', 'get', 'kairos.version')).trim() || null
     const staged = await this.#shell.noted(STAGED)
-    // The upgrade has moved the running image to passive, unless it was there already.
+    // A staged upgrade has moved the running image to the passive slot, although the agent still reports active.
     const booted = staged !== null && mode === 'active' ? 'passive' : mode
     const slots = ['active', 'passive', 'recovery'].map((slot) => ({
       slot,
@@ -84,20 +83,20 @@ export class KairosAgentTool implements SlotTool {
     return 'active'
   }
 
-  /** One file, with the root packed inside. */
+  /** Returns the path of the active image, a single file that contains the root file system. */
   async rootOf(): Promise<string> {
     return this.#isUki ? `${IMAGES}/active.efi` : layoutOf(KAIROS_PATHS).active
   }
 
   async arm(): Promise<void> {
-    // A rollback changed the default entry, which would boot before the new image.
+    // Reset the default boot entry, which an earlier rollback may have pointed at the passive slot.
     if (this.#isUki) await this.#run('bootctl', 'set-default', '')
     else await this.#agent('grubedit', 'set', 'saved_entry=cos')
     await this.#agent('bootentry', '--select', 'cos')
   }
 
   async confirm(): Promise<void> {
-    // Kairos' boot stage has done it.
+    // Kairos has already confirmed the boot in its own boot stage.
   }
 
   async why(): Promise<FallbackCause | null> {
@@ -113,7 +112,7 @@ export class KairosAgentTool implements SlotTool {
       : { reason: 'died', evidence: 'GRUB booted the passive slot: the trial did not reach userspace' }
   }
 
-  /** `bootentry` lasts for one boot; the saved entry, or the default, is permanent. */
+  /** Selects the passive slot. The default entry is changed too, because `bootentry` applies to only one boot. */
   async rollback(): Promise<void> {
     if (this.#isUki) await this.#run('bootctl', 'set-default', PASSIVE)
     else await this.#agent('grubedit', 'set', 'saved_entry=fallback')
@@ -121,12 +120,12 @@ export class KairosAgentTool implements SlotTool {
   }
 
   async #kindOf(path: string): Promise<'ocifile' | 'file'> {
-    // Offset of the magic in tar archives (tar.h: TMAGIC).
+    // A tar archive has the magic string `ustar` at offset 257 (tar.h: TMAGIC).
     const { stdout } = await this.#shell.run('sh', ['-c', 'head -c 262 "$0" | tail -c 5', path])
     return stdout === 'ustar' ? 'ocifile' : 'file'
   }
 
-  /** No flag overrides a cloud-config that reboots after upgrades (kairos-agent: hooks/lifecycle.go). */
+  /** Throws if the cloud-config reboots after upgrades, which no flag overrides (kairos-agent: hooks/lifecycle.go). */
   async #refuseSudden(): Promise<void> {
     for (const key of ['reboot', 'poweroff']) {
       if ((await this.#agent('config', 'get', `upgrade.${key}`)).trim() !== 'true') continue
@@ -139,8 +138,8 @@ export class KairosAgentTool implements SlotTool {
   }
 
   /**
-   * The agent will move active to passive; until then passive is the default. Entries' names have counters of
-   * failed boots, which would move along.
+   * Copies the working passive image over the failed active image, which kairos-agent is about to move to passive.
+   * Makes passive the default meanwhile, and strips the boot counters from entry names so that they do not move too.
    */
   async #keepPassive(): Promise<void> {
     await this.#run('bootctl', 'set-default', PASSIVE)

@@ -1,13 +1,13 @@
 /**
- * Gives a container archive to tools that pull from a registry (ostree-ext, in bootc and rpm-ostree). They
- * read as nobody, and confuse images with the same name: each gets a directory of its own.
+ * Extracts a container archive into an OCI layout for bootc and rpm-ostree. Their library, ostree-ext, reads as the
+ * user `nobody` and confuses images with the same name, so each image gets its own directory.
  */
 
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import type { StageTarget } from '../slot-engine.ts'
 
 const PLACE = '/var/cache/muster'
-/** No other user may see layers' files, such as /etc/shadow. */
+/** Extracts the archive into a private directory, because its layers contain files such as /etc/shadow. */
 const UNPACK = `
 set -e
 mkdir -p "\${1%/*}"

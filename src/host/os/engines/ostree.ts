@@ -1,6 +1,6 @@
 /**
- * OSTree without rpm-ostree (ostree: man/ostree-admin-*.xml). A deployment is staged behind the running one,
- * and armed by deploying its commit as the default. There are no trials: one that dies stays the default,
+ * Upgrades plain OSTree systems (ostree: man/ostree-admin-*.xml). Staging adds a non-default deployment, and arming
+ * deploys the same commit as the default. OSTree has no trial boots: a deployment that fails to boot stays the default,
  * unless greenboot or the boot loader counts boots.
  */
 
@@ -8,7 +8,7 @@ import { runOrThrow, type Shell, STAGE_MS, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
 
-/** `* os 0123….0 (pending)`; the default comes first. */
+/** Matches a deployment in `ostree admin status`, such as `* os 0123….0 (pending)`. The default is listed first. */
 const LINE = /^([ *]) (\S+) ([0-9a-f]{64})\.(\d+)(?: \((.+)\))?$/
 const VERSION = /^ +Version: (.+)$/
 
@@ -20,7 +20,7 @@ export class OstreeTool implements SlotTool {
 
   readonly #deployOptions: readonly string[]
 
-  /** @param options for every verb; tests use another sysroot */
+  /** @param options passed to every `ostree admin` subcommand. Tests use them to select another sysroot. */
   constructor(shell: Shell, options: readonly string[] = [], deployOptions: readonly string[] = []) {
     this.#shell = shell
     this.#options = options
@@ -36,7 +36,7 @@ export class OstreeTool implements SlotTool {
       if (checksum === undefined) continue
       if (mark === '*') booted = checksum
       const version = VERSION.exec(lines[i + 1] ?? '')?.[1] ?? null
-      // A commit may be deployed twice.
+      // List each commit once, even if it has several deployments.
       if (slots.some(({ slot }) => slot === checksum)) continue
       slots.push({ slot: checksum, digest: checksum, version, state: 'unknown' })
     }
@@ -75,7 +75,7 @@ export class OstreeTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // The default stays.
+    // OSTree needs no confirmation, because the booted deployment is already the default.
   }
 
   async why(): Promise<FallbackCause | null> {

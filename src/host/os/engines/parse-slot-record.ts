@@ -1,8 +1,9 @@
+/** Parses the file in which a slot engine stores its state. */
 import type * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { SlotError } from '../slot-engine.ts'
 
-/** Of muster's own record. Nothing is staged on a guess. */
+/** Parses slots.json. Throws if the file is invalid, because staging an image with unknown slot state is unsafe. */
 export function parseSlotRecord<T>(path: string, text: string, schema: z.ZodType<T>): T {
   try {
     return schema.parse(JSON.parse(text))

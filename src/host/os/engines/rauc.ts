@@ -1,6 +1,6 @@
 /**
- * RAUC (rauc: docs/using.rst, docs/reference.rst, src/main.c) installs a bundle into the slot that does not
- * run. Its configuration says whether that then boots next.
+ * Upgrades the OS with RAUC, which installs a bundle into the inactive slot (rauc: docs/using.rst, docs/reference.rst,
+ * src/main.c). RAUC's `activate-installed` setting decides whether that slot then boots next.
  */
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
@@ -107,7 +107,7 @@ export class RaucTool implements SlotTool {
     await runOrThrow(this.#shell, 'rauc', ['status', ...this.#options, 'mark-active', from ?? 'other'])
   }
 
-  /** Only bootable slots; the others belong to one of them. */
+  /** Returns RAUC's primary slot and all bootable slots. Child slots, which are not bootable, are omitted. */
   async #status(): Promise<{ primary: string | null; slots: Slot[] }> {
     const options = [...this.#options, '--detailed', '--output-format=json']
     const { boot_primary, slots } = parseToolOutput(

@@ -1,6 +1,6 @@
 /**
- * RancherOS, for machines that still have it (rancher/os: cmd/control/os.go, docs/os/upgrading). A container
- * brings kernel and initrd. There are no trial boots: only a person can return to the old ones.
+ * Upgrades legacy RancherOS machines (rancher/os: cmd/control/os.go, docs/os/upgrading). A container installs the
+ * kernel and initrd. There are no trial boots, so an operator must recover a machine that fails to boot.
  */
 
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
@@ -9,7 +9,7 @@ import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
 const STAGED = 'ros-staged'
 const TAG = /:(v?\d[\w.+-]*)(@sha256:[0-9a-f]{64})?$/
-/** The machine still has the previous image. */
+/** The repository of RancherOS releases. A rollback uses the previous image, which is still cached locally. */
 const RELEASES = 'rancher/os'
 
 export class RosTool implements SlotTool {
@@ -48,11 +48,11 @@ export class RosTool implements SlotTool {
   }
 
   async arm(): Promise<void> {
-    // The upgrade has done it.
+    // `ros os upgrade` has already selected the new version for the next boot.
   }
 
   async confirm(): Promise<void> {
-    // Whatever booted is already the default.
+    // RancherOS needs no confirmation, because the booted version is already the default.
   }
 
   async why(): Promise<FallbackCause | null> {

@@ -1,7 +1,7 @@
 /**
- * rpm-ostree, and Atomic Host's `atomic host`, which forwards its verbs (rpm-ostree: man,
- * rust/src/daemon.rs). The new deployment is written at shutdown, as the default. Only greenboot has trial
- * boots, and confirms by its own checks, such as muster's (/etc/greenboot/check/required.d).
+ * Upgrades the OS with rpm-ostree or its wrapper `atomic host` (rpm-ostree: man, rust/src/daemon.rs). The new
+ * deployment is finalised at shutdown and becomes the default. Trial boots require greenboot, which confirms a boot by
+ * the checks in /etc/greenboot/check/required.d, such as muster's check.
  */
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
@@ -93,7 +93,7 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // The default stays. greenboot judges by its own checks.
+    // The booted deployment is already the default. greenboot, if installed, runs its own health checks.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
@@ -107,14 +107,14 @@ export class RpmOstreeTool implements SlotTool {
   async rollback({ slot, from }: ArmedSlot): Promise<void> {
     const { booted, next } = await this.facts()
     if (next.slot === from || (from === null && next.slot !== slot)) return
-    // Only staged: a rollback would go back too far.
+    // If the new deployment has not booted yet, discard it. `rollback` would go back one deployment too far.
     if (booted === from) await runOrThrow(this.#shell, 'rpm-ostree', ['cleanup', '--pending'])
     else await this.#run('rollback')
   }
 
   /**
-   * A registered update driver, such as Zincati on Fedora CoreOS, locks others out. rpm-ostree before 2021.3
-   * has neither drivers nor the option to bypass them.
+   * Stages a deployment, bypassing any update driver (such as Zincati on Fedora CoreOS) that would block it. rpm-ostree
+   * before 2021.3 has neither drivers nor the option to bypass them.
    */
   async #deploy(words: readonly [string, ...string[]], ...options: readonly string[]): Promise<void> {
     const verb = subcommandFor(words[0])
@@ -128,14 +128,14 @@ export class RpmOstreeTool implements SlotTool {
   }
 }
 
-/** A branch is pinned to the commit that it had when the rollout began. */
+/** Returns rpm-ostree's target arguments. A branch is pinned to the commit that it had when the rollout began. */
 const wordsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
   /^[\w.-]+:/.test(ref) && !ref.startsWith('ostree-') && /^[0-9a-f]{64}$/.test(digest) ? [ref, digest] : [ref]
 
-/** Transports and REMOTE:BRANCH need `rebase`; versions and commits `deploy`. */
+/** Chooses `rebase` for a container image or REMOTE:BRANCH, and `deploy` for a version or a commit. */
 const subcommandFor = (ref: string): string => (ref.includes(':') ? 'rebase' : 'deploy')
 
-/** Staged deployments are written at shutdown: if one is gone, it never was the default. */
+/** Explains why a deployment did not boot. A missing deployment was never finalised, which happens at shutdown. */
 export async function deploymentWhy(
   shell: Shell,
   slot: string,

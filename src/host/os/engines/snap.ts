@@ -1,11 +1,10 @@
 /**
- * Ubuntu Core's kernel snap (snapd: boot/boot.go, overlord/snapstate). A refresh stages, arms and schedules
- * the reboot for a minute later (daemon/daemon.go). So staging only records the revision, and the refresh is
- * the reboot.
- * snapd confirms as soon as it runs again, so muster must revert an unhealthy system. snapd's own refreshes
- * must be held: `snap refresh --hold`.
- * The boot loader's variables say which kernel boots. With GRUB, since Ubuntu Core 20, they hold only the
- * trial's status, and two symlinks lead to the kernels (bootloader/grub.go).
+ * Upgrades Ubuntu Core's kernel snap (snapd: boot/boot.go, overlord/snapstate). `snap refresh` installs the snap and
+ * reboots a minute later (daemon/daemon.go), so staging only records the revision and the refresh acts as the reboot.
+ * snapd confirms a boot as soon as it starts, so muster must revert an unhealthy system. Automatic refreshes must be
+ * disabled with `snap refresh --hold`.
+ * Boot loader variables select the kernel. With GRUB on Ubuntu Core 20 and later, they hold only the trial status, and
+ * two symlinks select the kernels (bootloader/grub.go).
  */
 
 import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
@@ -15,7 +14,7 @@ import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 const REFERENCE = /^([a-z0-9-]+)=(\d+)$/
 const LINKS = '/boot/grub'
 const STAGED = 'snap-staged'
-/** While snapd is shutting down. */
+/** Matches the errors that `snap` prints while snapd is shutting down for the reboot. */
 const GONE = /cannot communicate with server|connection refused/
 
 export class SnapTool implements SlotTool {
@@ -48,7 +47,7 @@ export class SnapTool implements SlotTool {
     const kernel = slotOf(variable('snap_kernel') ?? (await this.#link('kernel.efi')))
     const tried = slotOf(variable('snap_try_kernel') ?? (await this.#link('try-kernel.efi')))
     if (kernel === null) throw unexpectedOutput('snap', `which kernel boots: ${variables}`)
-    // `try` until the reboot, then `trying` until snapd has confirmed.
+    // A new kernel's status is `try` until the reboot, and then `trying` until snapd confirms the boot.
     const status = variable('kernel_status') ?? variable('snap_mode')
     const isNext = status === 'try' && tried !== null
     return {
@@ -79,7 +78,7 @@ export class SnapTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // snapd has done it.
+    // snapd has already confirmed the boot.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
@@ -118,7 +117,7 @@ interface Row {
   readonly notes: string
 }
 
-/** Columns: Name Version Rev Tracking Publisher Notes. */
+/** Parses the output of `snap list`, whose columns are Name, Version, Rev, Tracking, Publisher and Notes. */
 function table(text: string): Row[] {
   return text
     .split('\n')

@@ -1,7 +1,7 @@
 /**
- * MicroOS and SLE Micro: transactional-update over btrfs snapshots (transactional-update: man; snapper:
- * cmd-list.cc; health-checker). A new snapshot boots next. health-checker confirms it or rolls back by
- * itself, asking plugins such as muster's (/usr/local/libexec/health-checker).
+ * Upgrades MicroOS and SLE Micro with transactional-update (transactional-update: man; snapper: cmd-list.cc;
+ * health-checker). An update creates a btrfs snapshot that boots next. health-checker then confirms or rolls back the
+ * snapshot, based on plugins such as muster's (/usr/local/libexec/health-checker).
  */
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
@@ -25,17 +25,17 @@ const listSchema = z.record(
   ),
 )
 const REPOSITORY = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
-/** Local indexes differ between machines, whatever they contain. */
+/** Matches the URLs of local repositories, whose indexes differ between machines even if the packages are equal. */
 const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
-/** Indexes of zypper's last refresh, which all snapshots share. */
+/** zypper's cache of repository indexes, which all snapshots share. */
 const OFFERED = '/var/cache/zypp/raw'
-/** These install the repositories' newest packages. */
+/** The transactional-update commands that install the newest packages from the repositories. */
 const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
 const sumOf = (parts: readonly string[]): string =>
   createHash('sha256').update(JSON.stringify(parts)).digest('hex').slice(0, 12)
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
 const STATE = '/var/lib/misc/health-check.state'
-/** Or health-checker's next failing check would return to what muster gives up. */
+/** Records the default snapshot as working, so that health-checker never returns to a snapshot that muster rejected. */
 const WORKS = `
 [ -e "$0" ] || exit 0
 set -- $(btrfs subvolume get-default /)
@@ -61,7 +61,7 @@ export class SnapperTool implements SlotTool {
   async facts(): Promise<ToolFacts> {
     const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list'])
     const { root = [] } = parseToolOutput('snapper', text, listSchema)
-    // 0 is the running system.
+    // Skip snapshot 0, which is snapper's placeholder for the running system.
     const snapshots = root.filter(({ number }) => number > 0)
     return {
       booted: snapshots.find(({ active }) => active)?.number.toString() ?? null,
@@ -88,7 +88,7 @@ export class SnapperTool implements SlotTool {
       timeoutMs: STAGE_MS,
     })
     const { booted, next } = await this.facts()
-    // Nothing newer in the repositories.
+    // The default snapshot is unchanged if the repositories had no updates.
     return next.slot === booted ? null : next.slot
   }
 
@@ -106,7 +106,7 @@ export class SnapperTool implements SlotTool {
     const indexes: string[] = []
     for (const { alias } of asked) {
       const index = await this.#shell.read(`${OFFERED}/${alias}/repodata/repomd.xml`)
-      // Without all indexes nothing can be compared.
+      // Machines can only compare their repository state if every index is available.
       if (index === null) return null
       indexes.push(index)
     }
@@ -121,12 +121,11 @@ export class SnapperTool implements SlotTool {
   }
 
   async confirm(): Promise<void> {
-    // The default stays. health-checker judges by its plugins.
+    // The booted snapshot is already the default. health-checker, if installed, runs its own checks.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    // Its state file tells nothing more: with systemd-boot it is empty after a healthy boot (health-checker
-    // 1.13).
+    // health-checker's state file gives no reason: with systemd-boot, version 1.13 empties it after a healthy boot.
     if (!this.declares.confirmsItself) return null
     const { booted } = await this.facts()
     return {

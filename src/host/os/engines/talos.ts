@@ -1,7 +1,7 @@
 /**
- * Talos, from outside through talosctl (talos: cmd/talosctl, machined/revert.go). `upgrade --no-reboot`
- * stages and arms; Talos confirms once it is running and ready.
- * Talos before 1.13 has no `--no-reboot`: staging only records the target, and the upgrade is the reboot.
+ * Upgrades Talos through talosctl (talos: cmd/talosctl, machined/revert.go). `upgrade --no-reboot` installs the image
+ * for the next boot, and Talos confirms the boot once it is ready. Talos before 1.13 has no `--no-reboot`, so staging
+ * only records the target and the upgrade acts as the reboot.
  */
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
@@ -64,14 +64,14 @@ export class TalosTool implements SlotTool {
   }
 
   async arm(): Promise<void> {
-    // On newer nodes the upgrade has done it.
+    // On Talos 1.13 and later, staging has already selected the image for the next boot.
     if (!this.declares.armReboots) return
-    // Before 1.8, an upgrade without `--preserve` deletes the machine's data.
+    // Before Talos 1.8, an upgrade without `--preserve` deletes the machine's data.
     await this.#run('upgrade', '--image', (await this.#shell.noted(INSTALLER)) ?? '', '--preserve')
   }
 
   async confirm(): Promise<void> {
-    // Talos has done it.
+    // Talos confirms the boot by itself.
   }
 
   async why(): Promise<FallbackCause | null> {
@@ -82,7 +82,7 @@ export class TalosTool implements SlotTool {
     await this.#run('rollback')
   }
 
-  /** muster goes down with the machine, and cannot wait. */
+  /** Reboots the node without waiting for the result, because muster stops with the machine. */
   async reboot(): Promise<void> {
     await this.#run('reboot', '--wait=false')
   }

@@ -1,9 +1,7 @@
 /**
- * An engine on top of an operating system's own tool. muster's record adds which slot holds which image of
- * the cluster, what was armed in which boot, and how that ended. It is written before the tool acts, so that
- * after a power cut the next boot knows the intention.
- *
- *     <state>/slots.json
+ * Implements a slot engine on top of an operating system's own update tool. <state>/slots.json records which slot holds
+ * which image, which trial boot was scheduled, and its outcome. The record is written before the tool runs, so that the
+ * intended change is known after a power cut.
  */
 import { readFile } from 'node:fs/promises'
 import * as z from 'zod'
@@ -28,7 +26,7 @@ const name = z.string().max(256)
 const attempt = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER)
 const recordSchema = z.strictObject({
   version: z.literal(1),
-  /** Newest last. `own` is the tool's digest. */
+  /** The images that muster installed, newest last. `own` is the digest that the update tool reports. */
   known: z
     .array(z.strictObject({ slot: name, own: name.nullable(), digest: name, version: name.nullable() }))
     .max(32),
@@ -41,7 +39,7 @@ const recordSchema = z.strictObject({
       own: name.nullable(),
       from: name.nullable(),
       bootId: name,
-      /** Booting anything else is now a fallback. */
+      /** Whether the tool has set the slot to boot next. From then on, booting another slot counts as a fallback. */
       isSet: z.boolean(),
     })
     .nullable(),
@@ -55,7 +53,7 @@ const recordSchema = z.strictObject({
       reason: z.string().max(1_024).nullable(),
     })
     .nullable(),
-  /** In this boot; the tool may not have acted yet. */
+  /** A rollback that was started in the given boot. The update tool may not have performed it yet. */
   leaving: z
     .strictObject({ bootId: name, reason: z.string().max(1_024) })
     .nullable()
@@ -111,7 +109,7 @@ export class ToolEngine implements SlotEngine {
   }
 
   async begin(): Promise<void> {
-    // The tool counts boots.
+    // Nothing is needed at startup, because the system's update tool does the boot counting.
   }
 
   async status(): Promise<SlotStatus> {
@@ -163,7 +161,7 @@ export class ToolEngine implements SlotEngine {
       await this.#write({ ...record, staged: { slot: there.slot, own: there.digest, digest: target.digest } })
       return
     }
-    // With two slots this overwrites the previous image.
+    // Staging may overwrite the previous image, so the last confirmed upgrade can no longer be rolled back.
     const ended = record.ended?.how === 'confirmed' ? null : record.ended
     const begun = { ...record, staged: null, ended }
     await this.#write(begun)
@@ -194,7 +192,7 @@ export class ToolEngine implements SlotEngine {
   async arm({ attempt: number, digest }: TrialBoot): Promise<void> {
     const facts = await this.#facts()
     const { record, bootId, running } = facts
-    // An attempt that fell back is armed again for its second try.
+    // After a fallback, the same attempt number can be scheduled again for a second trial boot.
     const isFallen = record.armed?.bootId !== bootId && trialOf(facts) === null
     if (record.armed?.attempt === number && record.armed.isSet && !isFallen) return
     const ready = readyIn(facts)
@@ -227,7 +225,7 @@ export class ToolEngine implements SlotEngine {
     const last: ArmedSlot | null = toRollBack(record, number)
     if (last === null) return
     const leaving = { bootId, reason: reason.slice(0, 1_024) }
-    // Written first, because some tools reboot at once. The power may still be cut before the tool acts.
+    // Record the intent first, because some tools reboot immediately. A power cut may still prevent the rollback.
     await this.#note({ ...record, leaving })
     try {
       await this.#tool.rollback(last, reason)
@@ -255,8 +253,8 @@ export class ToolEngine implements SlotEngine {
       return { from: digest, attempt: number, reason: 'unhealthy', evidence: reason ?? 'it was given up' }
     }
     if (armed.bootId === bootId || isTarget(facts, armed)) return null
-    // Marks that a tool sets while it writes a slot say nothing about a boot. If arming is the reboot, the
-    // machine may have gone down before `isSet` was recorded.
+    // Ask the tool for a reason only if the slot was set to boot, because tools also mark a slot as bad while writing
+    // it. A tool that reboots by itself may have done so before `isSet` was saved.
     const isSet = armed.isSet || this.declares.armReboots
     const why = (isSet ? await this.#tool.why(armed) : null) ?? (armed.isSet ? NO_REASON : NEVER_SET)
     return { from: armed.digest, attempt: armed.attempt, ...why }
@@ -279,8 +277,8 @@ export class ToolEngine implements SlotEngine {
   }
 
   /**
-   * A full disk must not stop a rollback: this process still knows the record, and the next boot finds an
-   * armed image that does not run, a fallback without its reason.
+   * Saves the record, or keeps it in memory if the write fails, because a full disk must not block a rollback. The next
+   * boot then still detects the fallback, but without its reason.
    */
   async #note(record: Record): Promise<void> {
     this.#unwritten = record
@@ -299,7 +297,7 @@ async function readRecord(path: string): Promise<Record> {
   return parseSlotRecord(path, text, recordSchema)
 }
 
-/** As the tool that armed it names it. */
+/** Returns the slot of the latest trial boot, under the name that the update tool gave it. */
 export async function lastArmed(path: string): Promise<string | null> {
   const { armed, ended } = await readRecord(path)
   return (armed ?? ended)?.slot ?? null
@@ -319,7 +317,7 @@ function withEnd(
   }
 }
 
-/** After the reboot. If the same image still runs, it must be rolled back again. */
+/** Resolves a pending rollback after a reboot. If the failed image is still running, the rollback must be repeated. */
 function afterLeaving(record: Record, running: ToolSlot | null, bootId: string): Record {
   const { leaving } = record
   const last = record.armed ?? record.ended
@@ -328,11 +326,11 @@ function afterLeaving(record: Record, running: ToolSlot | null, bootId: string):
   return withEnd(record, last, 'rolled-back', leaving.reason)
 }
 
-/** Staged, or armed for a turn that ended before the reboot. */
+/** Returns the staged image, or else the image that was set to boot next during the current boot. */
 const readyIn = ({ record: { staged, armed }, bootId }: Facts): Record['staged'] =>
   staged ?? (armed?.bootId === bootId && armed.isSet ? armed : null)
 
-/** By the tool's own digest. */
+/** Returns whether the slot still holds the image, according to the digest that the update tool reports. */
 const isThere = (
   { slots }: ToolFacts,
   { slot, own }: { readonly slot: string; readonly own: string | null },

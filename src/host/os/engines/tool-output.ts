@@ -1,3 +1,4 @@
+/** Parses and validates the JSON output of an update tool. */
 import * as z from 'zod'
 import { unexpectedOutput } from '../shell.ts'
 

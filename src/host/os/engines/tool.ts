@@ -1,8 +1,8 @@
-/** An operating system's update tool, for {@link ToolEngine}. */
+/** Defines the adapter interface through which {@link ToolEngine} uses an operating system's update tool. */
 import type { ImageOrigin } from '../../../core/plan/os.ts'
 import type { EngineTraits, Fallback, SlotStatus, StageTarget } from '../slot-engine.ts'
 
-/** A partition, deployment, snapshot or revision. */
+/** A bootable OS version as the update tool reports it: a partition, deployment, snapshot or revision. */
 export interface ToolSlot {
   readonly slot: string
   readonly digest: string | null
@@ -22,7 +22,7 @@ export interface ArmedSlot {
   readonly attempt: number
   readonly digest: string
   readonly slot: string
-  /** What ran when this was armed. */
+  /** The slot that was running when the trial boot was scheduled. */
   readonly from: string | null
 }
 
@@ -30,20 +30,20 @@ export interface SlotTool {
   readonly name: string
   readonly declares: EngineTraits
   facts(): Promise<ToolFacts>
-  /** Before this machine's turn: downloads without staging, or reports problems. */
+  /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
   prefetch?(target: StageTarget): Promise<void>
-  /** @returns null if the target runs already */
+  /** Installs the target and returns its slot, or null if the target is already running. */
   stage(target: StageTarget): Promise<string | null>
-  /** The repositories behind a reference that moves; null for fixed ones, or if unknown. */
+  /** Fingerprints the package repositories behind a mutable reference. Null for a fixed reference, or if unknown. */
   origin?(target: StageTarget): Promise<ImageOrigin | null>
-  /** A directory, device or file to inspect; null if not accessible, or muster is no part of it. */
+  /** Returns the path of the slot's root file system. Null if it is inaccessible or is not meant to contain muster. */
   rootOf?(slot: string): Promise<string | null>
-  /** Makes the slot boot next, as the last step. */
+  /** Sets the slot to boot next. Switching the boot loader must be the last action. */
   arm(armed: ArmedSlot): Promise<void>
   confirm(armed: ArmedSlot): Promise<void>
   why(armed: ArmedSlot): Promise<FallbackCause | null>
-  /** Makes `armed.from` the default again. */
+  /** Makes the previous slot, `armed.from`, the default boot entry again. */
   rollback(armed: ArmedSlot, reason: string): Promise<void>
-  /** Only if nothing else can reboot the machine. */
+  /** Reboots through the tool. Implemented only on systems that cannot be rebooted in any other way. */
   reboot?(): Promise<void>
 }

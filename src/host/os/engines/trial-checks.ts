@@ -1,4 +1,4 @@
-/** What may be staged, confirmed and rolled back, for all engines. What has happened already is no error. */
+/** Checks the preconditions for staging, confirming and rolling back an image. Repeating an operation is allowed. */
 import { SlotError, type SlotStatus } from '../slot-engine.ts'
 
 export interface TrialAttempts<A, E> {
@@ -31,7 +31,7 @@ export function toConfirm<A, E>(
   )
 }
 
-/** Also confirmed attempts, because the whole cluster may roll back. */
+/** Returns the attempt to roll back, or null if done. Confirmed attempts qualify too, for a cluster-wide rollback. */
 export function toRollBack<A, E>({ armed, ended }: TrialAttempts<A, E>, attempt: number): A | E | null {
   if (ended?.attempt === attempt && ended.how === 'rolled-back') return null
   const last = armed ?? ended

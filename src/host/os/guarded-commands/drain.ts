@@ -1,4 +1,4 @@
-/** Drains this machine for a guarded command, and lets pods come back once its act is over, also after a reboot. */
+/** Drains this machine for `muster run`, and uncordons it when the disruption lock is released, even after a reboot. */
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { errorText } from '../../../core/base/error-text.ts'
 import { type CommandAnswer, no, yes } from '../../../core/plan/commands.ts'
@@ -6,24 +6,24 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts'
 
 export interface GuardedCommandDrain {
-  /** For a command from the plan. @throws DrainError */
+  /** Drains the machine for a cluster-wide command (`muster run --all`). @throws DrainError */
   drain(over: AbortSignal): Promise<void>
-  /** For a command typed here, which asks again while the answer says `later`. */
+  /** Starts a drain for a local `muster run` and returns its state. The CLI polls while the answer is `later`. */
   ask(attempt: number): CommandAnswer
   stop(): Promise<void>
 }
 
 export interface GuardedCommandDrainOptions {
-  /** A file that says to the next daemon that this one has drained. */
+  /** The path of a marker file that tells a restarted daemon that the machine still needs to be uncordoned. */
   readonly mark: string
   readonly drainer: NodeDrainer
-  /** The act under which this machine runs a command; null if there is none. */
+  /** Returns the attempt number of the disruption lock that this machine holds for a command, or null. */
   heldLock(): number | null
   readonly pollMs?: number
 }
 
 const POLL_MS = 500
-/** The API is down, or somebody changed the Node at the same moment. */
+/** The retry delay after a failed uncordon, for example if the API server is down or the Node update conflicted. */
 const RETRY_MS = 2_000
 const IDLE_MS = 3_600_000
 
@@ -36,7 +36,7 @@ export function startGuardedCommandDrain({
   pollMs = POLL_MS,
 }: GuardedCommandDrainOptions): GuardedCommandDrain {
   let typed: { readonly attempt: number; readonly over: AbortController; answer: CommandAnswer } | null = null
-  /** A drain that has not ended would cordon again. */
+  /** The latest drain. Uncordoning waits for it, because an unfinished drain would cordon the node again. */
   let running: Promise<unknown> = Promise.resolve()
 
   const loop = new ControllerLoop({

@@ -1,11 +1,11 @@
-/** Starts a command that blocks until it may run. If muster dies first, it never runs. */
+/** Spawns a process that waits for permission to run its command. If muster dies first, the command never runs. */
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import type { Writable } from 'node:stream'
 import { processIdentity } from './process-identity.ts'
 
-/** `go` runs the command; at the end of input the shell gives up. */
+/** A shell script that runs the command after reading `go` from file descriptor 3, and otherwise exits with 125. */
 const WAIT = 'IFS= read -r word <&3; [ "$word" = go ] || exit 125; exec 3<&-; exec "$@"'
-/** Death by signal is 128 plus its number, as in shells. */
+/** A process killed by a signal gets the exit code 128 plus the signal number, as in shells. */
 const SIGNALLED = 128
 const SIGNALS: Readonly<Record<string, number>> = {
   SIGHUP: 1,
@@ -25,7 +25,7 @@ export interface GatedProcess {
 
 type Stream = 'ignore' | 'inherit' | number
 
-/** Null if the shell exited at once. */
+/** Spawns a shell that runs the command when `open` is called. Returns null if the shell exited immediately. */
 export async function startGatedProcess(
   words: readonly string[],
   streams: readonly [Stream, Stream, Stream],
@@ -45,7 +45,7 @@ export async function startGatedProcess(
   const known = child.pid === undefined ? null : processIdentity(child.pid)
   if (known === null) return null
   const lock = child.stdio[3] as Writable
-  // A dead shell's exit code says so.
+  // Ignore pipe errors. If the shell has died, its exit code reports the failure.
   lock.on('error', () => undefined)
   return {
     process: known,

@@ -1,24 +1,24 @@
-/** What the last command of `muster run --all` printed on this machine. runner.ts writes the files. */
+/** Reads this machine's output of the last `muster run --all` command from the files that runner.ts writes. */
 import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { OutputLog } from '../../base/log/output-log.ts'
 
-/** Each line has to fit a frame of an inquiry, fully escaped. */
+/** The maximum line length, chosen so that a fully escaped line fits into one peer RPC frame. */
 const LINE_MAX = 4_096
 const LINES_MAX = 1_000
 
-/** `run` comes first. A machine that has run no command sends nothing. */
+/** The output is a `run` header followed by `line` items. A machine that has run no command sends nothing. */
 export const guardedCommandOutputSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('run'),
-    /** Null if an older release ran it. */
+    /** The command line, or null if an older muster release ran the command without recording it. */
     command: z.string().max(LINE_MAX).nullable(),
-    /** Null while it runs, and if it never ended. */
+    /** Null if the command is still running or was interrupted. */
     exitCode: z.number().int().nullable(),
-    /** Since its last output, or its start. */
+    /** The time since the command last printed output, or since it started if it printed nothing. */
     ageMs: z.number().min(0),
-    /** The lines are only the end of the output. */
+    /** Whether the output was truncated to its last lines. */
     isCut: z.boolean(),
   }),
   z.object({ kind: z.literal('line'), text: z.string().max(LINE_MAX) }),
@@ -27,7 +27,7 @@ export type GuardedCommandOutput = z.infer<typeof guardedCommandOutputSchema>
 
 export const guardedCommandDirectory = (stateDirectory: string): string => join(stateDirectory, 'errand')
 
-/** @param withoutSecrets gets the lines in their order */
+/** @param withoutSecrets redacts one line. It is called in line order, so it can track multi-line secrets. */
 export async function readGuardedCommandOutput(
   directory: string,
   withoutSecrets: (line: string) => string,
@@ -40,7 +40,7 @@ export async function readGuardedCommandOutput(
   const log = new OutputLog(join(directory, name))
   const text = log.lastWords()
   const isTail = log.size() + new OutputLog(`${log.path}.1`).size() > Buffer.byteLength(text)
-  // The first line of a tail may begin in the middle of a secret.
+  // Drop the first line of truncated output, because it may start in the middle of a secret and escape redaction.
   const all =
     text === ''
       ? []

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** PID and start in ticks since boot, such as `4711 90210`; null if there is none. */
+/** Returns the PID and the start time in ticks since boot, such as `4711 90210`, or null if the process has exited. */
 export function processIdentity(pid: number, root = '/'): string | null {
   let text: string
   try {
@@ -10,7 +10,7 @@ export function processIdentity(pid: number, root = '/'): string | null {
   } catch {
     return null
   }
-  // The name in parentheses may contain anything, so count the fields of proc(5) after it.
+  // The command name in parentheses may contain spaces, so count the fields of proc(5) from the last `)`.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
   const [state, ticks] = [fields[0], fields[19]]
   return state === 'Z' || ticks === undefined ? null : `${pid} ${ticks}`

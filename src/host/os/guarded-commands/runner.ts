@@ -1,7 +1,6 @@
 /**
- * Runs the plan's command in this machine's turn (`muster run --all`). It outlives the daemon, which it
- * may be updating, so output and exit code go to files, `ATTEMPT.log` and `ATTEMPT.code`. Without a code, a
- * power cut interrupted it.
+ * Runs the command of `muster run --all` in this machine's rollout step. The command may restart the daemon, so it runs
+ * detached and writes to `ATTEMPT.log` and `ATTEMPT.code`. A missing exit code means that it was interrupted.
  */
 import { closeSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,20 +18,20 @@ import { isShuttingDown } from './watch.ts'
 
 export interface GuardedCommandRunner {
   apply(order: GuardedCommandOrder | null): void
-  /** Only a command that waits to start is stopped. */
+  /** Stops the runner and cancels a command that has not started yet. A running command continues. */
   stop(): void
 }
 
 export interface GuardedCommandRunnerOptions {
   readonly directory: string
   readonly env: Readonly<Record<string, string | undefined>>
-  /** Only certain keys' signatures are accepted, and nobody signs commands. */
+  /** Whether `os.keys` requires signed updates. Commands are never signed, so the runner then rejects them. */
   readonly takesSignedOnly: boolean
   begin(errand: GuardedCommandBegin): Promise<CommandAnswer>
   onVerdict(attempt: number, fault: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
-  /** Throws if the machine would not come back. `drain` does so, too. */
+  /** Throws if the machine would not come back up after a reboot. `drain` includes the same check. */
   beforeReboot?(over: AbortSignal): Promise<void>
   watchHealth(): HealthChecks
   readonly pollMs?: number
@@ -42,12 +41,12 @@ export interface GuardedCommandRunnerOptions {
 
 const POLL_MS = 500
 const ASK_MS = 1_000
-/** Services start one after another. */
+/** How long to wait for the health checks to pass after the command, because services take time to start. */
 const PATIENCE_MS = 10 * 60_000
 const WORDS_MAX = 300
 const SIGNALLED = 128
 
-/** A shutdown kills the command first, and this shell survives to note it. */
+/** A wrapper script that saves the command's exit code. It traps SIGTERM so that it can do so during a shutdown. */
 const NOTE = `trap : TERM HUP
 "$@"
 code=$?
@@ -118,7 +117,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     const { attempt } = order
     const log = new OutputLog(pathOf(attempt, 'log'))
     while (!stopped.signal.aborted) {
-      // Check this first: a process that has ended has written its exit code.
+      // Check the process before reading the exit code file, or a command that exits in between would look killed.
       const isGone = !isProcessAlive(process)
       const code = codeOf(attempt)
       if (code !== null || (isGone && !(await isGoingDown()))) {

@@ -1,6 +1,6 @@
 /**
- * Watches a command under an act, also across the daemon's restarts. Silent during a shutdown, when the
- * command is only half done.
+ * Reports when a command that holds the disruption lock exits, even across daemon restarts. Nothing is reported during
+ * a system shutdown, because the disruption is not over until the machine is back.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -50,7 +50,7 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
     },
     ended: (process, code) => {
       codes.set(process, code)
-      // The end was seen before the exit code arrived.
+      // If the exit was already reported without an exit code, report it again with the code.
       if (watched === process || isProcessAlive(process, root)) return
       watched = process
       void look(process)
@@ -64,17 +64,17 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
 
 const LOGIND = ['org.freedesktop.login1', '/org/freedesktop/login1', 'org.freedesktop.login1.Manager']
 
-/** Or about to: asks logind, systemd, OpenRC and scheduled shutdowns. */
+/** Returns whether a shutdown is in progress or scheduled, according to logind, systemd or OpenRC. */
 export async function isShuttingDown(root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'run/systemd/shutdown/scheduled'))) return true
   if (existsSync(join(root, 'run/openrc/rc.stopping'))) return true
   if (!existsSync(join(root, 'run/systemd/system'))) return false
   const asking = { timeoutMs: ASK_MS } as const
-  // `reboot` returns once logind has the order. logind hands it to systemd only when programs have released
-  // their delay locks, which may take half a minute or more. So logind is asked first.
+  // Ask logind first. `reboot` returns once logind has the request, but logind passes it to systemd only after programs
+  // release their inhibitor locks, which can take half a minute or more.
   const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
   if (ordered.stdout.trim() === 'b true') return true
-  // Exits with 0 only for `running`. Without an answer it may well be shutting down, and is asked again.
+  // Use the output, because only `running` exits with 0. A timeout counts as a shutdown until the next poll.
   const said = await runProgram('systemctl', ['is-system-running'], asking)
   return said.isTimedOut || said.stdout.trim() === 'stopping'
 }

@@ -1,6 +1,6 @@
 /**
- * Container images in one file: an OCI layout, or from `docker save`. Files are stored under their digest, so
- * names and links in the archive lead nowhere.
+ * Reads a container image from an OCI or `docker save` archive. Files are extracted under their digests, so names and
+ * links in the archive cannot cause path traversal.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'

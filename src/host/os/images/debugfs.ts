@@ -1,4 +1,4 @@
-/** Reads and changes an ext image without mounting it, so no symlink in it leads outside. */
+/** Reads and edits an ext image with debugfs. The image is not mounted, so its symlinks cannot reach host files. */
 import { posix } from 'node:path'
 import { execa } from 'execa'
 import { runProgram } from '../../base/run-program.ts'
@@ -30,20 +30,20 @@ export async function findInode(image: string, path: string): Promise<Inode | nu
   return null
 }
 
-/** True even for a dangling symlink. */
+/** Returns whether the path exists in the image, even as a dangling symlink. */
 export const hasName = async (image: string, path: string): Promise<boolean> =>
   /\bType: /.test(await debugfs(image, `stat "${path}"`))
 
 export async function namesIn(image: string, directory: string): Promise<readonly string[]> {
   const found = await findInode(image, directory)
-  // /INODE/MODE/OWNER/GROUP/NAME/SIZE/
+  // `ls -p` prints each entry as /INODE/MODE/OWNER/GROUP/NAME/SIZE/.
   const lines = found === null ? [] : (await debugfs(image, `ls -p "${found.path}"`)).split('\n')
   return lines.flatMap((line) => line.split('/')[5] ?? [])
 }
 
 /**
- * The first bytes of a file. Nothing is written on the way: the image may be on a read-only stick.
- * @param file as `findInode` found it
+ * Reads the first bytes of a file without a temporary file, because the image may be on a read-only USB stick.
+ * @param file a path that `findInode` has resolved
  */
 export async function headOf(image: string, file: string, bytes = HEAD_BYTES): Promise<Uint8Array> {
   const { stdout, failed, isMaxBuffer, shortMessage } = await execa(
@@ -61,11 +61,11 @@ export async function headOf(image: string, file: string, bytes = HEAD_BYTES): P
   return stdout
 }
 
-/** Exits with 0 even after failures. */
+/** Runs one debugfs request and returns its output. debugfs exits with 0 even if the request fails. */
 export const debugfs = (image: string, request: string): Promise<string> =>
   run(image, ['-R', request, image], '')
 
-/** In order; failing requests are skipped. */
+/** Runs debugfs write requests in order. A request that fails is skipped without an error. */
 export async function changeImage(image: string, requests: readonly string[]): Promise<void> {
   await run(image, ['-w', '-f', '-', image], `${requests.join('\n')}\n`)
 }

@@ -1,4 +1,4 @@
-/** Makes a slot's ext2 image from a directory, without mounts or loop devices. */
+/** Builds a slot's ext2 image from a directory, without mounts or loop devices. */
 import { lstatSync, type Stats } from 'node:fs'
 import { opendir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -9,12 +9,12 @@ import { SlotError } from '../slot-engine.ts'
 
 const BLOCK_BYTES = 4_096
 const MIB = 1024 * 1024
-/** For the file system's tables, and changes by hand. */
+/** The size factor that leaves space for file system metadata and manual changes. */
 const OVERHEAD = 1.06
 const SPARE_BYTES = 16 * MIB
 const SPARE_INODES = 1_024
 const INODE_BYTES = 256
-/** By name: mke2fs.conf may add some that GRUB or older tools do not know. */
+/** An explicit feature list, because mke2fs.conf may enable features that GRUB or older tools do not support. */
 const FEATURES = 'none,ext_attr,resize_inode,dir_index,filetype,sparse_super,large_file'
 
 interface TreeSize {
@@ -64,7 +64,7 @@ export async function checkRoom(directory: string, needed: number): Promise<void
   )
 }
 
-/** Hard links count once. */
+/** Counts the bytes and inodes that a directory tree needs. A file with several hard links is counted once. */
 async function sizeOfTree(tree: string): Promise<TreeSize> {
   const root = lstatSync(tree)
   const seen = new Set<string>()

@@ -1,9 +1,9 @@
-/** Tells from a file's first bytes what it is. */
+/** Detects the format of an image file from its magic numbers. */
 import { open } from 'node:fs/promises'
 
 export type ImageForm = 'file-system' | 'container' | 'disk' | 'gzip' | 'zstd' | 'text' | 'other'
 
-/** Reaches past the magic number of an ext file system. */
+/** The number of bytes needed to detect the format. The furthest magic number is that of ext, at offset 1,080. */
 export const FORM_BYTES = 2_048
 
 export function imageFormOf(head: Buffer): ImageForm {

@@ -1,4 +1,4 @@
-/** Checks an image before it goes into a slot, without mounting it. */
+/** Checks an OS image's kernel, initrd, architecture and mount points before staging, without mounting the image. */
 import { constants, gunzipSync } from 'node:zlib'
 import { readSuperblock } from '../engines/kairos/superblock.ts'
 import { SlotError } from '../slot-engine.ts'
@@ -54,7 +54,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
   return { version: await versionOf(path) }
 }
 
-/** PE machine types (Microsoft: PE format; Linux: arch/*, EFI stubs). */
+/** Maps PE machine types to Node's architecture names (Microsoft: PE format; Linux: arch/*, EFI stubs). */
 const PE_MACHINES: Readonly<Record<number, string>> = {
   34404: 'x64',
   332: 'ia32',
@@ -64,10 +64,10 @@ const PE_MACHINES: Readonly<Record<number, string>> = {
   25188: 'loong64',
 }
 
-/** In Node's names. */
+/** Returns a kernel's architecture as a `process.arch` value, or null if the header is not recognised. */
 export function kernelArchitecture(head: Uint8Array): string | null {
   const bytes = unpacked(Buffer.from(head))
-  // x86 (Linux: Documentation/arch/x86/boot.rst): boot flag, magic, and xloadflags since protocol 2.12.
+  // Detect x86 by boot flag and magic, and 64-bit by xloadflags (Linux: Documentation/arch/x86/boot.rst, 2.12+).
   if (
     bytes.length > 0x238 &&
     bytes.readUInt16LE(0x1fe) === 0xaa55 &&
@@ -78,7 +78,7 @@ export function kernelArchitecture(head: Uint8Array): string | null {
   }
   if (bytes.toString('latin1', 0x38, 0x3c) === 'ARM\x64') return 'arm64'
   if (bytes.length > 0x28 && bytes.readUInt32LE(0x24) === 0x016f2818) return 'arm'
-  // Self-extracting kernels (zboot).
+  // Self-extracting EFI kernels (zboot) state their architecture in the PE header.
   if (bytes.length > 0x40 && bytes.toString('latin1', 0, 2) === 'MZ') {
     const at = bytes.readUInt32LE(0x3c)
     if (at + 6 <= bytes.length && bytes.toString('latin1', at, at + 4) === 'PE\0\0') {
@@ -90,14 +90,14 @@ export function kernelArchitecture(head: Uint8Array): string | null {
 
 const ELF_MACHINES: Readonly<Record<number, string>> = { 3: 'ia32', 40: 'arm', 62: 'x64', 183: 'arm64' }
 
-/** In Node's names; null for a script. */
+/** Returns an ELF binary's architecture as a `process.arch` value, or null for other files such as scripts. */
 export function programArchitecture(head: Uint8Array): string | null {
   const bytes = Buffer.from(head)
   if (bytes.length < 0x14 || bytes.readUInt32BE(0) !== 0x7f454c46) return null
   return ELF_MACHINES[bytes.readUInt16LE(0x12)] ?? 'another processor'
 }
 
-/** GRUB unpacks gzip, and Ubuntu's arm64 kernels are `Image.gz` (debian/rules.d/arm64.mk). */
+/** Decompresses the start of a gzipped kernel, as GRUB does. Ubuntu's arm64 kernels are shipped as `Image.gz`. */
 function unpacked(head: Buffer): Buffer {
   if (head.length < 3 || head.readUIntBE(0, 3) !== 0x1f8b08) return head
   try {

@@ -1,9 +1,8 @@
 /**
- * Unpacks the layers of a container image over each other (image-spec: layer.md), reading each twice: first
- * for whiteouts and paths that lead outside, then GNU tar extracts it, with owners, devices, extended
- * attributes and holes.
- * A layer may write through a symlink of a lower one, as to `lib64/ld.so`, where `lib64` points to
- * `usr/lib64`. As with containerd, that goes to the link's target inside the tree.
+ * Extracts container image layers on top of each other (image-spec: layer.md). A first pass finds whiteouts and rejects
+ * path traversal. GNU tar then extracts the layer with owners, devices, extended attributes and sparse files.
+ * A layer may write through a lower layer's symlink, such as `lib64` pointing to `usr/lib64`. As in containerd, the
+ * symlink is resolved inside the extracted tree.
  */
 import { createHash, type Hash } from 'node:crypto'
 import { createReadStream, lstatSync, readlinkSync } from 'node:fs'
@@ -26,26 +25,26 @@ const OPAQUE = '.wh..wh..opq'
 export type LayerEntryKind = 'directory' | 'symlink' | 'other'
 
 export interface LayerEntry {
-  /** Without leading or trailing slash; '' is the root. */
+  /** The path without a leading or trailing slash. The empty string is the root directory. */
   readonly path: string
   readonly kind: LayerEntryKind
 }
 
 export interface LayerPlan {
   readonly remove: readonly string[]
-  /** Their lower content is hidden (opaque whiteout). */
+  /** The directories whose content from lower layers must be deleted (opaque whiteouts). */
   readonly empty: readonly string[]
-  /** Lower layers' symlinks, with their targets. */
+  /** Maps each lower-layer symlink that this layer writes through to its target directory. */
   readonly through: ReadonlyMap<string, string>
 }
 
 export interface LowerLayers {
   kindOf(path: string): LayerEntryKind | null
-  /** Null if it leads to no directory. */
+  /** Resolves a symlink. Returns null if its target is not a directory. */
   leadsTo(link: string): string | null
 }
 
-/** Streams: a layer may have 100,000 entries. */
+/** Works out the deletions and path rewrites that a layer needs. Entries are streamed, as there can be 100,000. */
 export async function planLayer(
   entries: AsyncIterable<LayerEntry> | Iterable<LayerEntry>,
   { kindOf, leadsTo }: LowerLayers,
@@ -96,7 +95,7 @@ function ancestors(path: string): string[] {
   return parts.map((_, i) => parts.slice(0, i + 1).join('/'))
 }
 
-/** @param diffId digest of its uncompressed content */
+/** @param diffId the expected digest of the uncompressed layer */
 export async function extractLayer(
   path: string,
   diffId: string,
@@ -152,8 +151,7 @@ async function* hashed(bytes: Readable, hash: Hash): AsyncGenerator<Uint8Array> 
     hash.update(chunk as Uint8Array)
     yield chunk as Uint8Array
   }
-  // Many archives lack the two empty blocks at the end, because Go accepts that. Here the digest proves
-  // completeness.
+  // Append tar's end marker, which many layers omit because Go accepts that. The digest still detects truncation.
   yield new Uint8Array(2 * 512)
 }
 
@@ -162,7 +160,7 @@ function normalized(name: string): string {
   return path === '.' ? '' : path
 }
 
-/** By the first bytes, because media types can be wrong. */
+/** Decompresses a layer. The format is detected by magic number, because media types can be wrong. */
 async function uncompressed(path: string): Promise<Readable> {
   const head: number[] = []
   for await (const chunk of createReadStream(path, { end: 3 })) head.push(...(chunk as Uint8Array))
@@ -172,7 +170,7 @@ async function uncompressed(path: string): Promise<Readable> {
   if (isZstd) return Readable.from(unpackedFrames(source), { objectMode: false })
   if (!isGzip) return source
   const plain = createGunzip()
-  // Errors of the source reach the reader.
+  // Forward read errors to the consumer of the decompressed stream.
   pipeline(source, plain).catch((error: unknown) => plain.destroy(error instanceof Error ? error : undefined))
   return plain
 }
@@ -185,7 +183,7 @@ function kindIn(tree: string, path: string): LayerEntryKind | null {
 
 const LINKS_MAX = 40
 
-/** As the system inside the tree would: `/usr` is the tree's own. */
+/** Resolves a symlink to a directory as if chrooted into `tree`. Returns null if the target is not a directory. */
 function directoryBehind(tree: string, link: string): string | null {
   let at = ''
   const ahead = link.split('/')
@@ -203,7 +201,7 @@ function directoryBehind(tree: string, link: string): string | null {
   return at
 }
 
-/** For members' names and hard link targets, not for symlink targets. */
+/** Builds a tar option that rewrites `link` to its target in member names and hard links, but not in symlinks. */
 const changedPath = ([link, home]: readonly [string, string]): string => {
   const quoted = link.replaceAll(/[\\^$.*[\],]/g, '\\$&')
   const to = home === '' ? '' : `${home.replaceAll(/[\\&,]/g, '\\$&')}/`

@@ -12,7 +12,7 @@ import { createReadStream } from 'node:fs'
 import { SlotError } from '../slot-engine.ts'
 
 export interface MinisignKey {
-  /** 16 upper-case hex digits, as minisign prints it. */
+  /** The key ID as minisign prints it: 16 upper-case hex digits. */
   readonly id: string
   readonly key: KeyObject
 }
@@ -27,11 +27,11 @@ export interface MinisignSignature {
 const ID_BYTES = 8
 const KEY_BYTES = 32
 const SIGNATURE_BYTES = 64
-/** Signs the content itself, which must fit into memory. */
+/** The ID of minisign's legacy algorithm, which signs the unhashed content and so needs all of it in memory. */
 const LEGACY = 'Ed'
 const PREHASHED = 'ED'
 const TRUSTED = 'trusted comment: '
-/** Usually about 300 bytes. */
+/** The maximum size of a signature file. A typical file has about 300 bytes. */
 const TEXT_MAX = 4_096
 
 export function parseSigningKey(text: string): MinisignKey | null {
@@ -86,7 +86,7 @@ export async function verifySignature(
   return verifyDigest(hash.digest(), signature, keys)
 }
 
-/** For an image that the system's tool pulls: signed is the line `sha256:…`, as `crane digest` prints it. */
+/** Verifies the signature of a registry image. The signed text is the line `sha256:…` that `crane digest` prints. */
 export const verifyReference = (
   sha256: string,
   signature: MinisignSignature,

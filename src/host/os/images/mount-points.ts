@@ -1,6 +1,6 @@
 /**
- * Directories that a system mounts on. Slots are read-only, and some images lack those that installers add,
- * such as Kairos' /oem (kairos-agent: CreateDirStructure).
+ * Checks and creates the mount points in an OS image. Slots are read-only, and some images lack directories that an
+ * installer would add, such as Kairos' /oem (kairos-agent: CreateDirStructure).
  */
 import { changeImage, findInode, hasName } from './debugfs.ts'
 
@@ -17,10 +17,10 @@ const MOUNT_POINTS: Readonly<Record<string, number>> = {
 const DIRECTORY = 0o40000
 
 const KERNEL_POINTS = ['/proc', '/sys', '/dev', '/run']
-/** Immucore mounts COS_OEM and COS_PERSISTENT here. */
+/** The directories on which Kairos' initramfs (immucore) mounts COS_OEM and COS_PERSISTENT. */
 const KAIROS_POINTS = ['/oem', '/usr/local']
 
-/** Existing names stay, even symlinks. */
+/** Creates the missing mount points in the image. Existing paths, including symlinks, are left unchanged. */
 export async function addMountPoints(image: string): Promise<void> {
   const requests: string[] = []
   for (const [path, mode] of Object.entries(MOUNT_POINTS)) {

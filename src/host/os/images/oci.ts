@@ -1,7 +1,4 @@
-/**
- * Parses a container image's index, manifest and configuration (opencontainers/image-spec; Docker's schema 2
- * differs only in names).
- */
+/** Parses a container image's index, manifest and configuration (OCI image-spec, or Docker's equivalent schema 2). */
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { SlotError } from '../slot-engine.ts'
@@ -23,7 +20,7 @@ const descriptorSchema = z.object({
 })
 export type OciDescriptor = z.infer<typeof descriptorSchema>
 
-/** Layers or manifests; no builder makes more. */
+/** The maximum number of layers in an image, or of manifests in an index. Real images have fewer. */
 const MANY = 512
 
 const indexSchema = z.object({ manifests: z.array(descriptorSchema).min(1).max(MANY) })
@@ -45,7 +42,7 @@ export type OciDocument =
   | { readonly kind: 'index'; readonly manifests: readonly OciDescriptor[] }
   | { readonly kind: 'manifest'; readonly manifest: OciManifest }
 
-/** Usually some kilobytes. */
+/** The size limit for an image's index, manifest or configuration, which usually has a few kilobytes. */
 export const DOCUMENT_BYTES_MAX = 4 * 1024 * 1024
 
 export function parseDocument(bytes: Uint8Array, what: string): OciDocument {
@@ -63,13 +60,13 @@ export function parseConfig(bytes: Uint8Array, what: string): ImageConfig {
   throw unreadable(what, z.prettifyError(config.error))
 }
 
-/** In OCI's names, which differ from Node's. */
+/** Converts a Node architecture name (`x64`) to the OCI name (`amd64`). */
 export function platformArchitecture(arch: string = process.arch): string {
   const names: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
   return names[arch] ?? arch
 }
 
-/** One without a platform counts only if it is the only one. */
+/** Selects the manifest for an architecture. A manifest without a platform is accepted only if there is no other. */
 export function chooseManifest(
   manifests: readonly OciDescriptor[],
   what: string,
@@ -91,7 +88,7 @@ export function chooseManifest(
   )
 }
 
-/** Most trusted first. */
+/** The image labels that may hold the OS version, in order of preference. */
 const VERSION_LABELS = ['org.opencontainers.image.version', 'KAIROS_VERSION', 'version']
 
 export function versionIn(config: ImageConfig): string | null {

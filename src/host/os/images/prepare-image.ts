@@ -1,8 +1,7 @@
 /**
- * Turns a source that a person named into an image for a slot, and checks all before a slot is touched.
- * Container images and directories become a file system image, which one machine builds and the others get by
- * its digest.
- * Signed is the file system image, or the container's manifest (or index) as the registry serves it.
+ * Converts an upgrade source into a slot image, and verifies it before any slot changes. One machine builds a file
+ * system image from a container image or directory, and the other machines download that image by its digest.
+ * A signature covers the file system image, or the container's manifest (or index) as the registry serves it.
  */
 import { createHash } from 'node:crypto'
 import { mkdir, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -32,14 +31,14 @@ import { registryBlobs } from './registry/registry.ts'
 
 export interface PrepareRequest {
   readonly source: string
-  /** SHA-256 of the image, or a container's manifest; null accepts any. */
+  /** The expected SHA-256 of the image file or of the container manifest. Null accepts any digest. */
   readonly digest: string | null
   readonly signature: string | null
   readonly version: string | null
 }
 
 export interface PrepareOptions {
-  /** Outlives the daemon, so downloads can resume. */
+  /** A persistent working directory, so that downloads can resume after a daemon restart. */
   readonly directory: string
   readonly keys: readonly MinisignKey[]
   readonly registries: ReadonlyMap<string, RegistrySettings>
@@ -50,9 +49,9 @@ export interface PrepareOptions {
   readonly backoffMs?: number
 }
 
-/** A registry's, until the image is built. */
+/** The subdirectory that caches layers pulled from a registry until the image is built. */
 const LAYERS = 'layers'
-/** Nested indexes; nobody makes more. */
+/** The maximum nesting depth of OCI indexes. Common build tools do not nest deeper. */
 const INDEXES_MAX = 2
 const WORK = 'container-'
 
@@ -74,7 +73,7 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
   }
 }
 
-/** Before anything is downloaded. */
+/** Throws if `os.keys` requires a signature and it is missing or malformed. Runs before any download. */
 function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { keys }: PrepareOptions): void {
   if (keys.length === 0) return
   const refuse = (what: string, hint: string): SlotError =>
@@ -147,7 +146,7 @@ async function container(
   wanted: PrepareRequest,
   options: PrepareOptions,
 ): Promise<PreparedImage> {
-  // A daemon killed during this work left gigabytes.
+  // Delete temporary directories left by a killed daemon, which can take up gigabytes.
   for (const name of await readdir(options.directory)) {
     if (name.startsWith(WORK)) await rm(join(options.directory, name), { recursive: true })
   }
@@ -166,7 +165,7 @@ async function container(
       )
     }
     await clearLayers(options.directory, manifest)
-    // Packed layers, unpacked tree and file system exist at the same time.
+    // The compressed layers, the extracted tree and the file system image all need disk space at the same time.
     await checkRoom(options.directory, 3 * manifest.layers.reduce((sum, { size }) => sum + size, 0))
     const tree = join(work, 'root')
     await mkdir(tree)
@@ -183,7 +182,7 @@ async function container(
   }
 }
 
-/** Layers of other, unfinished images only take space. */
+/** Frees disk space by deleting the cached layers that do not belong to this image. */
 async function clearLayers(directory: string, { layers }: OciManifest): Promise<void> {
   const own = new Set(layers.map(({ digest }) => digest.slice('sha256:'.length)))
   for (const name of await readdir(join(directory, LAYERS)).catch(() => [])) {
@@ -212,7 +211,7 @@ async function blobsOf(
   }
 }
 
-/** This machine's, below a root whose digest and signature were checked. */
+/** Verifies the top-level manifest's digest and signature, and returns the manifest for the target architecture. */
 async function rootOf(
   blobs: ImageBlobs,
   wanted: PrepareRequest,
@@ -232,7 +231,7 @@ async function rootOf(
   await writeFile(signed, root)
   await verified(signed, wanted, options)
   let document = parseDocument(root, blobs.name)
-  // `docker save` and buildx nest the image's index in that of the archive.
+  // `docker save` and buildx nest the image's index inside the archive's index.
   for (let depth = 0; document.kind === 'index' && depth < INDEXES_MAX; depth++) {
     const chosen = chooseManifest(document.manifests, blobs.name, architectureOf(options))
     document = parseDocument(await blobs.document(chosen), blobs.name)

@@ -1,13 +1,13 @@
 /**
- * Looks for files in a UEFI image (UKI) of Kairos' trusted boot. Its cpio archive has the whole system
- * (AuroraBoot: pkg/uki), too large to unpack in memory, so only names are read.
+ * Searches for files in a unified kernel image (UKI) of Kairos' trusted boot. Its cpio archive holds the whole OS
+ * (AuroraBoot: pkg/uki) and is too large to extract in memory, so only the file names are read.
  */
 import { createReadStream } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { SlotError } from '../slot-engine.ts'
 import { unpackedFrames } from './zstd.ts'
 
-/** From the PE format and cpio(5), "New ASCII Format". */
+/** The sizes of a PE section header and of a cpio entry header (cpio(5), "New ASCII Format"). */
 const SECTION_BYTES = 40
 const ENTRY_BYTES = 110
 const HEADERS_BYTES = 4_096
@@ -23,7 +23,7 @@ export async function namesInUki(path: string, wanted: readonly string[]): Promi
       if (!/^07070[12]/.test(entry)) throw noUki(path)
       const number = (at: number): number => Number.parseInt(entry.slice(at, at + 8), 16)
       const nameBytes = number(94)
-      // Both start at multiples of four.
+      // cpio aligns both entry headers and file data to four bytes.
       const name = (await archive.take(padded(ENTRY_BYTES + nameBytes) - ENTRY_BYTES))
         .toString('utf8', 0, nameBytes - 1)
         .replace(/^\.?\//, '')
@@ -60,7 +60,7 @@ async function sectionOf(
     const section = head.subarray(first + i * SECTION_BYTES, first + (i + 1) * SECTION_BYTES)
     if (section.length < SECTION_BYTES) break
     if (section.toString('latin1', 0, 8).replace(/\0+$/, '') !== wanted) continue
-    // The size in the file includes padding.
+    // Use the smaller of the section's virtual and raw sizes, because the raw size includes padding.
     return {
       start: section.readUInt32LE(20),
       bytes: Math.min(section.readUInt32LE(8), section.readUInt32LE(16)),

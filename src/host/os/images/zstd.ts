@@ -1,7 +1,4 @@
-/**
- * Unpacks Zstandard with several frames (RFC 8878, 3.1); Node's decompressor stops after the first.
- * zstd:chunked writes one per file.
- */
+/** Decompresses multi-frame Zstandard (RFC 8878, 3.1), such as zstd:chunked. Node stops after the first frame. */
 import type { Readable } from 'node:stream'
 import { createZstdDecompress, type ZstdDecompress } from 'node:zlib'
 import { asError } from '../../base/as-error.ts'

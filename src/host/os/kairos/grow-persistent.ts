@@ -1,13 +1,11 @@
 /**
- * Grows Kairos' persistent partition where Kairos stopped halfway. At the first boot it writes the larger
- * partition into the table, but the kernel does not reread the table of a disk that is in use. Later boots
- * find the table large enough, and do nothing (yip: ExpandLastPartition). So /usr/local keeps the 256 MiB of
- * the disk image, and k3s needs 4 GiB.
+ * Finishes growing Kairos' persistent partition. On first boot, Kairos enlarges the partition table entry, but the
+ * kernel does not reread the table of a disk in use. Later boots see a large enough entry and do nothing (yip:
+ * ExpandLastPartition). /usr/local therefore stays at the disk image's 256 MiB, while k3s needs 4 GiB.
  *
- *     the table ─ sfdisk ─▶ the kernel ─ partx ─▶ the file system ─ resize2fs
- *
- * Each step looks at what is there, so the next start completes what a power cut interrupted. Nothing moves
- * or shrinks, and an encrypted partition, a logical volume or another file system than ext4 is left alone.
+ * sfdisk updates the table, partx updates the kernel, and resize2fs grows the file system. Each step checks the current
+ * state, so the next start resumes after a power cut. Nothing is moved or shrunk. Encrypted partitions, logical volumes
+ * and file systems other than ext4 are skipped.
  */
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -21,22 +19,22 @@ import { runProgram } from '../../base/run-program.ts'
 const PERSISTENT = '/usr/local'
 const LABEL = 'COS_PERSISTENT'
 const MIB = 2 ** 20
-/** sysfs counts in these, whatever the disk's own sectors are. */
+/** sysfs reports sizes in 512-byte sectors, regardless of the disk's real sector size. */
 const SYSFS_SECTOR_BYTES = 512
-/** Less is no gain: the table ends the disk, and resize2fs leaves out a last block group that is too small. */
+/** The smallest gain worth a resize. The backup GPT and an undersized last block group always leave space unused. */
 const GAIN_MIN_BYTES = 128 * MIB
-/** Kubernetes does not fit into less, so nobody chose that size. A larger entry in the table may be meant. */
+/** A partition of at least this size is assumed to be sized on purpose. Kubernetes does not fit into a smaller one. */
 const CHOSEN_MIN_BYTES = 1_024 * MIB
-/** For terabytes on a slow disk. */
+/** The timeout for the resize tools, long enough for terabytes on a slow disk. */
 const TOOL_MS = 15 * 60_000
 
-/** A part of a disk, in bytes. */
+/** A contiguous region of a disk, in bytes. */
 interface Extent {
   readonly start: number
   readonly bytes: number
 }
 
-/** As the kernel knows it. */
+/** A partition as the kernel sees it, which may differ from the partition table on disk. */
 interface Partition extends Extent {
   readonly device: string
   readonly disk: string
@@ -46,7 +44,7 @@ interface Partition extends Extent {
   readonly bytesBehind: number
 }
 
-/** Never rejects: a machine with a small partition still reports. @param point for tests */
+/** Grows the partition and its file system. Errors are returned as problems, so that the daemon still starts. */
 export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise<readonly HostProblem[]> {
   try {
     const partition = partitionAt(point)
@@ -68,7 +66,7 @@ export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise
   }
 }
 
-/** @returns its size afterwards, in bytes */
+/** Extends the partition if possible, and returns its resulting size in bytes. */
 async function growPartition(partition: Partition, point: string): Promise<number> {
   if (partition.bytesBehind < GAIN_MIN_BYTES) return partition.bytes
   const { disk, number } = partition
@@ -80,7 +78,7 @@ async function growPartition(partition: Partition, point: string): Promise<numbe
   }
   if (entry === null || entry.bytes <= partition.bytes) return partition.bytes
   await run('partx', ['--update', '--nr', number, disk])
-  // partx also exits with 0 where it finds the entry invalid, and tells the kernel nothing.
+  // Verify the size, because partx exits with 0 even if it skips an entry that it considers invalid.
   if (partitionAt(point)?.bytes !== entry.bytes)
     throw new Error(`the kernel did not take the new size of ${partition.device}`)
   return entry.bytes
@@ -93,9 +91,9 @@ const tableSchema = z.object({
   }),
 })
 
-/** Null unless the table agrees with the kernel on where the partition starts, and has no other behind it. */
+/** Returns the partition's GPT entry, or null unless it is the last entry and starts where the kernel says. */
 async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promise<Extent | null> {
-  // Some versions first remark on stdout that the disk is larger than its table says.
+  // Some sfdisk versions print a warning before the JSON if the disk is larger than its partition table says.
   const text = (await run('sfdisk', ['--json', disk])).replace(/^[^{]*/, '')
   const { label, partitions } = tableSchema.parse(JSON.parse(text)).partitiontable
   const last = partitions.toSorted((a, b) => a.start - b.start).at(-1)
@@ -103,11 +101,11 @@ async function lastEntry({ disk, device, start, sectorBytes }: Partition): Promi
   return { start, bytes: last.size * sectorBytes }
 }
 
-/** Null unless a plain partition with ext4 is mounted there for writing. */
+/** Returns the partition mounted at `point`, or null unless it is a plain ext4 partition mounted read-write. */
 function partitionAt(point: string): Partition | null {
   const mount = mountOf(parseMountInfo(readFileSync('/proc/self/mountinfo', 'utf8')), point)
   if (mount?.point !== point || mount.root !== '/' || mount.type !== 'ext4' || mount.isReadOnly) return null
-  // By its number: the mount names it by its label, which a second disk may have too.
+  // Find the device by number. The mount refers to it by label, and a second disk may have the same label.
   const own = realpathSync(`/sys/dev/block/${deviceNumber(statSync(point).dev)}`)
   const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
   if (!isPartition(own)) return null
@@ -129,7 +127,7 @@ function partitionAt(point: string): Partition | null {
   }
 }
 
-/** `major:minor` (Linux: include/linux/kdev_t.h, new_encode_dev). */
+/** Formats a device number as `major:minor` (Linux: include/linux/kdev_t.h, new_encode_dev). */
 const deviceNumber = (dev: number): string =>
   `${(dev >>> 8) & 0xfff}:${(dev & 0xff) | ((dev >>> 12) & 0xfff00)}`
 

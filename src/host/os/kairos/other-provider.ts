@@ -1,13 +1,13 @@
 /**
- * Finds other Kairos providers, which would form another cluster from the same cloud-config. Kairos' own is
- * in every *standard* image, and acts on `p2p:` and on an enabled Kubernetes (provider-kairos: bootstrap.go).
- * Those for k3s, RKE2, kubeadm and others act on `cluster:` (kairos-sdk: clusterplugin).
+ * Finds other Kairos providers, which would form a second cluster from the same cloud-config. provider-kairos is in
+ * every *standard* image, and handles `p2p:` and enabled k3s or k0s blocks (provider-kairos: bootstrap.go). The
+ * providers for k3s, RKE2, kubeadm and others handle `cluster:` (kairos-sdk: clusterplugin).
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
 
-/** kairos-agent searches these. */
+/** The directories in which kairos-agent searches for providers. */
 export const DIRECTORIES: readonly string[] = [
   ...['system/providers', 'usr/local/system/providers'],
   ...['usr/local/sbin', 'usr/local/bin', 'usr/sbin', 'usr/bin', 'sbin', 'bin'],
@@ -34,7 +34,7 @@ function namesIn(directory: string): readonly string[] {
 export const distributionIn = (blocks: CloudConfig): string | null =>
   DISTRIBUTIONS.find((key) => enabledSchema.safeParse(blocks[key]).success) ?? null
 
-/** A provider that would act on this cloud-config, even with muster's token in it. */
+/** Returns the path of another installed provider that would handle this cloud-config, even with a muster token. */
 export function otherProvider(root: string, blocks: CloudConfig): string | null {
   const isForAny = isForKairos(blocks) || blocks.cluster !== undefined
   return isForAny ? providerFor(blocks, providersIn(root)) : null

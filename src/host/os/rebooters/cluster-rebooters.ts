@@ -24,7 +24,7 @@ const BY_IMAGE: Readonly<Record<string, string>> = {
   kured: 'reboots machines that ask for it',
   'flatcar-linux-update-operator': 'reboots machines as soon as an update of Flatcar is written',
 }
-/** kured is fine if it reboots through this. */
+/** Matches a reboot command that uses `muster run`. kured is safe with it, because it takes the disruption lock. */
 const BY_MUSTER = /\bmuster run\b/
 
 const groupsSchema = z.object({ groups: z.array(z.object({ name: z.string() })) })
@@ -64,18 +64,18 @@ export async function findClusterRebooters(
   return [...groups.flatMap(({ name }) => BY_GROUP[name] ?? []), ...onMachines]
 }
 
-/** `ghcr.io/kubereboot/kured:1.23.0` → `kured`. */
+/** Extracts the short name of an image: `ghcr.io/kubereboot/kured:1.23.0` becomes `kured`. */
 const nameOf = (image: string): string => /([^/:@]+)(?::[^/:@]*)?(?:@[^/]*)?$/.exec(image)?.[1] ?? ''
 
 export interface ClusterRebooters {
-  /** Empty on servers that do not lead. */
+  /** Returns the Kubernetes operators that reboot machines. Empty unless this server is the leader. */
   found(): readonly RebootingProgram[]
   stop(): Promise<void>
 }
 
-/** How soon a new leader checks. */
+/** How often to check for leadership, which determines how soon a new leader scans the cluster. */
 const LOOK_MS = 10_000
-/** People may install such programs later. */
+/** The interval between scans of the cluster, because a reboot operator can be installed at any time. */
 const AGAIN_MS = 10 * 60_000
 
 export function watchClusterRebooters(

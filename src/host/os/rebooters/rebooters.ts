@@ -1,7 +1,6 @@
 /**
- * Finds other programs that reboot this machine, such as automatic updates: they may take several servers
- * down at once. The status names the command that turns each off, which muster runs with
- * os.only_muster_reboots.
+ * Finds other programs that reboot this machine, such as automatic updaters, which could take several servers down at
+ * once. The status shows the command that disables each. With os.only_muster_reboots, muster runs that command.
  */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
@@ -18,7 +17,7 @@ export interface RebootingProgram {
 }
 
 interface Rebooter extends RebootingProgram {
-  /** Runs, but is configured not to reboot. */
+  /** Returns true if the program is configured so that it never reboots the machine. */
   readonly isTame?: (shell: Shell) => Promise<boolean>
 }
 
@@ -29,13 +28,13 @@ const HAWKBIT = 'rauc-hawkbit-updater'
 const HAWKBIT_FILE = `/etc/${HAWKBIT}/config.conf`
 const FLATCAR_FILE = '/etc/flatcar/update.conf'
 const PHONE_HOME = 'kairos-agent-phonehome.service'
-/** Newer releases use the second path. */
+/** The configuration files of rebootmgr. Newer releases use the second path. */
 const REBOOTMGR_FILES = ['/etc/rebootmgr.conf', '/etc/rebootmgr/rebootmgr.conf']
 
-/** These reboot into whatever is staged, also by muster. */
+/** The services that reboot into any staged update, including an update that muster staged. */
 const REBOOT_WHEN_STAGED: readonly Rebooter[] = [
   {
-    // Flatcar's own (locksmith: locksmithctl/daemon.go). Exits with REBOOT_STRATEGY=off.
+    // Flatcar's reboot manager exits if REBOOT_STRATEGY=off is set (locksmith: locksmithctl/daemon.go).
     unit: 'locksmithd.service',
     does: 'reboots as soon as an update of Flatcar is written',
     off: mask('locksmithd.service'),
@@ -80,11 +79,11 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'reboots at once, without a shutdown, after an update from hawkBit',
     off: `sed -i 's/^ *post_update_reboot *=.*/post_update_reboot = false/' ${HAWKBIT_FILE} && systemctl restart ${HAWKBIT}`,
     isTame: async (shell) =>
-      // Values that count as true (rauc-hawkbit-updater: config-file.c).
+      // The updater treats 1, yes and true as enabled (rauc-hawkbit-updater: config-file.c).
       !/^\s*post_update_reboot\s*=\s*(1|yes|true)\s*$/im.test((await shell.read(HAWKBIT_FILE)) ?? ''),
   },
   {
-    // Checks some minutes after each boot (update_engine: update_check_scheduler.cc).
+    // This service checks for updates a few minutes after each boot (update_engine: update_check_scheduler.cc).
     unit: 'update-engine.service',
     does: 'writes Flatcar’s updates over what this machine would fall back to, and the next reboot boots them',
     off: `sed -i '/^SERVER=/d' ${FLATCAR_FILE}; echo SERVER=disabled >>${FLATCAR_FILE}`,
@@ -94,7 +93,7 @@ const REBOOTERS: readonly Rebooter[] = [
     unit: 'zincati.service',
     does: 'updates this system, then reboots',
     off: mask('zincati.service'),
-    // With `updates.enabled` false, Zincati keeps running and says so (zincati: update_agent/actor.rs).
+    // With updates disabled, Zincati stays active and reports that in its status (zincati: update_agent/actor.rs).
     isTame: (shell) =>
       says(shell, /disabled by configuration/, 'systemctl', 'show', '-p', 'StatusText', 'zincati.service'),
   },
@@ -119,10 +118,10 @@ const REBOOTERS: readonly Rebooter[] = [
     isTame: async (shell: Shell) => !/^\s*reboot\s*=\s*when-/m.test((await shell.read(DNF_FILE)) ?? ''),
   })),
   {
-    // Kairos' agent starts it for the block `phonehome:` (kairos-agent: internal/phonehome).
+    // kairos-agent starts this unit if the cloud-config has `phonehome:` (kairos-agent: internal/phonehome).
     unit: PHONE_HOME,
     does: 'upgrades and reboots whenever its server says so, and that may say it to all machines at once',
-    // The agent rewrites the unit at each boot, and an existing unit cannot be masked.
+    // Delete the unit file first. kairos-agent writes it to /etc at each boot, where it prevents masking.
     off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${mask(PHONE_HOME)}`,
     isTame: async (shell) => {
       const asked = ['config', 'get', 'phonehome.allowed_commands']
@@ -138,7 +137,7 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'refreshes the kernel and the base of Ubuntu Core, then reboots',
     off: 'snap refresh --hold',
     isTame: async (shell) =>
-      // Elsewhere snaps are no part of what boots.
+      // snapd reboots only on Ubuntu Core. On other systems, snaps are not part of the boot.
       !/\bsnapd_recovery_mode=|\bsnap_core=/.test((await shell.read('/proc/cmdline')) ?? '') ||
       (await says(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
   },
@@ -147,14 +146,14 @@ const REBOOTERS: readonly Rebooter[] = [
 const NOT_SAID = { exitCode: 1, stdout: '' }
 
 async function says(shell: Shell, what: RegExp, program: string, ...args: string[]): Promise<boolean> {
-  // The unit may exist without the program.
+  // The unit may exist although the program is not installed. Treat that as empty output.
   const { stdout } = await shell.run(program, args).catch(() => NOT_SAID)
   return what.test(stdout)
 }
 
 export async function findRebooters(shell: Shell, among = REBOOTERS): Promise<readonly Rebooter[]> {
   if ((await shell.read('/proc/1/comm'))?.trim() !== 'systemd') return []
-  // One word per unit, in order, also for missing units.
+  // `systemctl is-active` prints one line per unit in argument order, even for units that do not exist.
   const { stdout } = await shell.run('systemctl', ['is-active', ...among.map(({ unit }) => unit)])
   const states = stdout.split('\n')
   const found: Rebooter[] = []
@@ -177,7 +176,7 @@ export async function refuseBesideAutoReboot(shell: Shell): Promise<void> {
 
 export interface RebooterWatch {
   problems(): readonly HostProblem[]
-  /** Also checks the cluster while this server leads. Only people disable what is found there. */
+  /** Also scans Kubernetes for reboot operators while this server is the leader. muster never disables those. */
   join(own: LocalControlPlane): void
   stop(): Promise<void>
 }
@@ -189,7 +188,7 @@ export interface RebooterWatchOptions {
   readonly againMs?: number
 }
 
-/** People may install some later, and updates restore units. */
+/** The interval between scans, because an updater can be installed later or re-enabled by a package update. */
 const AGAIN_MS = 10 * 60_000
 
 export function watchRebooters({

@@ -1,6 +1,6 @@
 /**
- * Carries out one step of the core's order. It may be interrupted anywhere, and is ordered again until the
- * facts show that it is done.
+ * Performs the actions of this machine's rollout step, such as stage, drain, reboot and confirm. An action may be
+ * interrupted at any point. The core requests it again until the reported status shows that it is done.
  */
 import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -12,9 +12,9 @@ import { RecoveryRenewal } from './recovery.ts'
 import { isOnTrial, type OffTrial, type RolloutStepRecord, type Turn, withdrawn } from './rollout-step.ts'
 
 export interface CarriedConfig {
-  /** @throws SlotError if what this file brings must not get into a slot */
+  /** Validates the cloud-config embedded in an image file. @throws SlotError if the image must not be staged */
   admit(system: string): void
-  /** Why it must not pass its trial. */
+  /** Returns the cloud-config error that must fail the running image's trial boot, or null. */
   fault(): string | null
   keep(): void
   undo(): void
@@ -26,9 +26,9 @@ export interface RolloutStepActionsOptions {
   /** Whether pods cannot start or be reached on the running system. */
   readonly isBroken?: (() => boolean) | undefined
   reboot(): Promise<void>
-  /** Null if muster would judge the staged image, or nobody can tell. */
+  /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
   stagedImageError(): Promise<SlotError | null>
-  /** The cloud-config that the running image may have brought. */
+  /** Manages the cloud-config embedded in the running image, if there is one. */
   readonly carried?: CarriedConfig | undefined
   readonly log: WriteLog
   readonly downMs?: number
@@ -92,7 +92,7 @@ export class RolloutStepActions {
         await this.#reboot(step.attempt, status)
         return
       case 'confirm':
-        // It was given up: the core orders a reboot.
+        // The trial boot is already over, so there is nothing to confirm. If it failed, the core requests a reboot.
         if (turn.kind !== 'trial' || turn.attempt !== step.attempt) return
         await engine.confirm(step.attempt)
         await this.#record.move(turn, { kind: 'up', attempt: step.attempt, bootId: null, undoes: null })
@@ -108,14 +108,12 @@ export class RolloutStepActions {
     }
   }
 
-  /** Only of an image that has passed its trial, and boots next time too. */
+  /** Keeps the image's embedded cloud-config once the image has passed its trial boot and is also set to boot next. */
   #keepCarried({ trial, reversible, booted, next }: SlotStatus): void {
     if (trial === null && reversible !== null && next.slot === booted.slot) this.#options.carried?.keep()
   }
 
-  // --- before the reboot -----------------------------------------------------------------------------------
-
-  /** As early as the system allows. */
+  /** Stages the image ahead of the rollout step. If staging would change the next boot, only downloads the image. */
   async #stage(number: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
     const { engine, log, stagedImageError } = this.#options
     const { stageArms } = engine.declares
@@ -146,17 +144,17 @@ export class RolloutStepActions {
     const { image } = this.#record
     if (image?.number !== number)
       throw new SlotError('MUSTER_E_SLOT_NOT_STAGED', 'the image is not staged', 'wait')
-    // Staging may download gigabytes: workloads stay meanwhile, if it can be undone without a reboot.
+    // Staging may download gigabytes, so stage before the drain if staging can be undone without a reboot.
     const isEarly = stageArms && !rollbackReboots
     if (isEarly && !(await this.#stageInTurn(attempt, target, ordered))) return
-    // Otherwise drain first: if the machine may not go down after all, it boots its current image.
+    // Make all other boot changes after the drain, so that a failed drain leaves the current image as the default.
     if (!(await this.#empty(attempt, ordered))) return
     if (stageArms && !isEarly && !(await this.#stageInTurn(attempt, target, ordered))) return
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
     await this.#becomeReady(attempt, status, null)
   }
 
-  /** @returns false if the target runs already */
+  /** Stages the image during the rollout step. Returns false if the image is already running or is rejected. */
   async #stageInTurn(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
     const { engine, stagedImageError } = this.#options
     const { trial, bootId } = await engine.status()
@@ -207,7 +205,7 @@ export class RolloutStepActions {
     this.#options.log('info', 'slots.emptied', { attempt })
   }
 
-  /** @returns false if the workload cannot be drained */
+  /** Drains the node. Returns false, and records the attempt as refused, if a drain error prevents the reboot. */
   async #empty(attempt: number, { signal }: StepContext, mayLeavePods = false): Promise<boolean> {
     const { engine, drainer, log } = this.#options
     await this.#record.note({ isEmpty: true })
@@ -225,9 +223,10 @@ export class RolloutStepActions {
     }
   }
 
-  // --- a turn that ends before the reboot ------------------------------------------------------------------
-
-  /** Disarms even if workloads cannot return: the armed trial may be what keeps the API down. */
+  /**
+   * Uncordons the node and cancels the pending trial boot, even if uncordoning fails. The pending trial boot
+   * may be the reason why the API server is down.
+   */
   async #withdraw(): Promise<void> {
     try {
       await this.#restore()
@@ -242,7 +241,7 @@ export class RolloutStepActions {
     await this.#record.note({ isEmpty: false })
   }
 
-  /** Or a power cut would boot the armed image. */
+  /** Cancels a pending trial boot, so that an unplanned reboot does not start the new image. */
   async #disarm(): Promise<void> {
     const { engine, log } = this.#options
     const { turn } = this.#record
@@ -256,7 +255,7 @@ export class RolloutStepActions {
       log('info', 'slots.disarmed', { attempt })
     } else if (turn.kind === 'staging' || turn.kind === 'ready')
       await this.#record.move(turn, withdrawn(turn))
-    // It may still be going down, into something that only another reboot undoes.
+    // The reboot was already requested and may still happen, so the step cannot be recorded as withdrawn.
     else if (turn.kind === 'down') await this.#record.move(turn, { ...turn, kind: 'up' })
   }
 
@@ -264,8 +263,6 @@ export class RolloutStepActions {
     await this.#record.move(this.#offTrial(), { kind: 'refused', attempt, reason })
     await this.#restore()
   }
-
-  // --- the reboot, and what comes of it --------------------------------------------------------------------
 
   async #reboot(attempt: number, status: SlotStatus): Promise<void> {
     const { engine } = this.#options
@@ -281,7 +278,7 @@ export class RolloutStepActions {
       await this.#goingDown.order(attempt, rollbackReboots)
   }
 
-  /** @returns whether this attempt is given up */
+  /** Marks the trial boot as failed and selects the previous image. Returns false if this attempt is not on trial. */
   async #giveUp(attempt: number, reason: string, { bootId }: SlotStatus): Promise<boolean> {
     const { engine, log } = this.#options
     const { turn } = this.#record

@@ -1,12 +1,12 @@
 /**
- * Reserves disk space during a trial: a bad image may fill the disk that it shares with the next system, and
- * muster, unable to write, would be silent.
+ * Reserves disk space during a trial boot. A bad image may fill the data partition, and without free space muster could
+ * not write its state or report the failure after the rollback.
  */
 import { randomBytes } from 'node:crypto'
 import { open, rm } from 'node:fs/promises'
 import type { SlotStatus } from '../slot-engine.ts'
 
-/** Until a person has looked, Kubernetes writes too. */
+/** The size of the reserve. Once released, it must also absorb Kubernetes' writes until an operator frees space. */
 export const RESERVE_BYTES = 32 * 1024 * 1024
 const CHUNK_BYTES = 1024 * 1024
 
@@ -20,20 +20,20 @@ export class DiskReserve {
     this.#bytes = bytes
   }
 
-  /** From arming until no trial is left. Never throws. */
+  /** Holds the reserve from when a trial boot is scheduled until the trial is over. Never throws. */
   async follow({ trial }: Pick<SlotStatus, 'trial'>, isLeaving: boolean): Promise<void> {
     const isWanted = trial !== null || isLeaving
     if (isWanted === this.#isKept) return
     this.#isKept = isWanted
     if (!isWanted) await this.#free()
-    // A running trial may need all the space.
+    // Allocate only before the reboot, because a system already on trial may need all its free space.
     else if (trial?.isBooted === false) await this.#take().catch(() => this.#free())
   }
 
   async #take(): Promise<void> {
     const file = await open(this.#path, 'w', 0o600)
     try {
-      // Zeros take no space on a compressing file system.
+      // Write random data, because zeros take no space on a compressing file system.
       const chunk = randomBytes(Math.min(this.#bytes, CHUNK_BYTES))
       for (let at = 0; at < this.#bytes; at += chunk.length) await file.write(chunk)
       await file.sync()

@@ -1,4 +1,4 @@
-/** Derives the core's facts from the slots' status and the turn. */
+/** Derives the OS status that is reported to the core from the slot status and the state of the rollout step. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import type { EngineTraits, SlotStatus, StageTarget } from '../slot-engine.ts'
 import type { RolloutStepMemory, Turn } from './rollout-step.ts'
@@ -11,7 +11,7 @@ export function inSlot({ booted, slots }: SlotStatus, target: OsRelease): StageT
   return { digest: here.digest, version: here.version, path: null, size: null, ref: null }
 }
 
-/** A failed trial takes its image along. */
+/** Returns the number of the rollout whose image is staged, or null. A failed trial boot uses up the staged image. */
 export function stagedIn(
   { staged, trial }: SlotStatus,
   image: RolloutStepMemory['image'],
@@ -21,13 +21,13 @@ export function stagedIn(
   return staged?.digest === image.digest || trial?.digest === image.digest ? image.number : null
 }
 
-/** With the next boot set, or left to the reboot itself. */
+/** Returns the attempt for which the machine is drained and ready to reboot, or null. */
 export function drainedFor(turn: Turn, { trial }: SlotStatus, { armReboots }: EngineTraits): number | null {
   if (turn.kind !== 'ready' && turn.kind !== 'down') return null
   return turn.undoes !== null || armReboots || trial?.attempt === turn.attempt ? turn.attempt : null
 }
 
-/** The attempt whose image boots next, if that can be undone without a reboot. */
+/** Returns the upgrade attempt whose image boots next, if that can be undone without a reboot. */
 export function armedIn(
   turn: Turn,
   { trial, booted, next }: SlotStatus,
@@ -35,7 +35,7 @@ export function armedIn(
 ): number | null {
   if (rollbackReboots) return null
   if (trial !== null) return trial.isBooted ? null : trial.attempt
-  // The daemon was stopped while the system's tool staged, which arms.
+  // The daemon may have stopped during staging, after the update tool had already changed the next boot.
   return turn.kind === 'staging' && next.slot !== null && next.slot !== booted.slot ? turn.attempt : null
 }
 
@@ -44,7 +44,7 @@ export const armedVersionIn = ({ trial, booted, slots }: SlotStatus): string | n
     ? null
     : (slots.find(({ slot, digest }) => slot !== booted.slot && digest === trial.digest)?.version ?? null)
 
-/** An image boots next although its turn has ended: some systems undo that only by a reboot. */
+/** Whether a new image is still set to boot after its rollout step ended. Some systems need a reboot to undo that. */
 export const isLeftArmed = (
   { trial, staged, booted }: SlotStatus,
   { stageArms, rollbackReboots }: EngineTraits,

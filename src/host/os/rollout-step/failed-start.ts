@@ -1,8 +1,8 @@
 /**
- * For a daemon that refuses its configuration or state on a system on trial: nobody else would judge it.
- * While the trial has time the service is restarted: a file may still appear, or a person fix it. Then the
- * machine rolls back and reboots. That needs no permit: a server whose muster has not started in this boot
- * signs nothing, and its datastore waits for muster, so nobody counts on it.
+ * Handles a daemon that rejects its configuration or state during a trial boot, when nothing else would roll back.
+ * Until the health deadline the service keeps restarting, because the error may still be fixed. Then the machine rolls
+ * back and reboots. This needs no disruption lock: a server whose daemon has not started in this boot signs nothing and
+ * runs no datastore, so no quorum depends on it.
  */
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { uptime } from 'node:os'
@@ -20,7 +20,7 @@ const BEGUN = 'run/muster.begun'
 const AGAIN_MS = 10_000
 const AUTO = { slots: 'auto', exec: null, talosNode: null } as const
 
-/** Only root can write there, and only root reboots. */
+/** Records that the daemon started in this boot. Errors are ignored: a non-root daemon cannot reboot anyway. */
 export function noteStarted(root: string): void {
   try {
     mkdirSync(dirname(join(root, BEGUN)), { recursive: true })
@@ -47,7 +47,7 @@ export interface FailedStart {
   readonly againMs?: number
 }
 
-/** Null if a person started muster, or it already started in this boot. */
+/** Returns the context for a rollback, or null if muster was started manually or already started once in this boot. */
 function unstartedHere(env: Environment, stateDirectory: string, root: string): FailedStart | null {
   const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
   if (!isService || existsSync(join(root, BEGUN))) return null
@@ -70,7 +70,7 @@ export async function judgeFailedStart(
   try {
     const engine = await find()
     if (engine === null) return null
-    // The system may count this boot as good already.
+    // Keep the trial boot unconfirmed, because the OS may already have marked this boot as successful.
     await engine.begin()
     const { trial, fallback, booted } = await engine.status()
     const isLeaving = trial === null && fallback !== null && fallback.from === booted.digest

@@ -1,13 +1,13 @@
 /**
- * Runs a person's health checks (os.health): shell commands that must exit with 0, one after another in the
- * background. One over its time is killed with all that it started.
+ * Runs the user's health checks (os.health) sequentially in the background. Each check is a shell command that must
+ * exit with 0. A check that times out is killed together with its child processes.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { anonymousFile, readTail } from '../../base/files/anonymous-file.ts'
 import type { HealthSettings } from '../slot-settings.ts'
 
 export interface HealthChecks {
-  /** Null after a good round. Starts one if due. */
+  /** Returns the failure from the latest run, or null if all checks passed. Starts a new run if one is due. */
   failure(): string | null
   stop(): Promise<void>
 }
@@ -18,7 +18,7 @@ export interface HealthChecksOptions extends HealthSettings {
 }
 
 const PAUSE_MS = 10_000
-/** Characters. */
+/** The maximum number of characters of a command, or of its output, that an error message quotes. */
 const SHOWN = 160
 const OUTPUT_MAX = 16 * 1024
 
@@ -36,7 +36,7 @@ export function startHealthChecks({
   const look = async (): Promise<void> => {
     let found: string | null = null
     for (const command of commands) {
-      // Such as for lack of memory.
+      // A check that cannot be started, for example for lack of memory, counts as failed.
       found = await errorOf(command, timeoutMs, env, stopped.signal).catch(
         (error: unknown) => `${shortened(command)} does not run: ${String(error)}`,
       )
@@ -67,7 +67,7 @@ async function errorOf(
   signal: AbortSignal,
 ): Promise<string | null> {
   await using said = await anonymousFile()
-  // In its own process group, to be killed with all that it starts.
+  // The check gets its own process group, so that its child processes can be killed with it.
   const child = spawn('/bin/sh', ['-c', command], {
     detached: true,
     stdio: ['ignore', said.fd, said.fd],
@@ -101,7 +101,7 @@ function endOf(child: ChildProcess, timeoutMs: number, signal: AbortSignal): Pro
     child.once('error', (error) => settle(`does not run: ${error.message}`))
     child.once('exit', (code, by) => {
       const words = code === 0 ? 'good' : code === null ? `was killed by ${by}` : `exited with code ${code}`
-      // Kills what the check left in the background.
+      // Kill any background processes that the check left running.
       killGroup(child)
       settle(words)
     })
@@ -113,6 +113,6 @@ function killGroup({ pid }: ChildProcess): void {
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {
-    // The group has ended already.
+    // The process group has already exited.
   }
 }

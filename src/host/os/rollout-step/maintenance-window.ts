@@ -1,8 +1,8 @@
-/** Hours in which a machine may reboot, by its own clock. `22:30-05:00` spans midnight. */
+/** Matches the maintenance window in which a machine may reboot, in local time. `22:30-05:00` spans midnight. */
 
 const WINDOW = /^([01][0-9]|2[0-3]):([0-5][0-9])-([01][0-9]|2[0-3]):([0-5][0-9])$/
 
-/** A malformed window never opens. */
+/** Returns whether `now` is inside the maintenance window. Null is always open, and a malformed window never is. */
 export function isWindowOpen(window: string | null, now: Date): boolean {
   if (window === null) return true
   const [, ...parts] = WINDOW.exec(window) ?? []

@@ -4,14 +4,14 @@ import { serviceManager } from '../../distribution/service/service.ts'
 import { runOrThrow, type Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 
-/** Resolves before the machine goes down. */
+/** Requests a reboot. The promise resolves before the machine shuts down. */
 export async function rebootMachine(
   engine: Pick<SlotEngine, 'reboot'>,
   shell: Shell,
   root: string,
 ): Promise<void> {
   if (engine.reboot !== undefined) return await engine.reboot()
-  // OpenRC, BusyBox and RancherOS have `reboot`.
+  // Systems without systemd (OpenRC, BusyBox, RancherOS) provide the `reboot` command.
   const isSystemd = serviceManager(root) === 'systemd'
   await (isSystemd ? runOrThrow(shell, 'systemctl', ['reboot']) : runOrThrow(shell, 'reboot', []))
 }
@@ -22,10 +22,10 @@ interface GoingDownOptions {
   readonly downMs?: number
 }
 
-/** systemd gives each service 90 s to stop, and some wait for others. */
+/** How long a shutdown may take. systemd gives each service 90 s to stop, and some services stop sequentially. */
 const DOWN_MS = 5 * 60_000
 
-/** Repeats an order that was refused or lost, if the same boot goes on. */
+/** Requests a reboot, and repeats the request if the machine is still running after a timeout. */
 export class RebootRequest {
   readonly #options: GoingDownOptions
   #last: { readonly attempt: number; readonly at: number; readonly isLate: boolean } | null = null
@@ -34,7 +34,7 @@ export class RebootRequest {
     this.#options = options
   }
 
-  /** @param isOrdered by the system's tool */
+  /** @param isOrdered whether the system's update tool has already requested the reboot */
   async order(attempt: number, isOrdered: boolean): Promise<void> {
     const { reboot, log, downMs = DOWN_MS } = this.#options
     const before = this.#last?.attempt === attempt ? this.#last : null

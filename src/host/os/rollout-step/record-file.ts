@@ -1,9 +1,9 @@
 /**
- * The turn on disk, readable for all releases: a machine may fall back to an earlier muster, or be updated
- * during a turn.
+ * Stores the state of the rollout step in a format that all releases can read, because a machine may fall back to an
+ * older muster or be updated during the step.
  *
- *     rollout.json   what was done for which attempt
- *     second-try     how far the last trial got. Releases before e5018a46 refuse further keys in rollout.json
+ *     rollout.json   the actions completed for each attempt
+ *     second-try     the progress of the last trial boot (releases before e5018a46 reject new keys in rollout.json)
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -16,23 +16,23 @@ const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string()
 
 const rolloutSchema = z.strictObject({
   staged: z.strictObject({ number: z.number().int(), digest: z.string() }).nullable(),
-  /** `isBack`: the previous image boots next, with no trial armed. */
+  /** The attempt for which the node was drained. `isBack` means a rollback, which boots without a trial. */
   emptied: inBootSchema.extend({ isBack: z.boolean().default(false) }).nullable(),
   isEmpty: z.boolean(),
   rebooted: inBootSchema.nullable().catch(null),
   givenUp: inBootSchema.nullable().default(null),
-  /** The last that failed before its trial. */
+  /** The last attempt that failed before its trial boot. */
   refused: z.strictObject({ attempt: attemptSchema, reason: z.string() }).nullable().default(null),
-  /** Withdrawn: that its image does not run is no failure. */
+  /** The attempt that was cancelled. It does not count as failed, although its image is not running. */
   takenBack: attemptSchema.nullable().default(null),
-  /** Where staging arms: what is being staged. */
+  /** The attempt being staged, on systems where staging also changes the next boot. */
   staging: inBootSchema.optional(),
 })
 type Rollout = z.infer<typeof rolloutSchema>
 
 const secondTrySchema = z.object({
   digest: z.string(),
-  /** The last attempt in which muster ran. */
+  /** The last attempt during whose trial boot muster started. */
   ran: attemptSchema.nullable(),
   again: attemptSchema.nullable(),
 })
@@ -41,7 +41,7 @@ type SecondTry = z.infer<typeof secondTrySchema>
 const ROLLOUT = 'rollout.json'
 const SECOND_TRY = 'second-try'
 
-/** Every step checks the slots anyway. */
+/** Loads the saved state. An unreadable file counts as empty, because every action also checks the slots. */
 export async function readRolloutStep(directory: string): Promise<RolloutStepMemory> {
   const rollout = await readAs(rolloutSchema, join(directory, ROLLOUT))
   const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
@@ -60,8 +60,8 @@ async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> 
 }
 
 /**
- * After a power cut in between, the turn may be retried. In the other order its earlier reboot would count as
- * the second trial's.
+ * Saves the state, writing rollout.json first, so that a power cut between the two writes only repeats the step. In the
+ * opposite order, the first trial's reboot would be mistaken for the second trial's reboot.
  */
 export async function writeRolloutStep(directory: string, known: RolloutStepMemory): Promise<void> {
   await writeDurably(join(directory, ROLLOUT), JSON.stringify(rolloutOf(known)))
@@ -79,7 +79,7 @@ const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
   ...doneFor(turn),
 })
 
-/** An earlier boot's events have no boot ID, which every release reads as "not this boot". */
+/** Converts a state to rollout.json fields. Every release reads a null boot ID as "in an earlier boot". */
 function doneFor(turn: Turn): Partial<Done> {
   if (turn.kind === 'idle') return {}
   const { attempt } = turn
@@ -110,7 +110,7 @@ function doneFor(turn: Turn): Partial<Done> {
   }
 }
 
-/** Null: the file stays as it is. */
+/** Returns the new content of the `second-try` file, or null if the file should stay unchanged. */
 function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
   if (turn.kind === 'again') return { digest: turn.digest, ran: turn.attempt, again: turn.attempt }
   if (turn.kind !== 'trial' || turn.isCounted) return null
@@ -118,7 +118,7 @@ function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
   return { digest, ran, again: retried?.digest === digest ? retried.attempt : null }
 }
 
-/** The newest attempt in any field counts. */
+/** Reconstructs the state of the rollout step from the stored fields, using the newest attempt in any field. */
 function turnIn(done: Done, tried: SecondTry | null): Turn {
   const { emptied, rebooted, givenUp, refused, takenBack, staging } = done
   const named = [emptied, rebooted, givenUp, refused, staging].map((each) => each?.attempt)
@@ -133,7 +133,7 @@ function turnIn(done: Done, tried: SecondTry | null): Turn {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
-    // If rolling back is the reboot, earlier releases record only then which attempt is undone.
+    // If the update tool reboots on rollback, older releases record the undone attempt only then. Default to 0.
     return { kind: isOrdered ? 'down' : 'ready', attempt, bootId, undoes: isBack ? (takenBack ?? 0) : null }
   }
   if (isOrdered) return { kind: 'up', attempt, bootId: rebooted.bootId, undoes: takenBack }

@@ -1,4 +1,4 @@
-/** Updates recovery to the running image, if the engine can: once per image and daemon. */
+/** Copies the running image to the recovery slot if the engine supports it, once per image and daemon start. */
 
 import type { SlotControllerOptions } from '../slot-controller.ts'
 import type { SlotEngine } from '../slot-engine.ts'
@@ -13,7 +13,7 @@ export class RecoveryRenewal {
     this.#log = log
   }
 
-  /** Only logs a failure: recovery stays older. */
+  /** Updates the recovery slot. A failure is only logged, because the older recovery image remains usable. */
   async renew(): Promise<void> {
     if (this.#engine.renewRecovery === undefined) return
     const { booted } = await this.#engine.status()

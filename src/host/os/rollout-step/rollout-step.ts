@@ -1,19 +1,19 @@
 /**
- * This machine's turn to boot another image, as one value. It is on disk before the machine goes down, so the
- * next daemon, or the next boot, continues from here.
+ * Defines the state machine of this machine's rollout step. The state is saved before the reboot, so that the daemon
+ * resumes the step after a restart.
  *
- *     idle ─▶ staging ─▶ ready ─▶ down ═▶ trial ─▶ up                 the image is kept
- *                │         │        │       ├─▶ leaving ═▶ fallen     it was given up
- *                │         │        │       ╠════════════▶ fallen     it died
- *                ▼         ▼        ▼       ╚═▶ again ─▶ ready        perhaps a power cut: one retry per image
- *              withdrawn or refused                                   the turn ended without a reboot
+ *     idle ─▶ staging ─▶ ready ─▶ down ═▶ trial ─▶ up                 the image is confirmed
+ *                │         │        │       ├─▶ leaving ═▶ fallen     muster rolled the image back
+ *                │         │        │       ╠════════════▶ fallen     the image crashed
+ *                ▼         ▼        ▼       ╚═▶ again ─▶ ready        possible power cut: one retry per image
+ *              withdrawn or refused                                   the step ended without a reboot
  *
- * A double line is a boot; a power cut also takes `ready` to `trial`. `staging` exists only where staging
- * arms. A rollback has no trial: ready ─▶ down ═▶ up. The next turn may start from any state without a trial.
+ * A double line is a reboot. A power cut also leads from `ready` to `trial`. `staging` exists only on systems where
+ * staging changes the next boot. A rollback has no trial: ready ─▶ down ═▶ up. The next step may start from any state
+ * outside a trial.
  *
- * The slots know what boots and runs, even if muster did not see it, so {@link RolloutStepRecord.look} believes
- * them. All else goes through {@link RolloutStepRecord.move}, and a move that is not in {@link Before} does not
- * compile.
+ * The slot status is the source of truth for what booted, and {@link RolloutStepRecord.look} applies it. All other
+ * transitions use {@link RolloutStepRecord.move}, which only compiles for those listed in {@link Before}.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -22,45 +22,45 @@ import type { Fallback, SlotStatus } from '../slot-engine.ts'
 import { readRolloutStep, writeRolloutStep } from './record-file.ts'
 
 interface Attempted {
-  /** Over all turns of a machine. */
+  /** The attempt number, which increases across all rollout steps of this machine. */
   readonly attempt: number
 }
-/** Valid only in this boot. */
+/** A state that is valid only during the boot with the given ID. */
 interface InBoot extends Attempted {
   readonly bootId: string | null
 }
 interface Directed extends Attempted {
-  /** The attempt that a rollback undoes. */
+  /** For a rollback, the upgrade attempt that is being undone. Null for an upgrade. */
   readonly undoes: number | null
 }
 
 export type Turn =
   | { readonly kind: 'idle' }
-  /** By the system's tool, which arms. */
+  /** The system's update tool is installing the image, which also sets the image to boot next. */
   | (InBoot & { readonly kind: 'staging' })
-  /** The next boot is set, or left to the reboot itself. */
+  /** The machine is drained and ready to reboot into the target image. */
   | (InBoot & Directed & { readonly kind: 'ready' })
   | (InBoot & Directed & { readonly kind: 'down' })
-  /** The new image runs, with muster. */
+  /** The new image has booted and muster is running, but the image is not confirmed yet. */
   | (Attempted & {
       readonly kind: 'trial'
       readonly digest: string
-      /** False: the power was cut while arming. */
+      /** Whether muster requested the reboot. False if a power cut booted the new image early. */
       readonly isOrdered: boolean
-      /** The boot loader allows more than one boot. */
+      /** Whether the boot loader counts boot attempts, and so retries the image by itself. */
       readonly isCounted: boolean
     })
-  /** Given up, but still running. */
+  /** The image failed its trial boot, but keeps running until the machine reboots. */
   | (InBoot & { readonly kind: 'leaving'; readonly isOrdered: boolean })
   | (InBoot & Directed & { readonly kind: 'up' })
-  /** Perhaps after a power cut. */
+  /** The trial boot will be retried, because a power cut may have caused its failure. */
   | (Attempted & { readonly kind: 'again'; readonly digest: string })
-  /** That the image does not run is no failure. */
+  /** The step was cancelled. It does not count as failed, although its image is not running. */
   | (Attempted & { readonly kind: 'withdrawn' })
   | (Attempted & { readonly kind: 'refused'; readonly reason: string })
   | (Attempted & { readonly kind: 'fallen'; readonly reason: string })
 
-/** Only in these may another image be staged or armed. */
+/** The states outside a trial boot. Only these states allow staging another image or changing the next boot. */
 export type OffTrial = Exclude<Turn, { readonly kind: 'trial' | 'leaving' }>
 
 export const isOnTrial = (turn: Turn): turn is Exclude<Turn, OffTrial> =>
@@ -79,17 +79,17 @@ type Reached = Extract<Turn, { readonly kind: keyof Before }>
 
 export interface RolloutStepMemory {
   readonly turn: Turn
-  /** Staged last, with its rollout. */
+  /** The most recently staged image and the number of its rollout. */
   readonly image: { readonly number: number; readonly digest: string } | null
-  /** muster drained this machine, and has not undone it. */
+  /** Whether muster has drained this machine and has not uncordoned it yet. */
   readonly isEmpty: boolean
-  /** The last repeated trial. */
+  /** The last trial boot that was retried. Each image gets only one retry. */
   readonly retried: { readonly digest: string; readonly attempt: number } | null
 }
 
 /**
- * The next boot relies on these, so they count only after fsync. The others hold even if the disk is full:
- * the image to be given up may have filled it.
+ * The states that take effect only after fsync, because the next boot relies on them. Other states take effect even if
+ * they cannot be saved, because the image to roll back may have filled the disk.
  */
 const LASTING: ReadonlySet<Turn['kind']> = new Set(['staging', 'ready', 'down', 'again', 'refused'])
 
@@ -124,7 +124,7 @@ export class RolloutStepRecord {
     await this.#keep({ ...this.#known, ...changes })
   }
 
-  /** @param from the current turn: only allowed moves compile */
+  /** Performs a state transition. `from` must be the current state, and only valid transitions compile. */
   async move<To extends Reached>(
     from: Extract<Turn, { readonly kind: Before[To['kind']] }>,
     to: To,
@@ -174,9 +174,9 @@ function onTrial(turn: Turn, { attempt, digest, triesLeft }: Trial): Turn {
   return { kind: 'trial', attempt, digest, isOrdered: isSame && wasOrdered, isCounted: triesLeft !== null }
 }
 
-/** News about the last turn, or about a later one that was never recorded. */
+/** Returns whether the fallback belongs to the latest rollout step, or to a later step that was never recorded. */
 function isNews(turn: Turn, { attempt }: Fallback, bootId: string | null): boolean {
-  // The turn began in this boot: its outcome is still to come, and this fallback is an older one.
+  // A step that began in this boot has no outcome yet, so the fallback belongs to an earlier trial boot.
   if ('bootId' in turn && turn.bootId === bootId) return false
   if (turn.kind === 'idle' || attempt > turn.attempt) return true
   const isOver = turn.kind === 'again' || turn.kind === 'withdrawn' || turn.kind === 'refused'
@@ -184,9 +184,8 @@ function isNews(turn: Turn, { attempt }: Fallback, bootId: string | null): boole
 }
 
 /**
- * To the boot loader a power cut looks like an image that died. If muster ran in the trial and nobody gave it
- * up, the image may be fine. It may also be what killed the machine, so it gets one more trial, with new
- * permits.
+ * Returns whether a failed trial boot may be retried. The boot loader cannot tell a power cut from a crash, so an image
+ * in which muster ran without rejecting it gets one more trial, which needs the servers' permission again.
  */
 function mayRepeat(turn: Turn, { attempt, reason }: Fallback): boolean {
   if (reason === 'unhealthy' || reason === 'unreadable') return false
@@ -195,17 +194,17 @@ function mayRepeat(turn: Turn, { attempt, reason }: Fallback): boolean {
   return reason === 'never-armed' || (isOfTurn && turn.kind === 'trial' && !turn.isCounted)
 }
 
-/** Reads like `never armed: the power was cut …`. */
+/** Formats a fallback reason for display, such as `never armed: the power was cut …`. */
 const reasonOf = ({ reason, evidence }: Fallback): string =>
   `${reason.replace('-', ' ')}${evidence === '' ? '' : `: ${evidence}`}`
 
-/** For a rollback, the undone attempt must not count as a failure. */
+/** Returns the state of a cancelled step. For a rollback it names the undone attempt, so that it is not a failure. */
 export const withdrawn = (turn: Exclude<Turn, { readonly kind: 'idle' }>): Turn & { kind: 'withdrawn' } => ({
   kind: 'withdrawn',
   attempt: ('undoes' in turn ? turn.undoes : null) ?? turn.attempt,
 })
 
-/** If there is neither a trial nor a fallback. */
+/** Returns the next state when the slots report neither a running trial boot nor a new fallback. */
 function afterBoot(turn: Turn, bootId: string | null): Turn {
   switch (turn.kind) {
     case 'staging':

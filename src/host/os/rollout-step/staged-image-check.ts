@@ -1,11 +1,10 @@
 /**
- * Checks that muster will start in a staged image, to judge its trial: without it, a sick machine stays so
- * until somebody comes.
- * The new root is assembled as after the reboot, and its muster run there, without writing anything. What
- * fails in the running system too does not count: somebody may have started muster by hand.
- * Of the new muster's remarks on the configuration two count: unknown keys, which mean an earlier release,
- * and another Kairos provider. The rest may be fine after the boot: files may appear only then, and a later
- * release may refuse at a founding what it accepts from a member.
+ * Checks that muster will start in a staged image. Without muster, nothing would roll back an unhealthy trial boot.
+ * The check assembles the new root on a temporary overlay and runs its muster there. Errors that also occur in the
+ * running system are ignored, because an operator may be starting muster manually.
+ * Only two configuration errors reject the image: an unknown key, which indicates an older release, and another Kairos
+ * provider. Other errors may not apply after the boot: files may appear only then, and a newer release may reject
+ * settings for a new cluster that it accepts from an existing member.
  */
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
@@ -17,7 +16,7 @@ import { namesInUki } from '../images/uki.ts'
 import { runOrThrow, type Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 
-/** Prints a keyword and a message per fault. */
+/** A shell script that checks a system's muster installation, and prints a keyword and details for each finding. */
 const LOOK = `
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 [ -z "$1" ] || command -v "$1" >/dev/null || echo toolless
@@ -59,8 +58,8 @@ fi
 `
 
 /**
- * The mount namespace cleans up. OSTree and others keep this machine's changes in /etc; in the Kairos layout
- * they are gone after the next boot.
+ * A shell script that assembles the new root in a temporary mount namespace and runs the check in it. It copies
+ * muster's files from /etc, because OSTree and others preserve local changes there. The Kairos layout does not.
  */
 const LAY_OUT = `
 set -e
@@ -108,21 +107,21 @@ const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
   ends: (said) => `its muster does not start: install it again when you build the image (${said})`,
 }
 
-/** The first start from an image may be slow on an SD card. */
+/** The timeout of the check. The first start of muster from a new image can be slow on an SD card. */
 const LOOK_MS = 5 * 60_000
-/** Output may be long, and the cure comes before it. */
+/** The maximum number of characters of program output to quote. The message puts the fix before that output. */
 const SAID_MAX = 200
 
 export interface StagedImageCheckOptions {
   readonly shell: Shell
-  /** In memory. */
+  /** A directory on tmpfs at which the new root is assembled. */
   readonly point: string
   /** The cluster's format level. */
   readonly level?: number | undefined
   readonly log: WriteLog
 }
 
-/** Null if muster would judge the trial, or the image cannot be inspected. */
+/** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
 export async function stagedImageError(
   engine: Pick<SlotEngine, 'stagedRoot'>,
   { shell, point, level = FIRST_LEVEL, log }: StagedImageCheckOptions,
@@ -148,7 +147,7 @@ export async function stagedImageError(
   }
 }
 
-/** muster cannot be run inside a UEFI image, but its files can be found. */
+/** Checks that a unified kernel image contains muster's files, because muster cannot be run inside such an image. */
 async function whyUnjudgedPacked(path: string, shell: Shell): Promise<SlotError | null> {
   const needed = { missing: 'usr/bin/muster', idle: 'usr/bin/agent-provider-muster' } as const
   const names = await namesInUki(path, Object.values(needed))
@@ -176,7 +175,7 @@ const faultsIn = (text: string, level: number): ReadonlyMap<Fault, string> =>
     }),
   )
 
-/** Output of `muster version --json`. */
+/** Reads the format level from the output of `muster version --json`. */
 const levelIn = (text: string): number =>
   levelOf(z.object({ level: z.number() }).safeParse(jsonOrNull(text)).data)
 
@@ -188,9 +187,9 @@ const checkSchema = z.object({
     .default([]),
 })
 
-/** Output of `muster config check --json`, which has the same wording in all releases. */
+/** Finds fatal errors in the output of `muster config check --json`. The matched text is the same in all releases. */
 function errorsOf(text: string): readonly (readonly [Fault, string])[] {
-  // If the output is not understood, muster's own start shows what is wrong.
+  // Ignore output that is not JSON. Any real error will show when muster starts in the trial boot.
   const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
   const unknown = faults.find(({ message }) => message === 'unknown key')
   const beside = faults.find(({ message }) => message.includes('another provider of Kairos'))

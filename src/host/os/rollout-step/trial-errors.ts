@@ -1,4 +1,4 @@
-/** `cause` has the reason. Another start follows. */
+/** Reports that the daemon failed to start during a trial boot and will be restarted. `cause` is the original error. */
 export class OnTrialError extends Error {
   override readonly name = 'OnTrialError'
   readonly code = 'MUSTER_E_ON_TRIAL'

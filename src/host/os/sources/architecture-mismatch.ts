@@ -1,9 +1,9 @@
-/** Refuses an upgrade without an image for this machine's architecture: its machines would wait for ever. */
+/** Rejects an upgrade that has no image for this machine's architecture, because the rollout would wait forever. */
 import { type Command, type CommandAnswer, no } from '../../../core/plan/commands.ts'
 import type { StatusNode } from '../../../core/status/status.ts'
 import { platformArchitecture } from '../images/oci.ts'
 
-/** @param self without slots it says nothing about others */
+/** @param self this machine's status. The check is skipped if the machine has no OS slots. */
 export function architectureMismatch(
   command: Command,
   self: Pick<StatusNode, 'os'> | undefined,

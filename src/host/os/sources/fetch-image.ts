@@ -1,4 +1,4 @@
-/** Downloads and verifies the plan's image: as a file, or as a reference for the system's tool. */
+/** Downloads and verifies a rollout's OS image, or verifies the reference that the system's update tool will pull. */
 import { ARTEFACT_BYTES_MAX, type Artefact } from '../../../core/file-sources.ts'
 import type { OsRelease } from '../../../core/plan/os.ts'
 import type { EnsureOptions, Progress } from '../../downloads/content.ts'
@@ -11,7 +11,7 @@ import type { SlotKind } from '../slot-settings.ts'
 import { referenceFor, unsignable } from './image-offer.ts'
 
 interface FetchOptions {
-  /** Its own, with space for some gigabytes. */
+  /** A dedicated working directory with several gigabytes of free space. */
   readonly directory: string
   readonly env: Readonly<Record<string, string | undefined>>
   ensure(artefact: Artefact, options: EnsureOptions): Promise<string>
@@ -40,8 +40,8 @@ export async function fetchImage(target: OsRelease, options: FetchOptions): Prom
 }
 
 /**
- * For systems with their own tool. Files are passed on as they are (a bundle, a payload). Other sources are
- * in the tool's notation, and it verifies them.
+ * Prepares the target for a system's own update tool. A file, such as a RAUC bundle, is downloaded and passed on
+ * unchanged. Any other source becomes a reference, which the tool downloads and verifies.
  */
 export async function fetchForSystem(
   target: OsRelease,
@@ -53,7 +53,7 @@ export async function fetchForSystem(
   const { version } = target
   if (source !== null && !isAddress(source)) {
     if (keys.length > 0) {
-      // Without a digest the tool would pull what the reference names now, not what was signed.
+      // Require a pinned digest, because a tag may no longer point to the image that was signed.
       if (!source.endsWith(`@sha256:${digest}`)) throw unsignable(source)
       if (signature === null) throw unsigned(`${source} is not signed, and os.keys requires a signature`)
       verifyReference(digest, parseSignature(signature), keys)
@@ -81,7 +81,7 @@ async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: Fet
   const { digest, size, source } = imageFor(target, arch)
   if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
   return await ensure(
-    // For containers, peers have the file system image that one machine built.
+    // A container source has no URL here. Peers supply the file system image that one machine built from it.
     { sha256: digest, size, url: isAddress(source) ? source : null, name: target.version ?? 'image' },
     { signal, ...(progress === undefined ? {} : { progress }) },
   )

@@ -1,8 +1,7 @@
 /**
- * Prepares a container image, archive or directory for a rollout. The machine that takes the command resolves
- * a tag to its digest, once for all.
- * For file-based slots it also builds a file system image, which the others fetch. Tools that pull containers
- * get the reference with the digest.
+ * Prepares a container image, archive or directory for a rollout. The machine that receives the command resolves the
+ * tag to a digest once for the whole cluster. For file-based slots, it also builds the file system image that the other
+ * machines download. Update tools that pull containers get the pinned reference instead.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -28,9 +27,9 @@ import { checkNativeReference, nameOfNativeReference, nativeReference } from './
 import type { UploadRequest } from './upload-requests.ts'
 
 export interface OfferRequest {
-  /** Of image-source.ts or native-reference.ts; or `bundle:NAME`, or `upload:SHA256`. */
+  /** A source that image-source.ts or native-reference.ts can parse, or `bundle:NAME`, or `upload:SHA256`. */
   readonly source: string
-  /** OCI's names; empty for this machine's. */
+  /** The OCI names of the requested architectures. If empty, an image is built for this machine's architecture. */
   readonly architectures: readonly string[]
   readonly signature: string | null
 }
@@ -38,7 +37,7 @@ export interface OfferRequest {
 export type ImageOffer = Pick<OsTarget, 'version' | 'images'>
 
 export interface OfferOptions {
-  /** All others are assumed to have the same. */
+  /** This machine's update mechanism. All other machines are assumed to use the same mechanism. */
   readonly kind: SlotKind
   readonly directory: string
   readonly keys: readonly MinisignKey[]
@@ -51,7 +50,7 @@ export interface OfferOptions {
     readonly path: string
   } | null>
   uploaded?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
-  /** If the tool knows what a moving reference names now. */
+  /** Pins a mutable reference, such as a branch, to its current commit. Absent if the update tool cannot do so. */
   pin?(words: string): Promise<string>
   readonly arch?: string
   readonly backoffMs?: number
@@ -67,7 +66,7 @@ const BY_REFERENCE: ReadonlySet<SlotKind> = new Set([
   'transactional-update',
   'exec',
 ])
-/** These also take a container from a file. */
+/** The slot kinds whose update tool can also install a container image from an archive file. */
 const BY_ARCHIVE: ReadonlySet<SlotKind> = new Set(['bootc', 'rpm-ostree', 'kairos-agent'])
 const IMAGES_MAX = 8
 
@@ -131,7 +130,7 @@ interface OfferedFile {
   readonly arch: string | null
 }
 
-/** A file that the machines can already get from this one. */
+/** A file in this machine's content store, which other machines can already download. */
 interface SharedFile extends OfferedFile {
   readonly path: string
   readonly isContainer: boolean
@@ -156,10 +155,10 @@ const needsRegistry = (kind: SlotKind): SlotError =>
     'set up a registry at the site, and name it in the tool’s own settings',
   )
 
-/** These take a file of their own kind. */
+/** The slot kinds whose update tool installs a file in its own format, such as a RAUC bundle. */
 const BY_FILE: ReadonlySet<SlotKind> = new Set(['rauc', 'flatcar', 'exec'])
 
-/** Refuses what can be known before a person sends gigabytes. */
+/** Rejects an unsupported or unsigned file before the user uploads gigabytes of data. */
 export function refuseUnfitFile(
   { form, isSigned }: UploadRequest,
   { kind, keys }: Pick<OfferOptions, 'kind' | 'keys'>,
@@ -199,7 +198,7 @@ async function offerNative(
   }
   const pinned = (await pin?.(words)) ?? words
   const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
-  // rpm-ostree gets the commit through the digest.
+  // Only plain ostree needs the commit in the reference. rpm-ostree receives the commit in the digest field.
   const said = kind === 'ostree' ? pinned : words
   return { version, images: [{ digest, arch: null, size: null, source: `ref:${said}`, signature: null }] }
 }
@@ -240,7 +239,7 @@ async function offerReference(
   return { version: found.version, images }
 }
 
-/** Other machines would refuse the image too. */
+/** Verifies the signature before the rollout starts, because every machine would reject a bad signature later. */
 function checkSigned(
   name: string,
   chosen: readonly { readonly architecture: string; readonly digest: string }[],
@@ -264,8 +263,8 @@ function checkSigned(
 }
 
 /**
- * Nobody can sign an image before it exists, and no two builds are identical: it is built once, here, and
- * kept for the person with the key.
+ * Builds the image and returns an error that asks the user to sign it. The image is kept, because builds are not
+ * reproducible and a signature would not match a second build.
  */
 async function unsigned({ source, architectures }: OfferRequest, options: OfferOptions): Promise<SlotError> {
   const { registries, env, signal, arch, backoffMs } = options
@@ -297,7 +296,7 @@ async function offerPrepared(
 ): Promise<ImageOffer> {
   const { content, keys, registries, env, signal, arch, backoffMs } = options
   const directory = join(options.directory, 'offered')
-  // All architectures must get the same release.
+  // Resolve the tag once, so that all architectures get the same release.
   const root = reference === null ? null : (await resolveContainer(reference, options)).digest
   const pinned = reference === null || root === null ? null : sourceOf(reference, root)
   const prepare: Omit<PrepareOptions, 'arch'> = {
@@ -321,14 +320,14 @@ async function offerPrepared(
     const { sha256, size } = await content.adoptLocal(made.path)
     if (reference !== null || made.path.startsWith(`${directory}/`)) await rm(made.path, { force: true })
     version ??= made.version
-    // Then no other architecture may boot the image.
+    // If the user named architectures, restrict each image to machines of its own architecture.
     const arch = architectures.length === 0 ? null : architecture
     images.push({ digest: sha256, arch, size, source: pinned, signature })
   }
   return { version, images }
 }
 
-/** The tag is for people, the digest for machines. */
+/** Formats a reference that is pinned to a digest. The tag is kept for readability. */
 function sourceOf({ registry, repository, target, digest }: ImageReference, pinned: string): string {
   const host = registry === DOCKER_HUB ? 'docker.io' : registry
   const tag = digest === null ? `:${target}` : ''
@@ -343,14 +342,14 @@ function nodeArchitecture(architecture: string): string {
   return names[architecture] ?? architecture
 }
 
-/** In the notation of the system's own tool. */
+/** Converts an image source to the notation of the system's update tool. */
 export function referenceFor(kind: SlotKind, source: string): string {
   const words = nativeReference(source)
   if (words !== null) return checkNativeReference(kind, words)
   const bare = source.replace(/^docker:\/\//, '')
   if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null)
     throw unsupportedSource(kind, source)
-  // The digest is enough. A tag beside it confuses all tools except those that read a version from it.
+  // Drop the tag, because the tools do not handle TAG@DIGEST, except those that read the version from the tag.
   const pinned = bare.replace(/:[\w.-]+@/, '@')
   switch (kind) {
     case 'rpm-ostree':

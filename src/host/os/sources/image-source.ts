@@ -1,6 +1,6 @@
 /**
  * Parses an image's source in Kairos' notation: `oci:REFERENCE` (a registry), `ocifile:PATH` (an archive of
- * `docker save` or of an OCI layout), `dir:PATH` (a root file system), `file:PATH` or an https address (a
+ * `docker save` or of an OCI layout), `dir:PATH` (a root file system), `file:PATH` or an HTTPS URL (a
  * file system image); and `ocidir:PATH[:TAG]`, an OCI layout in a directory.
  */
 import { isAbsolute } from 'node:path'

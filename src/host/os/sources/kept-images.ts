@@ -1,14 +1,11 @@
-/**
- * The images that this machine keeps for others: those offered here, which no origin has, and the current
- * rollout's.
- */
+/** Tracks the images to retain for peers: the current rollout's, and those prepared here, which have no origin URL. */
 import { readFileSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
 
 const OFFERED_MAX = 16
-/** The latest offer has yet to be ordered, and a person may try the one before again. Each takes gigabytes. */
+/** Keep the latest prepared upgrade, and the one before in case the user retries it. Each takes gigabytes. */
 const OFFERS_KEPT = 2
 
 const keptSchema = z.strictObject({
@@ -52,7 +49,7 @@ export class KeptImages {
   }
 }
 
-/** The next order names the images again. */
+/** Loads the list of retained images. An unreadable file counts as empty, because the core names its images again. */
 function read(path: string): z.infer<typeof keptSchema> {
   try {
     return keptSchema.parse(JSON.parse(readFileSync(path, 'utf8')))

@@ -1,8 +1,8 @@
-/** Delays the report that no machine has an image: the only one that has it may be rebooting. */
+/** Delays the error that no machine has an image, because the only machine with the image may be rebooting. */
 import type { Progress } from '../../downloads/content.ts'
 import type { FetchProgress } from '../slot-controller.ts'
 
-/** Longer than a boot, including memory tests. */
+/** How long to wait before reporting a missing image. This is longer than a reboot, including memory tests. */
 const PATIENCE_MS = 10 * 60_000
 
 export interface DelayedProgress extends Disposable {

@@ -1,20 +1,17 @@
-/**
- * Releases in the notation of a system's tool, `ref:…`: a release, a revision, a branch. The tool downloads
- * them; muster only checks the notation.
- */
+/** Validates `ref:…` sources: versions, revisions or branches that the system's own update tool downloads. */
 import { SlotError, type StageTarget } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
 
-/** With a date, it fits the plan's limit for names. */
+/** The maximum length of a reference, so that it fits the plan's digest field with a timestamp appended. */
 const LENGTH_MAX = 200
-/** The same for versions. */
+/** The maximum length of a version, so that it fits the plan's version field with a date appended. */
 const VERSION_MAX = 110
 
 interface NativeForm {
-  /** The tool must not take it for an option. */
+  /** The valid syntax of a reference. It must exclude a leading hyphen, which the tool would parse as an option. */
   readonly form: RegExp
   readonly example: string
-  /** May name something else tomorrow. */
+  /** Matches mutable references, such as branches, whose target can change over time. */
   readonly moving?: RegExp
 }
 
@@ -55,9 +52,8 @@ export function checkNativeReference(kind: SlotKind, words: string): string {
 }
 
 /**
- * The release's name in the whole cluster. Fixed references keep theirs, so a machine that runs it has
- * nothing to do. A branch is named by its commit at the time of the command; other moving references get a
- * new name with each command.
+ * Returns the cluster-wide identifier of a release. A fixed reference is its own identifier, so machines that run it
+ * skip the upgrade. A branch is identified by its pinned commit. Other mutable references get a timestamp.
  */
 export function nameOfNativeReference(
   kind: SlotKind,

@@ -1,9 +1,9 @@
-/** What `muster upgrade FILE` and the daemon say to each other. Afterwards the file is the source `upload:SHA256`. */
+/** Defines the upload API of `muster upgrade FILE`. An uploaded file becomes the image source `upload:SHA256`. */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import { outcomeOf } from '../../base/outcome.ts'
 
-/** Each piece costs a connection, and a cut costs at most one piece. */
+/** The size of an upload chunk. Each chunk needs its own connection, and an interruption loses at most one chunk. */
 export const UPLOAD_PIECE_BYTES = 8 * 1024 ** 2
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
@@ -11,28 +11,28 @@ const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 export const uploadRequestSchema = z.strictObject({
   sha256: sha256Schema,
   size: z.number().int().min(1).max(ARTEFACT_BYTES_MAX),
-  /** `other` is for a system's own tool, such as a bundle of RAUC. `app` is for `muster app apply --image`. */
+  /** The file type. `other` is a tool-specific file, such as a RAUC bundle. `app` is for `muster app apply --image`. */
   form: z.enum(['file-system', 'container', 'other', 'app']),
   isSigned: z.boolean(),
 })
 export type UploadRequest = z.infer<typeof uploadRequestSchema>
 
-/** The query of a request whose body is the piece, packed with Zstandard. */
+/** The query parameters for uploading one chunk. The request body is the chunk, compressed with Zstandard. */
 export const uploadPieceSchema = z.object({
   sha256: sha256Schema,
   offset: z.coerce.number<number>().int().min(0).max(ARTEFACT_BYTES_MAX),
-  /** The body has only the blocks that the daemon said it lacks. */
+  /** If set, the body contains only the blocks that the daemon reported as missing. */
   only: z.literal('lacking').optional(),
 })
 export type UploadPiece = z.infer<typeof uploadPieceSchema>
 
-/** `bytes` is how much of the file has arrived. */
+/** The response to an upload request. `bytes` is the number of bytes of the file received so far. */
 export const uploadAnswerSchema = outcomeOf(z.object({ bytes: z.number().int().min(0) }))
 
-/** To the IDs of a piece's blocks (downloads/blocks/blocks.ts). A piece that lacks none has arrived by that. */
+/** The response to a chunk's block IDs (downloads/blocks/blocks.ts). A chunk with no missing blocks is now stored. */
 export const comparedSchema = z.object({
   bytes: z.number().int().min(0),
-  /** In base64; null if the machine has no images to compare with. */
+  /** The base64 bitmap of missing blocks, or null if the machine has no images to compare with. */
   lacks: z.string().nullable(),
 })
 export type Compared = z.infer<typeof comparedSchema>

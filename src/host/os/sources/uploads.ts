@@ -1,6 +1,6 @@
 /**
- * Files that a person sends for an upgrade, piece by piece. A part waits in a directory of its own, because the
- * same file may be in a download. Once its checksum is right it moves to the files that machines share.
+ * Receives resumable file uploads for upgrades. Partial uploads have their own directory, because the same file may
+ * also be downloading. A file moves to the shared content store once its checksum is verified.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -21,18 +21,18 @@ import type { PartialFile } from '../../downloads/partial-file.ts'
 import { ContentStore, SPACE_RESERVE } from '../../downloads/store.ts'
 import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest } from './upload-requests.ts'
 
-/** Time to run the command again, also on the next morning. */
+/** How long an upload is kept, so that the user can still resume it the next morning. */
 const KEPT_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
-/** Two tries, each for two architectures. */
+/** The number of uploads to keep, which allows for two attempts with two architectures each. */
 const UPLOADS_MAX = 4
-/** The archive, its layers, the unpacked tree and the file system exist at once, and layers may be packed. */
+/** The disk space needed per byte of container archive, for the archive, layers, extracted tree and final image. */
 const CONTAINER_FACTOR = 4
 
 const uploadSchema = z.object({
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
   size: z.number().int().min(1).max(ARTEFACT_BYTES_MAX),
-  /** When a command last asked for it. */
+  /** When the upload was last started or resumed, in Unix milliseconds. */
   at: z.number(),
 })
 type Upload = z.infer<typeof uploadSchema>
@@ -40,9 +40,9 @@ type Upload = z.infer<typeof uploadSchema>
 export interface UploadsOptions {
   readonly directory: string
   readonly content: Pick<Content, 'find' | 'adoptPart' | 'ensure'>
-  /** Gets the files that must stay among the shared ones. */
+  /** Receives the checksums of the uploads that the shared content store must retain. */
   keep(sha256s: readonly string[]): void
-  /** Older images, whose blocks need not be sent. */
+  /** Returns the paths of installed images, whose blocks the client does not need to upload. */
   readonly similar?: () => readonly string[]
   readonly now?: () => number
   readonly freeBytes?: (directory: string) => Promise<number>
@@ -52,13 +52,13 @@ export class Uploads {
   readonly #options: UploadsOptions
   readonly #record: string
   readonly #parts: ContentStore
-  /** Open, because opening one means reading all of it for its checksum. */
+  /** The partial uploads. They stay open, because reopening a file requires hashing all of it again. */
   readonly #open = new Map<string, PartialFile>()
-  /** For each upload that compares blocks: the last piece whose IDs came. */
+  /** For each delta upload, the latest chunk whose block IDs were received. */
   readonly #compared = new Map<string, { offset: number; piece: PieceWithGaps; index: BlockIndex }>()
   readonly #stopping = new AbortController()
   readonly #timer = setInterval(() => this.sweep().catch(() => undefined), SWEEP_MS).unref()
-  /** The oldest comes first. */
+  /** The known uploads, oldest first. */
   #uploads: readonly Upload[]
   readonly #queue = new SerialQueue()
 
@@ -76,8 +76,8 @@ export class Uploads {
   }
 
   /**
-   * @param isOnPeer another member has all of the file, so that it need not be sent
-   * @returns how many of its bytes the cluster has
+   * Starts or resumes an upload, and returns how many bytes of the file the cluster already has.
+   * @param isOnPeer returns whether another member has the complete file, which makes the upload unnecessary
    */
   begin({ sha256, size, form }: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number> {
     return this.#inTurn(async () => {
@@ -95,8 +95,8 @@ export class Uploads {
   }
 
   /**
-   * A piece for another place than the part's end is dropped: it came twice, or a power cut shortened the part.
-   * @returns how many bytes are here now
+   * Appends a chunk and returns the number of bytes stored. A chunk whose offset is not the end of the partial file is
+   * ignored: either it is a duplicate, or a power cut truncated the file.
    */
   add({ sha256, offset, only }: UploadPiece, packed: Uint8Array): Promise<number> {
     return this.#inTurn(async () => {
@@ -107,7 +107,7 @@ export class Uploads {
       const piece = await unpacked(packed)
       if (only === 'lacking') {
         const compared = this.#compared.get(sha256)
-        // After a restart the command compares again.
+        // A daemon restart loses the block comparison. Reporting no progress makes the client compare again.
         if (compared?.offset !== offset) return part.bytes
         if (!compared.piece.fill(piece) || !compared.piece.isWhole)
           throw refused('these are not the blocks that the machine lacks')
@@ -118,7 +118,7 @@ export class Uploads {
     })
   }
 
-  /** @param packed the IDs of the blocks of the piece at this offset */
+  /** Reports which blocks of a chunk are missing locally. @param packed the chunk's compressed block IDs */
   compare({ sha256, offset }: UploadPiece, packed: Uint8Array): Promise<Compared> {
     return this.#inTurn(async () => {
       const upload = this.#expected(sha256)
@@ -139,7 +139,7 @@ export class Uploads {
     })
   }
 
-  /** The file that was sent, to this member or another. */
+  /** Returns the complete uploaded file, downloading it first if it was uploaded to another member. */
   async whole(
     sha256: string,
     signal: AbortSignal,
@@ -156,7 +156,7 @@ export class Uploads {
     return { path, size }
   }
 
-  /** A clock that was set back must not keep a file for years. */
+  /** Deletes expired uploads. Timestamps far in the future also expire, in case the clock was set back. */
   sweep(): Promise<void> {
     return this.#inTurn(() =>
       this.#remember(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < KEPT_MS)),
@@ -214,7 +214,7 @@ export class Uploads {
     )
   }
 
-  /** Older uploads give way first. */
+  /** Ensures that the upload fits on the disk, deleting older uploads if necessary. */
   async #makeRoom(upload: Upload, needed: number): Promise<void> {
     const free = (): Promise<number> => (this.#options.freeBytes ?? freeBytes)(this.#parts.directory)
     if (needed <= 0 || (await free()) >= needed + SPACE_RESERVE) return
@@ -227,7 +227,7 @@ export class Uploads {
     )
   }
 
-  /** Deletes the parts of all others. */
+  /** Saves the list of uploads, and deletes the partial files of all uploads that are not on the list. */
   async #remember(uploads: readonly Upload[]): Promise<void> {
     const wanted = new Set(uploads.map(({ sha256 }) => sha256))
     for (const [sha256, part] of this.#open) {
@@ -264,7 +264,7 @@ async function unpacked(packed: Uint8Array): Promise<Buffer> {
   }
 }
 
-/** Without the record, all parts are deleted. */
+/** Loads the list of uploads. An unreadable file counts as empty, so all partial uploads are then deleted. */
 function read(path: string): readonly Upload[] {
   try {
     return z

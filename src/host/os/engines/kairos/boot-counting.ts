@@ -1,7 +1,7 @@
 /**
- * The GRUB variables by which muster and the boot loader track a trial. The first two are Kairos' boot
- * assessment: a GRUB without muster's configuration falls back after one unconfirmed boot. config/grub.cfg
- * counts a trial's boots in `muster_tries`, and all others in `muster_active` and `muster_passive`.
+ * Manages the GRUB variables that count boots. The first two belong to Kairos' boot assessment, in which Kairos' own
+ * GRUB configuration falls back after one unconfirmed boot. config/grub.cfg counts trial boots in `muster_tries`, and
+ * all other boots in `muster_active` and `muster_passive`.
  */
 import type { BootedSlot, FallCause } from './booted-slot.ts'
 import type { GrubEnv } from './grub-env.ts'
@@ -16,10 +16,10 @@ export const ENTRY_ACTIVE = 'cos'
 export const ENTRY_PASSIVE = 'fallback'
 export const ENTRY_RECOVERY = 'recovery'
 
-/** One power cut must not condemn the image. */
+/** A new image gets two boot attempts, so that a single power cut does not mark it as failed. */
 const TRIES_MAX = 2
 
-/** Only arming resets counters, never booting. */
+/** Returns the GRUB variables that start a trial boot. Booting alone never resets the attempt counter. */
 export const armed = (): Record<string, string | null> => ({
   [ENABLE]: 'yes',
   [TENTATIVE]: null,
@@ -34,36 +34,36 @@ export const settled = (): Record<string, string | null> => ({
   [WHY]: null,
 })
 
-/** Kairos clears the assessment as soon as userspace starts, but only muster says when a boot was good. */
+/** Returns the GRUB variables that keep a trial boot unconfirmed. Kairos clears them as soon as userspace starts. */
 export const held = (): Record<string, string | null> => ({ [ENABLE]: 'yes', [TENTATIVE]: 'yes' })
 
-/** Null if GRUB does not count. */
+/** Returns the remaining boot attempts of a new image, or null if GRUB does not count them. */
 export function triesLeft(env: GrubEnv, isBooted = false): number | null {
   const text = env.get(TRIES) ?? ''
   const left = /^\d{1,3}$/.test(text) ? Number(text) : null
-  // Kairos' own GRUB never changes it.
+  // A counter that is unchanged after a boot means Kairos' own GRUB configuration, which does not count.
   return isBooted && left === TRIES_MAX ? null : left
 }
 
 const ACTIVE = 'muster_active'
 const PASSIVE = 'muster_passive'
-/** The slot that last stood in for the system. GRUB does not read it. */
+/** The variable that records which slot last booted as a fallback. Only muster reads it. */
 const STOOD_IN = 'muster_stood_in'
-/** GRUB gives a slot up after three boots. */
+/** The boot counter value that leaves one attempt, because GRUB skips a slot after three failed boots. */
 const ONE_BOOT_LEFT = '2'
 
 export interface AfterBoot {
   readonly changes: Readonly<Record<string, string | null>>
-  /** The machine is to reboot, for one more try of its system. */
+  /** Whether the machine should reboot to try its normal system once more. */
   readonly isAgain: boolean
 }
 
 /**
- * What follows from a boot that came up.
+ * Decides, after a successful boot, how to update the boot counters and whether to reboot.
  *
- * To GRUB three power cuts look like three panics. A stand-in that comes up shows that the power is back, so it
- * reboots once to try the system again. If it then runs a second time, it stays, and leaves one try for whenever
- * the machine boots next. Passive never tries after recovery has, or the two could take turns for ever.
+ * GRUB cannot tell three power cuts from three kernel panics, so a fallback slot reboots once to retry the normal
+ * system. If the fallback slot boots a second time, it keeps running and leaves one attempt for the next boot. The
+ * passive slot never retries after the recovery slot has, because the two could otherwise alternate forever.
  */
 export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env: GrubEnv): AfterBoot {
   const stoodIn = env.get(STOOD_IN)
@@ -73,7 +73,7 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
     return { changes, isAgain: stoodIn === undefined }
   }
   if (slot === 'passive') return { changes: { [PASSIVE]: null, [STOOD_IN]: null }, isAgain: false }
-  // GRUB itself has left each slot one try.
+  // When GRUB falls back to recovery, it already leaves each slot one attempt, so the counters stay unchanged.
   if (slot === 'recovery' && fell !== undefined)
     return { changes: { [STOOD_IN]: slot }, isAgain: stoodIn !== slot }
   return { changes: {}, isAgain: false }
@@ -81,7 +81,7 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
 
 export const uncounted = (): Record<string, null> => ({ [ACTIVE]: null, [PASSIVE]: null, [STOOD_IN]: null })
 
-/** The grub.cfg of release 0.1.0 says nothing on the command line, but notes an active slot that it cannot load. */
+/** Returns why GRUB fell back. The grub.cfg of 0.1.0 records an unloadable slot in a variable, not a kernel option. */
 export function fallOf(
   { slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>,
   env: GrubEnv,

@@ -1,17 +1,18 @@
+/** Determines from the kernel command line which Kairos slot has booted. */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KairosSlot } from './layout.ts'
 
 export interface BootedSlot {
-  /** Null for others, such as live media. */
+  /** The slot that booted, or null if the system booted from elsewhere, such as live media. */
   readonly slot: KairosSlot | null
   readonly isAfterFailure: boolean
   readonly bootId: string
-  /** Absent if this slot is the default, or a person's choice. */
+  /** Why GRUB fell back to this slot. Absent if the slot is the default or was selected manually. */
   readonly fell?: FallCause | undefined
 }
 
-/** Why the system that should run does not, outside of a trial: three boots did not come up, or GRUB cannot load it. */
+/** Why GRUB skipped an already confirmed system: three boots in a row failed, or GRUB cannot load its image. */
 export type FallCause = 'boots' | 'unreadable'
 
 export function fallCause(commandLine: string): FallCause | undefined {
@@ -29,7 +30,7 @@ const FILES: readonly (readonly [string, KairosSlot])[] = [
 export function bootedSlot(commandLine: string): KairosSlot | null {
   const words = commandLine.trim().split(/\s+/)
   const image = words.findLast((word) => /^(cos-img\/filename|rd\.live\.squashimg)=/.test(word))
-  // dracut's live systems name the directory separately.
+  // Compare only the file name, because dracut live systems pass the directory in a separate option.
   const file = image?.split(/[=/]/).at(-1)
   return FILES.find(([name]) => name === file)?.[1] ?? null
 }

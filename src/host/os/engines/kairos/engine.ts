@@ -1,18 +1,16 @@
 /**
- * Slots in the Kairos layout. Differs from kairos-agent's upgrade wherever that can leave a machine
+ * Implements A/B slots in the Kairos disk layout, avoiding the steps of kairos-agent's upgrade that can leave a machine
  * unbootable:
  *
- *     stage    if active runs and was not given up, a copy of it, labelled COS_PASSIVE, replaces passive;
- *              then the image is written to transition.img, verified, labelled and recorded
- *     arm      GRUB's default becomes what runs instead of active; record and counters are set;
- *              transition.img replaces active.img; last, active is the default again
- *     confirm  clears the counters and the trial's record
+ *     stage    If the active image is running and has not failed, copy it to the passive slot as COS_PASSIVE.
+ *              Then write the new image to transition.img, and verify, label and record it.
+ *     arm      Point GRUB's default at the fallback slot, set the record and the boot counters,
+ *              rename transition.img to active.img, and point the default at the active slot again.
+ *     confirm  Clear the boot counters and the record of the trial boot.
  *
- * There is always an active.img, and every label matches its boot entry. The running slot's bytes are never
- * written: its deleted file lives on until the reboot. An image that was given up never boots again, wherever
- * the power is cut, and never becomes passive.
- *
- * After a boot from passive or recovery only active is replaced.
+ * active.img always exists, and every label matches its boot entry. The running image is never modified: its unlinked
+ * file stays in use until the reboot. A failed image never boots again or becomes the passive image, even after a power
+ * cut. After a boot from the passive or recovery slot, only the active slot is replaced.
  */
 import { dirname } from 'node:path'
 import {
@@ -41,7 +39,7 @@ export interface KairosEngineOptions {
   readonly layout: KairosLayout
   readonly disk: SlotDisk
   booted(): Promise<BootedSlot>
-  /** @throws SlotError if this machine's boot loader could not start it */
+  /** @throws SlotError if this machine's boot loader cannot boot the image */
   fits?(image: string): Promise<void>
   readonly stages?: KairosStages
 }
@@ -75,19 +73,19 @@ export class KairosEngine implements SlotEngine {
     const fallback = fallbackOf(facts)
     const imageOf = (uuid: string | null) => record.images.find((image) => image.uuid === uuid)
     const running = imageOf(facts.bootedUuid)
-    // After a power cut it may be active already.
+    // Check the file too: after a power cut, the record may list an image that was already moved to active.img.
     const isStaged = (await this.#disk.size(this.#layout.transition)) !== null
     const slot = async (name: 'active' | 'passive'): Promise<SlotStatus['slots'][number]> => {
       const uuid = uuids[name]
       if (uuid === null) {
-        // The file has no file system.
+        // The slot's image file is missing or contains no valid file system.
         const isThere = (await this.#disk.size(this.#layout[name])) !== null
         return { slot: name, digest: null, version: null, state: isThere ? 'bad' : 'empty' }
       }
       const image = imageOf(uuid)
       const isTrial = name === 'active' && trial !== null && uuid === record.armed?.uuid
       const hasFailed = fallback !== null && image?.digest === fallback.from
-      // Or an upgrade to the same image would take it from there.
+      // Mark an active slot that failed to boot as bad, so that an upgrade to the same image does not reuse it.
       const hasGivenWay =
         booted.slot === 'passive' && assessment.fallOf(booted, facts.assessment) !== undefined
       const isBad = name === 'active' && (hasFailed || hasGivenWay)
@@ -120,10 +118,10 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.writable(async () => {
       await this.#clear(record)
       const [active, passive] = await this.#sizes()
-      // During the copy active is there twice; then the old passive is gone.
+      // Disk usage peaks either while the active image is copied, or when the new image is written afterwards.
       await this.#checkRoom(Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)))
     })
-    // Only now: the check is retried for ever, and people's hooks would run each time.
+    // Run the user's hooks only after the space check passes, because a failing check is retried indefinitely.
     await this.#stages.before()
     await this.#disk.writable(async () => {
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
@@ -132,8 +130,8 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * For an image in passive, before the running one replaces it; or in active, after a power cut before GRUB
-   * was told to boot it.
+   * Stages an image that is already on disk: in the passive slot, before the running image replaces it, or in the
+   * active slot, if a power cut came before GRUB was set to boot it.
    */
   async #stageFormer(
     { digest, version }: StageTarget,
@@ -153,7 +151,7 @@ export class KairosEngine implements SlotEngine {
         await this.#disk.copy(isInActive ? active : passive, transition)
         await this.#finish({ uuid, digest, version })
       }
-      // The next call completes this; until then a fallback boots the older passive.
+      // If this copy is interrupted, the next call repeats it. Until then, the fallback is the older passive image.
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
     })
   }
@@ -179,7 +177,7 @@ export class KairosEngine implements SlotEngine {
     const uuid = uuidOfDigest(digest)
     const isSame = record.armed?.attempt === attempt
     const isWaiting = record.armed?.uuid === uuid && record.armed.bootId === booted.bootId
-    // Armed in this boot, it may be in active already. After a fallback, the second try uses the staged copy.
+    // An earlier call may have moved the image to active.img. A retry after a fallback uses the newly staged copy.
     const isAgain = fallbackOf(facts) !== null && (await this.#isStaged(record, digest))
     const swapped = (isSame || isWaiting) && uuids.active === uuid && !isAgain ? record.armed : null
     const isArmed = grubenv.get(assessment.SAVED_ENTRY) === assessment.ENTRY_ACTIVE
@@ -195,7 +193,7 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.writable(async () => {
       const from = { slot: booted.slot ?? 'unknown', uuid: bootedUuid }
       const armed = { ...(swapped ?? { digest, uuid, bootId: booted.bootId, from }), attempt }
-      // Before the swap, active may hold an image that was given up, which new counters would let boot again.
+      // Point GRUB away from the active slot until the swap. It may hold a failed image that new counters would boot.
       const same = booted.slot === 'recovery' ? assessment.ENTRY_RECOVERY : assessment.ENTRY_PASSIVE
       if (swapped === null) await this.#bootNext(same)
       await this.#write({ ...record, armed })
@@ -239,7 +237,7 @@ export class KairosEngine implements SlotEngine {
     const running = displacedIn(record, bootId)
     const displaced = running === null ? null : { bootId, uuid: running.uuid }
     await this.#disk.writable(async () => {
-      // From here on GRUB boots the previous image, whatever the counters say.
+      // After this write, GRUB boots the previous image regardless of the boot counters.
       await this.#bootNext(assessment.ENTRY_PASSIVE)
       await this.#setEnv(this.#layout.assessment, assessment.settled())
       await this.#write({
@@ -251,8 +249,8 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * Keeps the trial open until muster confirms it: some systems do so as soon as userspace starts. After an
-   * attempt that never got to its swap, this boot must not count.
+   * Keeps a trial boot unconfirmed, because some systems confirm it as soon as userspace starts. If an upgrade was
+   * interrupted before the images were swapped, clears the boot counters instead.
    */
   async begin(): Promise<void> {
     const facts = await this.#facts()
@@ -266,10 +264,9 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * Tells GRUB that this boot came up. Once in each boot, before the daemon starts. It does not read the record, so
-   * that a damaged one does not cost the machine its system.
-   *
-   * @returns whether the machine is to reboot, for one more try of its system
+   * Marks this boot as successful for GRUB. Runs once per boot, before the daemon starts. It does not read slots.json,
+   * so that a corrupt record cannot make a working system fall back.
+   * @returns whether the machine should reboot to try its normal system once more
    */
   async cameUp(): Promise<boolean> {
     const { assessment: path, fault } = this.#layout
@@ -284,8 +281,8 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * In recovery, for a person: writes this system over the slot that boots next. The copy is complete and labelled
-   * before it takes the name.
+   * Copies the running recovery system over the slot that boots next, for `muster boot restore`. The copy is completed
+   * and labelled before it is renamed into place.
    */
   async restore(): Promise<'active' | 'passive'> {
     const facts = await this.#facts()
@@ -322,9 +319,8 @@ export class KairosEngine implements SlotEngine {
   }
 
   /**
-   * GRUB always finds a recovery: the copy is complete and labelled before it takes the name, and the
-   * installer's squashfs goes last. Only booted and confirmed images are copied, so recovery never gets
-   * worse.
+   * Replaces the recovery image with the running image, if that is confirmed. GRUB always finds a recovery system,
+   * because the copy is completed and labelled before the rename, and the installer's squashfs is deleted last.
    */
   async renewRecovery(): Promise<boolean> {
     const { record, booted, uuids } = await this.#facts()
@@ -373,7 +369,7 @@ export class KairosEngine implements SlotEngine {
     return (await this.#disk.digest(this.#layout.transition)) === record.staged.sealed
   }
 
-  /** @param bytes on top of what the images use now */
+  /** Throws unless the partition has `bytes` of free space, plus a margin. */
   async #checkRoom(bytes: number, on = this.#layout.state): Promise<void> {
     const needed = bytes + SPARE_BYTES
     const free = await this.#disk.free(on)
@@ -385,7 +381,7 @@ export class KairosEngine implements SlotEngine {
     )
   }
 
-  /** A fallback then boots what worked last. */
+  /** Copies the running image to the passive slot, so that a fallback boots the last working system. */
   async #copyRunning(uuid: string): Promise<void> {
     const { active, copy, passive } = this.#layout
     await this.#disk.copy(active, copy)
@@ -420,7 +416,7 @@ export class KairosEngine implements SlotEngine {
 
   async #recovery({ recovery, images }: SlotRecord): Promise<SlotStatus['slots'][number]> {
     const image = images.find(({ digest }) => digest === recovery)
-    // Known from the record even while the partition is not mounted.
+    // Use the record if possible, because the recovery partition is usually not mounted.
     if (image !== undefined) {
       return { slot: 'recovery', digest: image.digest, version: image.version, state: 'good' }
     }
@@ -434,7 +430,7 @@ export class KairosEngine implements SlotEngine {
     return parseEnvBlock((await this.#disk.read(path)) ?? new Uint8Array())
   }
 
-  /** GRUB opens the file by name at every boot. */
+  /** Updates a GRUB environment file. Replacing the file is safe, because GRUB opens it by name at every boot. */
   async #setEnv(path: string, changes: Readonly<Record<string, string | null>>): Promise<void> {
     const before = (await this.#disk.read(path)) ?? formatEnvBlock(new Map())
     await this.#disk.write(path, changeEnvBlock(before, changes))
@@ -464,13 +460,13 @@ function fileOf(target: StageTarget): PreparedImage {
 
 const mebibytes = (bytes: number): number => Math.ceil(bytes / (1024 * 1024))
 
-/** The running image, if another one has replaced its file since the boot. */
+/** Returns the running image if an upgrade has replaced its file during this boot, and otherwise null. */
 function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly uuid: string | null } | null {
   if (armed?.bootId === bootId) return armed.from
   return ended?.displaced?.bootId === bootId ? ended.displaced : null
 }
 
-/** It may still run, or run again by a person's choice. */
+/** Returns whether the image was rolled back. It may still be running, or have been booted manually. */
 const isGivenUp = ({ ended }: SlotRecord, uuid: string): boolean =>
   ended?.how === 'rolled-back' && uuidOfDigest(ended.digest) === uuid
 
@@ -503,7 +499,7 @@ function trialOf({
   return running === armed.uuid && booted.slot === 'active' ? of(true) : null
 }
 
-/** Until the next copy, passive holds the previous image. */
+/** Returns the upgrade attempt that can be rolled back, as long as the passive slot holds the previous image. */
 function reversibleIn({ record, booted, bootedUuid: running, uuids }: Facts): number | null {
   const { ended, armed } = record
   if (ended === null || armed !== null || booted.slot !== 'active' || running !== uuidOfDigest(ended.digest))
@@ -511,7 +507,7 @@ function reversibleIn({ record, booted, bootedUuid: running, uuids }: Facts): nu
   return uuids.passive === null || uuids.passive === running ? null : ended.attempt
 }
 
-/** GRUB clears a one-time entry when booting it. */
+/** Predicts which slot GRUB boots next. A one-time entry takes precedence, and GRUB clears it when booting it. */
 function nextOf({ grubenv, assessment: env, record, uuids }: Facts): SlotStatus['next'] {
   const once = grubenv.get(assessment.NEXT_ENTRY)
   const entry = once === undefined || once === '' ? grubenv.get(assessment.SAVED_ENTRY) : once

@@ -1,3 +1,4 @@
+/** Diagnoses a failed trial boot from the slot record and GRUB's variables. */
 import type { Fallback } from '../../slot-engine.ts'
 import { ENTRY_ACTIVE, SAVED_ENTRY, triesLeft, WHY } from './boot-counting.ts'
 import type { BootedSlot } from './booted-slot.ts'
@@ -13,7 +14,7 @@ export interface BootFacts {
   readonly grubenv: GrubEnv
 }
 
-/** Null without a trial, before its reboot, or while it runs. */
+/** Explains why the new image failed. Returns null if there is no trial boot, or it is pending or still running. */
 export function fallbackOf({
   record,
   booted,

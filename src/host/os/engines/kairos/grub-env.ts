@@ -1,25 +1,23 @@
 /**
- * GRUB's environment block: a header, lines of name=value, and `#` as padding. GRUB writes it in place and
- * never extends it (grub: util/grub-editenv.c). It has 1,024 bytes, or a multiple if kairos-agent needed
- * more.
+ * Reads and writes GRUB's environment block: a header, name=value lines, and `#` padding. GRUB never extends the block
+ * (grub: util/grub-editenv.c). Its size is 1,024 bytes, or a multiple if kairos-agent needed more.
  */
 import { SlotError } from '../../slot-engine.ts'
 
 export const ENV_BLOCK_BYTES = 1_024
-/** Far more than anybody needs. */
+/** The size limit of a GRUB environment file, in blocks of 1 KiB. Real files are far smaller. */
 const BLOCKS_MAX = 32
 const HEADING = '# GRUB Environment Block\n'
 const NAME = /^[A-Za-z_][A-Za-z0-9_]{0,63}$/
 
 export type GrubEnv = ReadonlyMap<string, string>
 
-/** An unreadable block has no variables. */
+/** Parses a GRUB environment block. A block with an invalid header yields no variables. */
 export function parseEnvBlock(bytes: Uint8Array): GrubEnv {
   const text = Buffer.from(bytes).toString('latin1')
   const env = new Map<string, string>()
   if (!text.startsWith(HEADING)) return env
-  // A backslash escapes even a line feed. Sticky: a search would read to the end from every `#` of the
-  // padding, seconds for 32 KiB.
+  // A backslash can escape a newline. The sticky flag avoids a quadratic scan of the padding (seconds for 32 KiB).
   const lines = /((?:[^\\\n]|\\[\s\S])*)\n/y
   lines.lastIndex = HEADING.length
   for (let match = lines.exec(text); match !== null; match = lines.exec(text)) {

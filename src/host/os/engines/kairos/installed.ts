@@ -1,7 +1,6 @@
 /**
- * Opens this machine's Kairos slots. A recovery system mounts its own partition in their place (immucore:
- * MountRootDagStep). There they are mounted only while used, because `kairos-agent reset` must be able to
- * mount them.
+ * Locates this machine's Kairos slots. A recovery system mounts its own partition in place of COS_STATE (immucore:
+ * MountRootDagStep), so COS_STATE is then mounted only on demand: `kairos-agent reset` must be able to mount it too.
  */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -39,7 +38,7 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   }
 }
 
-/** The partition is encrypted: GRUB's default entry is beside the images (kairos-agent: bootentries.go). */
+/** Whether the mount is encrypted. GRUB's environment file is then on COS_STATE (kairos-agent: bootentries.go). */
 function isHidden(root: string, point: string): boolean {
   const path = join(root, 'proc/self/mounts')
   const mounts = existsSync(path) ? readFileSync(path, 'utf8').split('\n') : []
@@ -49,7 +48,7 @@ function isHidden(root: string, point: string): boolean {
 
 const BOOT_ARGS = '/etc/cos/bootargs.cfg'
 
-/** Kairos' GRUB reads the kernel command line from the image. */
+/** Throws if this machine's GRUB reads the kernel command line from a file that the image lacks. */
 async function checkBootArgs(state: string, image: string): Promise<void> {
   const configs = globSync(['grub.cfg', '{grub,grub2,boot/grub,boot/grub2}/grub.cfg'], { cwd: state })
   const isAsked = configs.some((config) => readFileSync(join(state, config), 'utf8').includes(BOOT_ARGS))
@@ -63,12 +62,12 @@ async function checkBootArgs(state: string, image: string): Promise<void> {
 
 type Visit = <T>(act: () => Promise<T>) => Promise<T>
 
-/** Reads are cached until the next write, for frequent status requests. */
+/** Mounts the disk for each operation. Reads are cached until the next write, because the status is polled often. */
 export function mountedOnDemand(disk: SlotDisk, visit: Visit): SlotDisk {
   const visits = new SerialQueue()
   let isWriting = false
   const forget: (() => void)[] = []
-  /** Serialised, because the first to finish unmounts the disk for all. */
+  /** Runs operations one at a time, because each operation unmounts the disk when it finishes. */
   const during: Visit = (act) => (isWriting ? act() : visits.run(() => visit(act)))
   const remembered = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
     const known = new Map<string, T>()

@@ -1,5 +1,5 @@
 /**
- * Paths of the Kairos layout (kairos-agent: pkg/constants). The initramfs finds a slot by its label, which
+ * Defines the paths of the Kairos layout (kairos-agent: pkg/constants). The initramfs finds a slot by its label, which
  * must match the boot entry.
  */
 import { join } from 'node:path'
@@ -13,19 +13,19 @@ export interface KairosLayout {
   readonly active: string
   readonly passive: string
   readonly transition: string
-  /** Of the running image, until it replaces passive. */
+  /** The temporary copy of the running image, which is then renamed to the passive image. */
   readonly copy: string
-  /** GRUB takes the image or the installer's squashfs, whichever exists. */
+  /** The files of the recovery system. GRUB boots the image or the installer's squashfs, whichever exists. */
   readonly recovery: { readonly image: string; readonly squashed: string; readonly copy: string }
   readonly assessment: string
-  /** Has GRUB's default entry. */
+  /** The GRUB environment file that stores the default boot entry. */
   readonly grubenv: string
   readonly record: string
-  /** Why the initrd last gave up. */
+  /** The file in which the initrd records why the last boot failed. */
   readonly fault: string
 }
 
-/** COS_RECOVERY is mounted only while it is updated. */
+/** The mount points of the Kairos partitions. COS_RECOVERY is mounted only while it is updated. */
 export const KAIROS_PATHS = {
   state: '/run/initramfs/cos-state',
   oem: '/oem',

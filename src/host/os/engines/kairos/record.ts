@@ -1,4 +1,4 @@
-/** muster's record of its slots: <COS_STATE>/muster/slots.json. */
+/** Defines <COS_STATE>/muster/slots.json, which records the images in the slots and the state of an upgrade. */
 import * as z from 'zod'
 import { imageDigestSchema } from '../../slot-engine.ts'
 import { parseSlotRecord } from '../parse-slot-record.ts'
@@ -16,7 +16,7 @@ const knownImageSchema = z.strictObject({
 export const recordSchema = z.strictObject({
   version: z.literal(1),
   images: z.array(knownImageSchema).max(16),
-  /** `sealed` is the digest of the labelled transition.img. */
+  /** The staged image. `sealed` is the SHA-256 of transition.img after its label and UUID were set. */
   staged: z
     .strictObject({ digest: imageDigestSchema, uuid: uuidSchema, sealed: imageDigestSchema })
     .nullable(),
@@ -25,9 +25,9 @@ export const recordSchema = z.strictObject({
       attempt: attemptSchema,
       digest: imageDigestSchema,
       uuid: uuidSchema,
-      /** While this boot lasts, the reboot is still to come. */
+      /** The boot in which the trial boot was scheduled. If it is the current boot, the reboot is still pending. */
       bootId: bootIdSchema,
-      /** What ran when this was armed. */
+      /** The slot and image that were running when the trial boot was scheduled. */
       from: z.strictObject({ slot: z.string().max(64), uuid: uuidSchema.nullable() }),
     })
     .nullable(),
@@ -37,18 +37,18 @@ export const recordSchema = z.strictObject({
       digest: imageDigestSchema,
       how: z.enum(['confirmed', 'rolled-back']),
       reason: z.string().max(1_024).nullable(),
-      /** What ran when the attempt was armed and taken back in one boot: its file is replaced. */
+      /** The running image whose file was replaced by an upgrade that was then cancelled before the reboot. */
       displaced: z
         .strictObject({ bootId: bootIdSchema, uuid: uuidSchema.nullable() })
         .nullable()
         .default(null),
     })
     .nullable(),
-  /** Null while recovery is the installer's. */
+  /** The digest of the recovery image, or null if the recovery slot still holds the installer's image. */
   recovery: imageDigestSchema.nullable().default(null),
 })
 export type SlotRecord = z.infer<typeof recordSchema>
-/** All slots, and some earlier images. */
+/** The number of images to remember, which covers all slots and several earlier images. */
 const IMAGES_MAX = 16
 
 export const EMPTY_RECORD: SlotRecord = {

@@ -1,6 +1,6 @@
 /**
- * File operations on the slots' partition, durable when they resolve, `write` and `move` also for the boot
- * loader. Only `copy` and `seal` may leave garbage, in files that nothing boots.
+ * Provides durable file operations on the slot partition. `write` and `move` also flush the journal, so that the boot
+ * loader sees them. Only `copy` and `seal` can leave corrupt data, and only in files that are not booted.
  */
 import { createHash } from 'node:crypto'
 import { copyFile, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
@@ -19,11 +19,11 @@ export interface SlotDisk {
   free(path: string): Promise<number>
   superblock(path: string): Promise<Superblock | null>
   digest(path: string): Promise<string>
-  /** Atomic; for small files. */
+  /** Replaces a small file atomically. */
   write(path: string, content: Uint8Array): Promise<void>
-  /** @returns the copy's SHA-256 */
+  /** Copies and verifies a file, and returns the SHA-256 of the copy. */
   copy(from: string, to: string): Promise<string>
-  /** For images that are not in use. */
+  /** Sets the file system label and UUID of an image, which must not be in use. */
   seal(path: string, as: Superblock): Promise<void>
   move(from: string, to: string): Promise<void>
   remove(path: string): Promise<void>
@@ -32,13 +32,13 @@ export interface SlotDisk {
 }
 
 const CHUNK_BYTES = 4 * 1024 * 1024
-/** On a slow SD card it may wait for a whole image's sync. */
+/** The timeout for tune2fs, which may have to wait until a whole image is synced to a slow SD card. */
 const TUNE_TIMEOUT_MS = 120_000
-/** For some megabytes of journal. */
+/** The timeout for fsfreeze, which has to flush a few megabytes of file system journal. */
 const FREEZE_TIMEOUT_MS = 30_000
 
 export interface DiskOptions {
-  /** Remounted if read-only. */
+  /** The mount point of the slot partition. A read-only mount is temporarily remounted for writes. */
   readonly mountPoint: string
   readonly oemPoint: string
   readonly recoveryPoint: string
@@ -95,7 +95,7 @@ async function digestOf(path: string): Promise<string> {
   return hash.digest('hex')
 }
 
-/** The kernel copies. While the disk writes, both files are compared, which is most of staging's time. */
+/** Copies a file and returns its SHA-256. Verification is the slowest part, so it runs in parallel with the sync. */
 async function copy(from: string, to: string): Promise<string> {
   await rm(to, { force: true })
   await copyFile(from, to)
@@ -129,7 +129,7 @@ const notWhatWasWritten = (path: string): SlotError =>
     'the disk is failing: look at `dmesg`; the slots are unchanged',
   )
 
-/** A chunk is valid until the next one is requested. */
+/** Reads a file in chunks. Buffers are reused, so a chunk is valid only until the next chunk is requested. */
 async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
   const source = await open(path, 'r')
   const buffers = [Buffer.allocUnsafe(CHUNK_BYTES), Buffer.allocUnsafe(CHUNK_BYTES)] as const
@@ -149,13 +149,13 @@ async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
   }
 }
 
-/** tune2fs also updates the superblock's copies and checksums. */
+/** Sets an image's label and UUID with tune2fs, which also updates the backup superblocks and checksums. */
 export async function seal(path: string, { label, uuid }: Superblock): Promise<void> {
   const options = { timeoutMs: TUNE_TIMEOUT_MS, env: { LC_ALL: 'C' } }
   const tune = () => runProgram('tune2fs', ['-f', '-L', label, '-U', uuid, path], options)
   let result = await tune()
   if (!result.ok) {
-    // An ext4 that has been mounted must be checked before its UUID can change.
+    // tune2fs requires an fsck before it changes the UUID of an ext4 file system that has been mounted.
     await runProgram('e2fsck', ['-f', '-p', path], options)
     result = await tune()
   }
@@ -176,15 +176,14 @@ export async function seal(path: string, { label, uuid }: Superblock): Promise<v
 
 async function whileWritable<T>(mountPoint: string, act: () => Promise<T>): Promise<T> {
   const mode = await mountMode(mountPoint)
-  // Not a mount point of its own, so the boot loader does not read this file system.
+  // The path is a plain directory, not a partition that the boot loader reads, so it needs no remount.
   if (mode === null) return await act()
   if (mode === 'ro') await remount(mountPoint)
   else await thaw(mountPoint)
   try {
     return await act()
   } finally {
-    // Fails while the running slot's deleted file is in use; the partition then stays writable until the
-    // reboot.
+    // This fails while the running slot's unlinked file is in use. The partition then stays writable until reboot.
     if (mode === 'ro') await runProgram('mount', ['-o', 'remount,ro', mountPoint])
   }
 }
@@ -197,7 +196,7 @@ async function whileRecoveryIsWritable<T>(mountPoint: string, act: () => Promise
   return await whileMounted(RECOVERY_DEVICE, mountPoint, 'rw', act)
 }
 
-/** Unmounting writes out the journal. */
+/** Mounts the device, runs the action, and unmounts the device, which also flushes its journal. */
 export async function whileMounted<T>(
   device: string,
   mountPoint: string,
@@ -205,7 +204,7 @@ export async function whileMounted<T>(
   act: () => Promise<T>,
 ): Promise<T> {
   await mkdir(mountPoint, { recursive: true })
-  // A daemon killed during `act` left it mounted.
+  // Remove a stale mount that a killed daemon may have left behind.
   await runProgram('umount', [mountPoint])
   const { ok, why } = await runProgram('mount', ['-o', mode, device, mountPoint])
   if (!ok) {
@@ -223,11 +222,9 @@ export async function whileMounted<T>(
 }
 
 /**
- * Freezes the file system to write out its journal, which boot loaders do not replay (Linux: fs/ext4/super.c,
- * ext4_freeze). If that fails, a power cut within the journal's few seconds may pair an old kernel with a new
- * image for one boot.
- *
- * busybox knows only the long options. One process does both steps, and survives a killed daemon.
+ * Freezes the file system to flush its journal, which boot loaders do not replay (Linux: fs/ext4/super.c, ext4_freeze).
+ * If the freeze fails, a power cut in the next few seconds may pair an old kernel with a new image for one boot. A
+ * single shell freezes and unfreezes, and survives a killed daemon. BusyBox needs the long options.
  */
 async function checkpoint(mountPoint: string): Promise<void> {
   const both = 'fsfreeze --freeze "$0"; fsfreeze --unfreeze "$0"'
@@ -236,7 +233,7 @@ async function checkpoint(mountPoint: string): Promise<void> {
   if (timedOut) await thaw(mountPoint)
 }
 
-/** Also ends a freeze that a killed daemon left: it would block writes for ever. */
+/** Unfreezes the file system. A freeze left behind by a killed daemon would otherwise block writes forever. */
 async function thaw(mountPoint: string): Promise<void> {
   await runProgram('fsfreeze', ['--unfreeze', mountPoint], { timeoutMs: FREEZE_TIMEOUT_MS })
 }

@@ -1,6 +1,6 @@
 /**
- * kairos-agent's hooks around an upgrade (kairos-agent: pkg/action/upgrade.go): stages of the cloud-configs,
- * one inside the new root, and directories there for bind mounts.
+ * Runs the same upgrade hooks as kairos-agent (kairos-agent: pkg/action/upgrade.go): the cloud-config stages before,
+ * after and inside the new root. Also creates the configured directories for bind mounts in the new root.
  */
 import { mkdir } from 'node:fs/promises'
 import { posix } from 'node:path'
@@ -11,7 +11,7 @@ import { runOrThrow, type Shell, STAGE_MS } from '../../shell.ts'
 
 export interface KairosStages {
   before(): Promise<void>
-  /** @param image before it is sealed; changes are kept */
+  /** Runs the chroot stage inside the new image before it is labelled. Changes to the image are kept. */
   inside(image: string): Promise<void>
   after(): Promise<void>
 }
@@ -25,7 +25,7 @@ export const NO_STAGES: KairosStages = {
 const AGENT = 'kairos-agent'
 const directoriesSchema = z.array(z.string().regex(/^\/?[\w.@+-]+(\/[\w.@+-]+)*\/?$/)).nullish()
 
-/** In its own mount namespace: nothing stays mounted if the daemon is killed. */
+/** Runs the chroot stage. The script gets its own mount namespace, so that a killed daemon leaves nothing mounted. */
 const INSIDE = `
 set -e
 mount -o loop "$0" "$1"
@@ -50,7 +50,7 @@ export async function kairosStages(shell: Shell, point: string): Promise<KairosS
     before: async () => void (await run('before-upgrade')),
     inside: async (image) => {
       await addDirectories(image, await extraDirectories(shell))
-      // Other systems under Kairos' boot loader have no stages.
+      // An image without kairos-agent cannot run cloud-config stages.
       if (!(await hasAgent(image))) return
       await mkdir(point, { recursive: true })
       await runOrThrow(shell, 'unshare', ['-m', 'sh', '-c', INSIDE, image, point], { timeoutMs: STAGE_MS })
@@ -66,7 +66,7 @@ async function hasAgent(image: string): Promise<boolean> {
 }
 
 async function extraDirectories(shell: Shell): Promise<readonly string[]> {
-  // The query is jq's, where a bare hyphen subtracts.
+  // The key is quoted because the query uses jq syntax, in which a bare hyphen means subtraction.
   const text = await runOrThrow(shell, AGENT, ['config', 'get', 'upgrade."extra-dirs-rootfs"'])
   return directoriesSchema.parse(parse(text)) ?? []
 }

@@ -1,6 +1,6 @@
 /**
- * Label and UUID of an ext2/3/4 image, from the superblock at byte 1,024 (Linux: fs/ext4/ext4.h). The label
- * names the slot; the UUID, half of the digest, the image.
+ * Reads the label and UUID of an ext2/3/4 image from its superblock (Linux: fs/ext4/ext4.h). The label identifies the
+ * slot. The UUID is the first half of the image's digest, and identifies the image.
  */
 import { open } from 'node:fs/promises'
 import { errorCode } from '../../../../core/base/error-text.ts'
@@ -18,7 +18,7 @@ const LABEL_AT = 0x78
 const LABEL_BYTES = 16
 const LENGTH = LABEL_AT + LABEL_BYTES
 
-/** Null if missing, too short, or not ext. */
+/** Returns null if the file is missing, is too short, or is not an ext file system. */
 export async function readSuperblock(path: string, begin = 0): Promise<Superblock | null> {
   const bytes = await readAt(path, begin + SUPERBLOCK_AT, LENGTH)
   return bytes === null ? null : parseSuperblock(bytes)

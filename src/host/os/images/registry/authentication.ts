@@ -1,6 +1,6 @@
 /**
- * Authenticated requests to registries, by distribution's token flow or HTTP basic. Credentials belong to a
- * host: neither a mirror nor a redirect's target sees the registry's password.
+ * Sends registry requests with bearer token or HTTP basic authentication. Credentials are scoped to one host, so
+ * neither a mirror nor a redirect target receives the registry's password.
  */
 import type { IncomingMessage } from 'node:http'
 import { request } from 'node:https'
@@ -22,7 +22,7 @@ const tokenSchema = z.union([
 
 export class RegistryError extends Error {
   readonly isFinal: boolean
-  /** By Retry-After. */
+  /** The delay that the registry requested with Retry-After, or null. */
   readonly restMs: number | null
   constructor(
     message: string,
@@ -37,7 +37,7 @@ export class RegistryError extends Error {
 
 interface LoginOptions {
   readonly registries: ReadonlyMap<string, RegistrySettings>
-  /** In PEM, for hosts without their own. */
+  /** The PEM file of additional CAs for hosts that have no CA file configured. */
   readonly caFile: string | null
   readonly env: Readonly<Record<string, string | undefined>>
   readonly signal: AbortSignal
@@ -46,7 +46,7 @@ interface LoginOptions {
 export type RegistryRequest = (
   url: string,
   headers: Readonly<Record<string, string>>,
-  /** For a registry that names none. */
+  /** The token scope to request if the registry's challenge does not specify a scope. */
   scope: string,
 ) => Promise<IncomingMessage>
 
@@ -64,7 +64,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       response.destroy()
       if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw wantsLogin(host)
       if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw answered(response)
-      // Tokens expire within minutes. Harbor offers a new one only to requests without the old.
+      // The token may have expired. Retry without it, because Harbor only offers a new token to anonymous requests.
       if (authorizations.delete(host)) continue
       renewed.add(host)
       authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', scope))
@@ -156,7 +156,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
   return send
 }
 
-/** Normalised as in URLs: `Registry.example.org:443` is `registry.example.org`. */
+/** Normalises a host as URLs do: `Registry.example.org:443` becomes `registry.example.org`. */
 const hostOf = (domain: string): string => new URL(`https://${domain}`).host
 
 const wantsLogin = (host: string): RegistryError =>

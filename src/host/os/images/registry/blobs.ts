@@ -1,4 +1,4 @@
-/** A container image's blobs from an OCI layout, an archive or a registry, verified by digest and size. */
+/** Defines access to a container image's blobs, verified by digest and size, and implements it for OCI layouts. */
 import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../../../core/base/error-text.ts'
@@ -8,13 +8,13 @@ import { DOCUMENT_BYTES_MAX, type OciDescriptor, parseDocument } from '../oci.ts
 
 export interface ImageBlobs {
   readonly name: string
-  /** What the tag or digest names. */
+  /** Returns the top-level index or manifest that the image's tag or digest refers to. */
   root(): Promise<Uint8Array>
   document(descriptor: OciDescriptor): Promise<Uint8Array>
   file(descriptor: OciDescriptor): Promise<string>
 }
 
-/** See image-spec: image-layout.md. */
+/** Reads blobs from an OCI layout directory (image-spec: image-layout.md). */
 export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
   const name = `the OCI layout ${directory}`
   const file = async (descriptor: OciDescriptor): Promise<string> => {

@@ -3,21 +3,21 @@
  * Gitea sends `Bearer realm="https://…",service="…"` and `Basic`.
  */
 export interface AuthChallenge {
-  /** In lower case, such as `bearer`. */
+  /** The authentication scheme in lower case, such as `bearer`. */
   readonly scheme: string
-  /** By lower-case names. */
+  /** The challenge's parameters, keyed by lower-case name. */
   readonly parameters: ReadonlyMap<string, string>
 }
 
 const TOKEN = String.raw`[\w!#$%&'*+.^${'`'}|~-]+`
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`
-/** An unclosed quote takes all the rest. */
+/** Matches one comma-separated element of the header. An unclosed quote extends to the end of the header. */
 const ELEMENT = /(?:"(?:[^"\\]|\\.?)*(?:"|$)|[^",])+/g
-/** Some servers omit required quotes: `realm=https://…`. */
+/** Matches a scheme, a parameter, or both. It accepts `realm=https://…`, because some servers omit the quotes. */
 const PART = new RegExp(
   String.raw`^(?:(?<scheme>${TOKEN})(?:\s+|$))?(?:(?<name>${TOKEN})\s*=\s*(?<value>${QUOTED}|[^\s"]+))?$`,
 )
-/** A value without a name (token68), as in `Negotiate YII=`. */
+/** Matches a scheme followed by an unnamed value (token68), as in `Negotiate YII=`. */
 const WITH_VALUE = new RegExp(String.raw`^(?<scheme>${TOKEN})\s+[\w.~+/-]+=*$`)
 
 export function parseChallenges(header: string): AuthChallenge[] {
@@ -27,7 +27,7 @@ export function parseChallenges(header: string): AuthChallenge[] {
     const text = element.trim()
     if (text === '') continue
     const { scheme, name, value } = (WITH_VALUE.exec(text) ?? PART.exec(text))?.groups ?? {}
-    // Parameters after an unreadable element belong to no known scheme.
+    // Start a new map after a malformed element too, so that later parameters do not join the previous scheme.
     if (scheme !== undefined || name === undefined) parameters = new Map()
     if (scheme !== undefined) challenges.push({ scheme: scheme.toLowerCase(), parameters })
     if (name !== undefined && value !== undefined) parameters.set(name.toLowerCase(), unquoted(value))

@@ -1,6 +1,6 @@
 /**
  * Parses container image references (distribution: reference/reference.go). The first part is a domain if it
- * has a dot or a port, or is `localhost`; without one it is Docker Hub.
+ * has a dot or a port, or is `localhost`; a reference without a domain refers to Docker Hub.
  */
 import type { Secret } from '../../../../core/base/secret.ts'
 
@@ -14,13 +14,13 @@ export interface ImageReference {
 
 export interface RegistrySettings {
   /**
-   * With a path if its images are below one. What it lacks comes from the registry. Its settings are under
-   * its own host.
+   * The mirror's host, with an optional path prefix. Images that the mirror lacks are pulled from the registry. The
+   * mirror's credentials and CA are configured under the mirror's own host name.
    */
   readonly mirror: string | null
   readonly username: string | null
   readonly password: Secret<string> | null
-  /** In PEM, besides the system's CAs. */
+  /** A PEM file with CAs to trust in addition to the system's CAs. */
   readonly caFile: string | null
 }
 

@@ -1,6 +1,6 @@
 /**
  * Pulls container images from a registry (opencontainers/distribution-spec), over HTTPS only. Interrupted
- * downloads resume, even with the next daemon.
+ * downloads resume, even after a daemon restart.
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -18,9 +18,9 @@ import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings 
 
 export interface RegistryOptions {
   readonly reference: ImageReference
-  /** By host, the mirror's too. */
+  /** The settings of registries and mirrors, keyed by host. */
   readonly registries: ReadonlyMap<string, RegistrySettings>
-  /** For downloads; outlives the daemon. */
+  /** The download directory, which persists across daemon restarts. */
   readonly work: string
   readonly env: Readonly<Record<string, string | undefined>>
   readonly signal: AbortSignal
@@ -33,10 +33,10 @@ const ACCEPTED = [
   'application/vnd.docker.distribution.manifest.list.v2+json',
   'application/vnd.docker.distribution.manifest.v2+json',
 ].join(', ')
-/** In a row, without progress. */
+/** The maximum number of consecutive attempts that fail without progress. */
 const TRIES_MAX = 4
 const BACKOFF_MS = 1_000
-/** People hear of longer ones: Docker Hub's last for hours. */
+/** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
 const REST_MAX_MS = 5 * 60_000
 
 export function registryBlobs(options: RegistryOptions): ImageBlobs {
@@ -47,7 +47,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   const hosts = mirror === null ? [registry] : [mirror, registry]
   const send = authenticatedRequests({ registries, caFile, env, signal })
 
-  /** Tells a mirror of several registries which one is meant, as containerd does. */
+  /** The query string that tells a mirror which upstream registry is meant. containerd sends the same. */
   const original = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
 
   const withoutDamagedMirror = async <T>(act: () => Promise<T>): Promise<T> => {
@@ -67,7 +67,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     let isFinal = true
     for (const host of hosts) {
       try {
-        // A mirror may keep images below a path of its own, as Harbor's proxy projects do.
+        // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
         const [domain, ...below] = host.split('/')
         const name = [...below, repository].join('/')
         const url = `https://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
@@ -110,7 +110,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     const hex = descriptor.digest.slice('sha256:'.length)
     const path = join(work, hex)
     if (existsSync(path)) {
-      // A power cut may have lost its last bytes.
+      // Verify the cached layer again, because a power cut may have truncated it.
       const isWhole = await checkFile(path, descriptor).then(
         () => true,
         () => false,
@@ -191,7 +191,7 @@ async function received(
       await file.writeFile(bytes).catch((error: unknown) => {
         throw diskError(path, error)
       })
-      // Only bytes that are in the file: the next request resumes after them.
+      // Count bytes only after they are written, because a retry resumes from this count.
       onBytes(bytes.length)
     }
   } catch (error) {

@@ -1,4 +1,4 @@
-/** Resolves a container image's tag to digests: the root's, and each architecture's. */
+/** Resolves a container image's tag to its top-level digest and the digest for each architecture. */
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { parseConfig, parseDocument, versionIn } from '../oci.ts'
@@ -6,7 +6,7 @@ import type { ImageReference, RegistrySettings } from './reference.ts'
 import { registryBlobs } from './registry.ts'
 
 export interface ResolvedImage {
-  /** Of the index, or the only manifest. */
+  /** The digest of the image index, or of the manifest if the image has no index. */
   readonly digest: string
   readonly version: string | null
   readonly images: readonly { readonly architecture: string; readonly digest: string }[]
