@@ -69,7 +69,7 @@ export interface Content {
    * Sets the files that one owner needs. Once all {@link ARTEFACT_OWNERS} have done so, unneeded files are deleted,
    * except those that are being downloaded or that this process adopted.
    */
-  keep(sha256s: Iterable<string>, keeper?: ArtefactOwner): Promise<string[]>
+  keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
   problems(): HostProblem[]
   stop(): Promise<void>
@@ -120,18 +120,18 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     if (throttle.mayLog(peer, performance.now())) options.log('warn', 'content.breach', { peer, why })
   }
 
-  const turn = async (): Promise<void> => {
+  const acquire = async (): Promise<void> => {
     if (active >= ACTIVE_MAX) await new Promise<void>((resolve) => queue.push(resolve))
     else active += 1
   }
-  const pass = (): void => {
+  const release = (): void => {
     const next = queue.shift()
     if (next === undefined) active -= 1
     else next()
   }
 
   const collect = async (): Promise<string[]> => {
-    if (ARTEFACT_OWNERS.some((keeper) => !wanted.has(keeper))) return []
+    if (ARTEFACT_OWNERS.some((owner) => !wanted.has(owner))) return []
     const kept = [...wanted.values()].flat()
     const gone = await store.collect(new Set([...kept, ...adopted, ...downloads.keys()]))
     for (const sha256 of gone) options.log('info', 'content.removed', { sha256 })
@@ -156,44 +156,44 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       count: (...what) => options.count(...what),
     })
     const run = async (): Promise<string> => {
-      await turn()
+      await acquire()
       try {
         return await download.run()
       } finally {
-        pass()
+        release()
         downloads.delete(sha256)
       }
     }
-    const under: ActiveDownload = { download, controller, path: run(), listeners, waiting: 0 }
-    under.path.catch(() => undefined)
-    downloads.set(sha256, under)
-    return under
+    const entry: ActiveDownload = { download, controller, path: run(), listeners, waiting: 0 }
+    entry.path.catch(() => undefined)
+    downloads.set(sha256, entry)
+    return entry
   }
 
-  const join = async (under: ActiveDownload, { signal, progress }: EnsureOptions): Promise<string> => {
-    under.waiting += 1
-    if (progress !== undefined) under.listeners.add(progress)
+  const join = async (entry: ActiveDownload, { signal, progress }: EnsureOptions): Promise<string> => {
+    entry.waiting += 1
+    if (progress !== undefined) entry.listeners.add(progress)
     const given = signal ?? stopping.signal
     const left = Promise.withResolvers<never>()
     const leave = (): void => left.reject(given.reason)
     given.addEventListener('abort', leave)
     if (given.aborted) leave()
     try {
-      return await Promise.race([under.path, left.promise])
+      return await Promise.race([entry.path, left.promise])
     } finally {
       given.removeEventListener('abort', leave)
-      if (progress !== undefined) under.listeners.delete(progress)
-      under.waiting -= 1
+      if (progress !== undefined) entry.listeners.delete(progress)
+      entry.waiting -= 1
       // Cancel the download when the last caller stops waiting. A later download resumes the partial file.
-      if (under.waiting === 0) under.controller.abort(given.reason)
+      if (entry.waiting === 0) entry.controller.abort(given.reason)
     }
   }
 
   const content: Content = {
     join: async (joined) => {
       network = joined
-      const giving = { pace: sending, look, mayHave: joined.isMember, onBreach }
-      await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...giving })
+      const server = { pace: sending, look, mayHave: joined.isMember, onBreach }
+      await serveFiles(joined.streams, { protocol: FILE_PROTOCOL, ...server })
     },
     ensure: async (given, ensuring = {}) => {
       const artefact = artefactSchema.parse(given)
@@ -203,11 +203,11 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       const { similar = [], signal = stopping.signal } = ensuring
       const known = similar.length === 0 ? null : await BlockIndex.of(similar, signal)
       stopping.signal.throwIfAborted()
-      for (let under = downloads.get(artefact.sha256); ; under = downloads.get(artefact.sha256)) {
-        if (under === undefined) return await join(begin(artefact, known), ensuring)
-        if (!under.controller.signal.aborted) return await join(under, ensuring)
+      for (let entry = downloads.get(artefact.sha256); ; entry = downloads.get(artefact.sha256)) {
+        if (entry === undefined) return await join(begin(artefact, known), ensuring)
+        if (!entry.controller.signal.aborted) return await join(entry, ensuring)
         // The previous download of this file was cancelled. Wait for it to end before starting a new one.
-        await under.path.catch(() => undefined)
+        await entry.path.catch(() => undefined)
       }
     },
     adoptLocal: async (path) => {
@@ -242,8 +242,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     },
     find: async (sha256) => ((await open(sha256)) === null ? null : store.path(sha256)),
     isShared: async (sha256) => !withheld.has(sha256) && (await open(sha256)) !== null,
-    keep: async (sha256s, keeper = 'distribution') => {
-      wanted.set(keeper, [...sha256s])
+    keep: async (sha256s, owner = 'distribution') => {
+      wanted.set(owner, [...sha256s])
       return await collect()
     },
     facts: () =>

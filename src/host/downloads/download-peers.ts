@@ -10,7 +10,7 @@ import { type FileResponse, getFile } from './get-file.ts'
 import type { WrongFileReport } from './origin-record.ts'
 
 /** The maximum number of peers polled per round. A sample of this size is enough to find a source. */
-const ASKED_MAX = 16
+const POLLED_MAX = 16
 /** The timeout of a status query. It is long because a peer hashes the whole file before its first response. */
 const ANSWER_MS = 60_000
 /** The timeout of a data request. The peer has already verified the file, so it should respond immediately. */
@@ -21,7 +21,7 @@ const RETRY_MAX_MS = 5 * 60_000
 /** How long a peer is banned after it sends a corrupt file or violates the protocol. */
 const BAN_MS = 10 * 60_000
 /** The polling interval for peers whose muster release does not support the file protocol. */
-const OLDER_MS = 30_000
+const OLD_RELEASE_POLL_MS = 30_000
 const SLOW_MS = 10 * 60_000
 
 interface DownloadPeer {
@@ -46,7 +46,7 @@ export class DownloadPeers {
   readonly #name: string
   readonly #ports: DownloadPeersOptions
   readonly #signal: AbortSignal
-  readonly #onNews: () => void
+  readonly #onChange: () => void
   readonly #all = new Map<NodeId, DownloadPeer>()
   #sentBytes = 0
 
@@ -54,13 +54,13 @@ export class DownloadPeers {
     { sha256, name }: { readonly sha256: string; readonly name: string },
     ports: DownloadPeersOptions,
     signal: AbortSignal,
-    onNews: () => void,
+    onChange: () => void,
   ) {
     this.#sha256 = sha256
     this.#name = name
     this.#ports = ports
     this.#signal = signal
-    this.#onNews = onNews
+    this.#onChange = onChange
   }
 
   /** The bytes received from peers over the network. With delta transfer, this is far less than the file size. */
@@ -79,11 +79,11 @@ export class DownloadPeers {
     }
     const due = [...connected].filter((id) => {
       const { isAsked, askedAt, bannedUntil, isOlder } = this.#of(id)
-      return !isAsked && askedAt + (isOlder ? OLDER_MS : everyMs) <= now && bannedUntil <= now
+      return !isAsked && askedAt + (isOlder ? OLD_RELEASE_POLL_MS : everyMs) <= now && bannedUntil <= now
     })
-    const asked = due.length <= ASKED_MAX ? due : shuffled(due).slice(0, ASKED_MAX)
+    const asked = due.length <= POLLED_MAX ? due : shuffled(due).slice(0, POLLED_MAX)
     if (source !== null && due.includes(source) && !asked.includes(source)) asked.push(source)
-    for (const id of asked) void this.#ask(id)
+    for (const id of asked) void this.#poll(id)
   }
 
   /** Returns the last reported download state of each member that has responded and is not banned. */
@@ -129,7 +129,7 @@ export class DownloadPeers {
       const { answer, isOlder, bannedUntil } = this.#of(id)
       return answer !== null || isOlder || bannedUntil > now
     })
-    return known.length >= Math.min(alive.length, ASKED_MAX)
+    return known.length >= Math.min(alive.length, POLLED_MAX)
   }
 
   /** Whether a connected peer runs a muster release that is too old for the file protocol. */
@@ -150,8 +150,8 @@ export class DownloadPeers {
 
   /** Requests the file from a peer, starting at offset `from`. The response has `gives: false` if the peer is busy. */
   async take(id: NodeId, from: number, others: number, signal: AbortSignal): Promise<FileResponse> {
-    const asked = await this.#question(id, from, others, signal)
-    this.#heard(id, asked)
+    const asked = await this.#request(id, from, others, signal)
+    this.#recordStatus(id, asked)
     return asked
   }
 
@@ -195,23 +195,23 @@ export class DownloadPeers {
     return peer
   }
 
-  async #ask(id: NodeId): Promise<void> {
+  async #poll(id: NodeId): Promise<void> {
     const peer = this.#of(id)
     peer.isAsked = true
     peer.askedAt = performance.now()
     try {
-      this.#heard(id, await this.#question(id, null, 0, this.#signal))
+      this.#recordStatus(id, await this.#request(id, null, 0, this.#signal))
     } catch (error) {
       if (error instanceof ProtocolViolation) this.ban(id, error.message)
       peer.answer = null
       peer.isOlder = error instanceof Error && error.name === 'UnsupportedProtocolError'
     } finally {
       peer.isAsked = false
-      this.#onNews()
+      this.#onChange()
     }
   }
 
-  #heard(id: NodeId, answer: FileInfo): void {
+  #recordStatus(id: NodeId, answer: FileInfo): void {
     const peer = this.#of(id)
     const { answer: before } = peer
     const begins = answer.asks && before?.asks !== true
@@ -219,7 +219,7 @@ export class DownloadPeers {
     Object.assign(peer, { answer, isOlder: false })
   }
 
-  #question(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
+  #request(id: NodeId, from: number | null, others: number, signal: AbortSignal): Promise<FileResponse> {
     const network = this.#ports.network()
     if (network === null) return Promise.reject(new Error('there is no network yet'))
     const to = { peer: id, protocol: FILE_PROTOCOL, answerMs: from === null ? ANSWER_MS : BEGIN_MS }

@@ -26,19 +26,19 @@ import type { FileStatus } from './serve-files.ts'
 const TICK_MS = 250
 /** The intervals for polling peers while the download has no source, and while it has one. */
 const SEEK_MS = 500
-const LOOK_MS = 2_000
+const POLL_MS = 2_000
 const DISK_RETRY_MS = 5_000
 /** How long to wait before reporting that no peer has the file. Peers need time to connect. */
-const NOBODY_MS = 10_000
+const NO_SOURCE_MS = 10_000
 /** How long to wait for an idle source before sharing a source that already serves other machines. */
-const PATIENCE_MS = 15_000
-const TRIAL_MS = 10_000
+const IDLE_SOURCE_WAIT_MS = 15_000
+const MEASURE_MS = 10_000
 /** A peer that sends fewer bytes than this in one measurement interval counts as stalled. */
-const DEAD_BYTES = 16 * 1024
+const STALLED_BYTES = 16 * 1024
 /** A peer that sends fewer bytes than this in one measurement interval is slow, and other sources are preferred. */
 const SLOW_BYTES = 640 * 1024
 /** The number of bytes written between two checks of free disk space. */
-const UNMEASURED_BYTES = 16 * 1024 ** 2
+const SPACE_CHECK_BYTES = 16 * 1024 ** 2
 /** After this many corrupt copies from peers, the file is downloaded only from its origin URL. */
 const WRONG_COPIES_MAX = 2
 
@@ -60,16 +60,16 @@ export class Download {
   readonly #origin: OriginRecord
   readonly #begunAt = clock()
   readonly #from = { origin: 0, peers: 0 }
-  readonly #givers = new Set<BytesFrom>()
+  readonly #senders = new Set<BytesFrom>()
   #part: PartialFile | null = null
-  #taking: CurrentSource | null = null
+  #transfer: CurrentSource | null = null
   #idleSince: Millis = this.#begunAt
   #isPatient = true
   #progressAt: Millis = this.#begunAt
   #size: number | null
   #wrongCopies = 0
   #problem: ContentError | null = null
-  #toldBytes = -1
+  #reportedBytes = -1
   #wake = (): void => undefined
 
   constructor(artefact: Artefact, signal: AbortSignal, ports: DownloadOptions) {
@@ -89,7 +89,7 @@ export class Download {
 
   get said(): FileStatus {
     const now = clock()
-    const source = this.#taking?.source ?? null
+    const source = this.#transfer?.source ?? null
     return {
       given: this.#part,
       wants: true,
@@ -113,7 +113,7 @@ export class Download {
     try {
       for (let isHere = false; !isHere; ) {
         this.#signal.throwIfAborted()
-        isHere = await this.#goOn().catch((error: unknown) => this.#restFromDisk(error))
+        isHere = await this.#attempt().catch((error: unknown) => this.#onDiskError(error))
       }
       return this.#ports.store.path(this.artefact.sha256)
     } finally {
@@ -126,32 +126,32 @@ export class Download {
   /** Aborts the current transfer if a better source exists or the transfer is no longer needed. */
   look(): void {
     const { sha256 } = this.artefact
-    if (this.#taking !== null) {
+    if (this.#transfer !== null) {
       const choice = this.#choose()
-      const isBest = (choice.kind === 'member' ? choice.id : choice.kind) === this.#taking.source
+      const isBest = (choice.kind === 'member' ? choice.id : choice.kind) === this.#transfer.source
       const isNeeded = this.#ports.store.known(sha256) === null && !this.#origin.isReported
-      if (!isBest || !isNeeded) this.#taking.leaving.abort()
+      if (!isBest || !isNeeded) this.#transfer.leaving.abort()
     }
     this.#wake()
   }
 
   #tick(): void {
-    this.#judge()
-    const source = this.#taking?.source ?? null
-    this.#peers.look(source === null ? SEEK_MS : LOOK_MS, source === 'origin' ? null : source)
+    this.#checkThroughput()
+    const source = this.#transfer?.source ?? null
+    this.#peers.look(source === null ? SEEK_MS : POLL_MS, source === 'origin' ? null : source)
     const { bytes } = this.progress
-    if (bytes !== this.#toldBytes) {
-      this.#toldBytes = bytes
+    if (bytes !== this.#reportedBytes) {
+      this.#reportedBytes = bytes
       this.#ports.onProgress(this.progress)
     }
-    const isLost = this.artefact.url === null && clock() - this.#progressAt > NOBODY_MS
+    const isLost = this.artefact.url === null && clock() - this.#progressAt > NO_SOURCE_MS
     if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes))
       this.#fail(nobodyHas(this.artefact, this.#peers.hasOlder))
     this.look()
   }
 
   /** Makes one download attempt. Returns true if the artefact is now in the store. */
-  async #goOn(): Promise<boolean> {
+  async #attempt(): Promise<boolean> {
     const { store } = this.#ports
     const { sha256, size, url } = this.artefact
     if ((await store.whole(sha256)) !== null) {
@@ -159,22 +159,22 @@ export class Download {
       return this.#finished()
     }
     const part = this.#part ?? (await store.partial(sha256))
-    if (this.#part === null && part.bytes > 0) this.#givers.add('an earlier run')
+    if (this.#part === null && part.bytes > 0) this.#senders.add('an earlier run')
     this.#part = part
-    if (part.bytes === size) return await this.#seal(part)
+    if (part.bytes === size) return await this.#verify(part)
 
     const isLocal = url?.startsWith('file:') === true
     const report = this.#origin.hear(clock())
     if (report !== null) {
       this.#ports.count('content.origin.heard-wrong')
       this.#fail(report)
-      await this.#beginAgain(part)
+      await this.#restart(part)
     } else if (isLocal && !this.#origin.hasFailed(clock())) {
       await this.#adopt(url)
     } else {
       const choice = this.#choose()
-      if (choice.kind !== 'none') return (await this.#take(part, choice)) && (await this.#seal(part))
-      if (clock() - this.#idleSince > PATIENCE_MS) this.#isPatient = false
+      if (choice.kind !== 'none') return (await this.#take(part, choice)) && (await this.#verify(part))
+      if (clock() - this.#idleSince > IDLE_SOURCE_WAIT_MS) this.#isPatient = false
       await new Promise<void>((resolve) => {
         this.#wake = resolve
       })
@@ -198,7 +198,7 @@ export class Download {
       now: clock(),
       bytes: this.#part?.bytes ?? 0,
       size: this.#size,
-      source: this.#taking?.source ?? null,
+      source: this.#transfer?.source ?? null,
       idleSince: this.#idleSince,
       isPatient: this.#isPatient,
       originAt: hasOrigin ? this.#origin.askableAt : null,
@@ -212,7 +212,7 @@ export class Download {
     const leaving = new AbortController()
     const signal = AbortSignal.any([this.#signal, leaving.signal])
     const from = part.bytes
-    this.#taking = { source, leaving, trial: { since: clock(), from, sent: this.#peers.sentBytes } }
+    this.#transfer = { source, leaving, trial: { since: clock(), from, sent: this.#peers.sentBytes } }
     try {
       const pieces =
         choice.kind === 'member'
@@ -227,7 +227,7 @@ export class Download {
       else this.#originFailed(diskError(error, `cannot get ${this.artefact.name}`))
       return false
     } finally {
-      this.#taking = null
+      this.#transfer = null
       if (part.bytes > from) this.#idleSince = clock()
     }
   }
@@ -269,7 +269,7 @@ export class Download {
       if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX))
         throw new ProtocolViolation('it sends more than the file has')
       try {
-        if (part.bytes - measuredAt >= UNMEASURED_BYTES) {
+        if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
           measuredAt = part.bytes
           // Check free space against the configured size or the origin's size. A peer could claim any size.
           const end = size ?? (source === 'origin' ? this.#size : null) ?? 0
@@ -279,8 +279,8 @@ export class Download {
       } catch (error) {
         throw new WriteError('the disk refuses it', { cause: error })
       }
-      this.#givers.add(source)
-      this.#got(source === 'origin' ? 'origin' : 'peers', piece.length)
+      this.#senders.add(source)
+      this.#countReceived(source === 'origin' ? 'origin' : 'peers', piece.length)
       if (source === 'origin') await this.#ports.pace.spend(piece.length)
     }
   }
@@ -295,7 +295,7 @@ export class Download {
     }
   }
 
-  #got(from: keyof Progress['from'], bytes: number): void {
+  #countReceived(from: keyof Progress['from'], bytes: number): void {
     this.#from[from] += bytes
     this.#progressAt = clock()
     // Progress clears the reported problem, except for a checksum mismatch, which may still recur.
@@ -303,20 +303,20 @@ export class Download {
   }
 
   /** Measures the current peer's throughput. Marks a slow peer, and aborts a stalled transfer. */
-  #judge(): void {
-    const [taking, part] = [this.#taking, this.#part]
-    if (taking === null || taking.source === 'origin' || part === null) return
-    const { source, trial } = taking
-    if (clock() - trial.since < TRIAL_MS) return
+  #checkThroughput(): void {
+    const [transfer, part] = [this.#transfer, this.#part]
+    if (transfer === null || transfer.source === 'origin' || part === null) return
+    const { source, trial } = transfer
+    if (clock() - trial.since < MEASURE_MS) return
     const had = (this.#others().find(({ id }) => id === source)?.bytes ?? 0) - trial.from
     // Count network bytes too: on a slow link, a batch of blocks may not reach the file within one interval.
     const got = Math.max(part.bytes - trial.from, this.#peers.sentBytes - trial.sent)
-    if (got < Math.min(DEAD_BYTES, had)) {
+    if (got < Math.min(STALLED_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
-      taking.leaving.abort()
+      transfer.leaving.abort()
     } else if (got < Math.min(SLOW_BYTES, had)) this.#peers.slow(source)
     else this.#peers.gave(source)
-    taking.trial = { since: clock(), from: part.bytes, sent: this.#peers.sentBytes }
+    transfer.trial = { since: clock(), from: part.bytes, sent: this.#peers.sentBytes }
   }
 
   /** Copies the artefact from a `file:` URL, which each machine resolves on its own file system. */
@@ -331,16 +331,16 @@ export class Download {
     }
   }
 
-  async #seal(part: PartialFile): Promise<boolean> {
+  async #verify(part: PartialFile): Promise<boolean> {
     const found = part.sum()
     if (found === this.artefact.sha256) {
       await this.#ports.store.complete(found, part)
       return this.#finished()
     }
     this.#ports.count('content.wrong')
-    const givers = [...this.#givers]
-    await this.#beginAgain(part)
-    await this.#blame(givers, found)
+    const senders = [...this.#senders]
+    await this.#restart(part)
+    await this.#blame(senders, found)
     return false
   }
 
@@ -360,18 +360,18 @@ export class Download {
     return true
   }
 
-  async #beginAgain(part: PartialFile): Promise<void> {
+  async #restart(part: PartialFile): Promise<void> {
     this.#part = null
-    this.#givers.clear()
+    this.#senders.clear()
     await part.discard()
     this.#idleSince = clock()
   }
 
   /** Penalises the origin or the peers that supplied a corrupt file. Bad data resumed from disk penalises neither. */
-  async #blame(givers: readonly BytesFrom[], found: string): Promise<void> {
+  async #blame(senders: readonly BytesFrom[], found: string): Promise<void> {
     const { url } = this.artefact
-    const peers = givers.filter((giver): giver is NodeId => giver !== 'origin' && giver !== 'an earlier run')
-    if (url !== null && givers.every((giver) => giver === 'origin'))
+    const peers = senders.filter((each): each is NodeId => each !== 'origin' && each !== 'an earlier run')
+    if (url !== null && senders.every((each) => each === 'origin'))
       return this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
     if (peers.length === 0 || (await this.#origin.gave(found, this.#signal))) return
     this.#wrongCopies += 1
@@ -388,23 +388,23 @@ export class Download {
   }
 
   #fail(error: ContentError): void {
-    const isNews = this.#problem?.message !== error.message
+    const isNew = this.#problem?.message !== error.message
     this.#problem = error
-    if (!isNews) return
+    if (!isNew) return
     const { code, message } = error
     this.#ports.log('warn', 'content.failed', { name: this.artefact.name, code, message })
     this.#ports.onProgress(this.progress)
   }
 
-  async #restFromDisk(error: unknown): Promise<false> {
+  async #onDiskError(error: unknown): Promise<false> {
     this.#signal.throwIfAborted()
-    const fault = diskError(error, `cannot store ${this.artefact.name}`)
+    const failure = diskError(error, `cannot store ${this.artefact.name}`)
     // After an I/O error, written data may be lost. Close the file so that the next attempt hashes it again.
-    if (fault.code !== 'MUSTER_E_CONTENT_SPACE') {
+    if (failure.code !== 'MUSTER_E_CONTENT_SPACE') {
       await this.#part?.close().catch(() => undefined)
       this.#part = null
     }
-    this.#fail(fault)
+    this.#fail(failure)
     await sleep(DISK_RETRY_MS, undefined, { signal: this.#signal })
     return false
   }

@@ -60,7 +60,7 @@ export const receiverWordSchema = z.union([
   z.object({ lacks: z.instanceof(Uint8Array) }),
 ])
 
-const WORD_BYTES_MAX = 1_024
+const MESSAGE_BYTES_MAX = 1_024
 
 export const FILE_REQUEST = {
   codec: cborCodec({ frameBytesMax: SLICE_BYTES, waitingBytesMax: WAITING_BYTES_MAX }),
@@ -68,4 +68,4 @@ export const FILE_REQUEST = {
   answer: answerSchema,
   streamsMax: STREAMS_MAX,
 }
-export const REQUEST_CODEC = cborCodec({ frameBytesMax: WORD_BYTES_MAX })
+export const REQUEST_CODEC = cborCodec({ frameBytesMax: MESSAGE_BYTES_MAX })

@@ -24,7 +24,7 @@ export interface FileResponse extends FileInfo {
 export async function getFile(
   streams: Pick<Streams, 'open'>,
   { peer, ...to }: { readonly peer: NodeId; readonly protocol: string; readonly answerMs: number },
-  question: FileRequest,
+  request: FileRequest,
   pace: Pick<ByteRateLimit, 'spend'>,
   signal: AbortSignal,
   known: BlockIndex | null = null,
@@ -32,21 +32,21 @@ export async function getFile(
   const { answer, conversation, roundTripMs } = await startRequest(
     viaPeer(streams, peer),
     { ...FILE_REQUEST, ...to },
-    { ...question, ...(known !== null && { inBlocks: true }) },
+    { ...request, ...(known !== null && { inBlocks: true }) },
     signal,
   )
   if (!answer.gives) {
     conversation.stream.abort(new Error('answered'))
     return { ...answer, pieces: nothing() }
   }
-  const data = taken(conversation, new FlowWindow(roundTripMs), pace, signal)
+  const data = receiveData(conversation, new FlowWindow(roundTripMs), pace, signal)
   if (known === null || answer.inBlocks !== true) return { ...answer, pieces: data }
   return { ...answer, pieces: fromBlocks(data, known, (lacks) => conversation.send({ lacks })) }
 }
 
 async function* nothing(): AsyncGenerator<Uint8Array, void, undefined> {}
 
-async function* taken(
+async function* receiveData(
   conversation: TypedStream,
   window: FlowWindow,
   pace: Pick<ByteRateLimit, 'spend'>,

@@ -8,7 +8,7 @@ import { OriginError, type OriginOptions, openOrigin, originContentError } from 
 const TRIES_MAX = 4
 const BACKOFF_MS = 500
 /** The longest Retry-After to wait for here. During a longer wait, peers would consider the download stalled. */
-const REST_MAX_MS = 10_000
+const RETRY_AFTER_MAX_MS = 10_000
 
 export async function* fetchFromOrigin(
   artefact: Artefact & { readonly url: string },
@@ -36,7 +36,7 @@ export async function* fetchFromOrigin(
     } catch (error) {
       if (signal.aborted || !(error instanceof OriginError)) throw error
       failures = at > begin ? 1 : failures + 1
-      if (error.isFinal || failures >= TRIES_MAX || error.restMs > REST_MAX_MS)
+      if (error.isFinal || failures >= TRIES_MAX || error.restMs > RETRY_AFTER_MAX_MS)
         throw originContentError(name, url, error)
       await sleep(Math.max(error.restMs, BACKOFF_MS * 2 ** failures), undefined, { signal })
     }

@@ -12,10 +12,10 @@ import { OriginError, redactedUrl } from './origin.ts'
 const RETRY_MS = 60_000
 const RETRY_MAX_MS = 10 * 60_000
 /** The upper limit for the delay that an origin can request with Retry-After. */
-const REST_MAX_MS = 60 * 60_000
+const RETRY_AFTER_MAX_MS = 60 * 60_000
 /** How long to wait for a peer that forwarded a wrong file to report that the file came from the origin. */
-const WORD_MS = 5_000
-const LOOK_MS = 100
+const REPORT_WAIT_MS = 5_000
+const POLL_MS = 100
 
 /** A peer's report that the origin served a file with an unexpected checksum. */
 export interface WrongFileReport {
@@ -30,7 +30,7 @@ export class OriginRecord {
   #until: Millis = millis(0)
   #wrong: string | null = null
   /** The peers whose reports were already counted since this machine last tried the origin. */
-  readonly #believed = new Set<NodeId>()
+  readonly #counted = new Set<NodeId>()
 
   constructor(artefact: Artefact, reports: () => readonly WrongFileReport[]) {
     this.#artefact = artefact
@@ -52,42 +52,42 @@ export class OriginRecord {
   /** Records a failed download. @param hasOthers whether other members exist that can try the origin meanwhile */
   failed(error: ContentError, wrong: string | null, hasOthers: boolean, now: number): void {
     this.#wrong = wrong
-    this.#believed.clear()
+    this.#counted.clear()
     const restMs = error.cause instanceof OriginError ? error.cause.restMs : 0
     // After a wrong file, back off twice as long, so that a different machine checks the origin next.
-    this.#putOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, REST_MAX_MS))
+    this.#backOff(now, wrong !== null && hasOthers ? 2 : 1, Math.min(restMs, RETRY_AFTER_MAX_MS))
   }
 
   get isReported(): boolean {
-    return this.#news().length > 0
+    return this.#newReports().length > 0
   }
 
   hear(now: number): ContentError | null {
-    const [first, ...more] = this.#news()
+    const [first, ...more] = this.#newReports()
     if (first === undefined) return null
     for (const { id } of [first, ...more]) {
-      this.#believed.add(id)
-      this.#putOff(now, 1, 0)
+      this.#counted.add(id)
+      this.#backOff(now, 1, 0)
     }
     return checksumMismatch(this.#artefact, redactedUrl(this.#artefact.url ?? ''), first.found)
   }
 
   /** Returns whether a peer got this wrong checksum from the origin, which clears the peers that forwarded it. */
   async gave(found: string, signal: AbortSignal): Promise<boolean> {
-    for (const until = performance.now() + WORD_MS; performance.now() < until; ) {
+    for (const until = performance.now() + REPORT_WAIT_MS; performance.now() < until; ) {
       if (this.#reports().some((report) => report.found === found)) return true
-      await sleep(LOOK_MS, undefined, { signal })
+      await sleep(POLL_MS, undefined, { signal })
     }
     return false
   }
 
-  #news(): WrongFileReport[] {
+  #newReports(): WrongFileReport[] {
     const { url, sha256 } = this.#artefact
     if (url === null || url.startsWith('file:')) return []
-    return this.#reports().filter(({ id, found }) => found !== sha256 && !this.#believed.has(id))
+    return this.#reports().filter(({ id, found }) => found !== sha256 && !this.#counted.has(id))
   }
 
-  #putOff(now: number, times: number, leastMs: number): void {
+  #backOff(now: number, times: number, leastMs: number): void {
     const delay = Math.max(times * Math.min(RETRY_MAX_MS, RETRY_MS * 2 ** this.#failures), leastMs)
     this.#failures += 1
     this.#until = millis(Math.max(this.#until, Math.round(now) + delay))

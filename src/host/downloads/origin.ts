@@ -20,7 +20,7 @@ import { proxyEnvFor } from './proxies.ts'
 import { retryAfterMs, retryAfterText } from './retry-after.ts'
 
 const REDIRECTS_MAX = 8
-const SILENCE_MS = 30_000
+const IDLE_TIMEOUT_MS = 30_000
 /** The HTTP status codes that indicate a permanent error, for which a retry is pointless. */
 export const FINAL_STATUS: ReadonlySet<number> = new Set([400, 401, 403, 404, 405, 410, 451])
 
@@ -66,7 +66,7 @@ export async function openOrigin(
 ): Promise<OriginBody> {
   let at = parseUrl(url)
   for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
-    const response = await ask(at, start, options, signal)
+    const response = await get(at, start, options, signal)
     const { statusCode = 0, headers } = response
     if ([301, 302, 303, 307, 308].includes(statusCode) && headers.location !== undefined) {
       response.destroy()
@@ -124,7 +124,7 @@ function parseUrl(text: string, base?: URL): URL {
   throw new OriginError('it is not an http or https address', true)
 }
 
-function ask(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {
+function get(url: URL, start: number, options: OriginOptions, signal: AbortSignal): Promise<IncomingMessage> {
   const common = {
     signal,
     headers: {
@@ -137,7 +137,7 @@ function ask(url: URL, start: number, options: OriginOptions, signal: AbortSigna
     const fail = (error: Error): void => reject(new OriginError(reasonOf(error), false, { cause: error }))
     try {
       const request = requestTo(url, common, options)
-      request.setTimeout(SILENCE_MS, () => request.destroy(new Error('no answer')))
+      request.setTimeout(IDLE_TIMEOUT_MS, () => request.destroy(new Error('no answer')))
       request.on('response', resolve)
       request.on('error', fail)
       request.end()
@@ -150,8 +150,8 @@ function ask(url: URL, start: number, options: OriginOptions, signal: AbortSigna
 /** The connection timeout per IP address of a host. Node's default of 250 ms is too short for satellite links. */
 const ATTEMPT_MS = 2_000
 
-export const requestTo = (url: URL, request: RequestOptions, ways: OriginOptions): ClientRequest =>
-  (url.protocol === 'https:' ? requestHttps : requestHttp)(url, { ...request, agent: agentTo(url, ways) })
+export const requestTo = (url: URL, request: RequestOptions, origin: OriginOptions): ClientRequest =>
+  (url.protocol === 'https:' ? requestHttps : requestHttp)(url, { ...request, agent: agentTo(url, origin) })
 
 export function agentTo(url: URL, { caFile, env }: OriginOptions, keepAlive = false): HttpAgent {
   const proxyEnv = proxyEnvFor(url, env)
@@ -189,7 +189,7 @@ function sizeOf(text: string | undefined, least: number): number | null {
   throw new OriginError(`it reports an invalid size, ${text} bytes`, true)
 }
 
-const WORDS: Readonly<Record<string, string>> = {
+const ERRNO_MESSAGES: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'the connection broke',
   EHOSTUNREACH: 'no route to host',
@@ -201,5 +201,5 @@ const WORDS: Readonly<Record<string, string>> = {
 
 export function reasonOf(error: Error): string {
   const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
-  return WORDS[errorCode(cause) ?? ''] ?? cause.message.slice(0, 200)
+  return ERRNO_MESSAGES[errorCode(cause) ?? ''] ?? cause.message.slice(0, 200)
 }

@@ -81,7 +81,7 @@ export class PartialFile implements ServedFile {
       this.#syncing = this.#file.datasync()
       this.#syncing.catch(() => undefined)
     }
-    this.#tell()
+    this.#notify()
   }
 
   sum(): string {
@@ -97,13 +97,13 @@ export class PartialFile implements ServedFile {
     // Linux cannot execute a file that is open for writing (ETXTBSY).
     await this.#file.close()
     this.#isWhole = true
-    this.#tell()
+    this.#notify()
   }
 
   /** Closes the file but keeps it on disk, so that the next download can resume it. */
   async close(): Promise<void> {
     this.#isGone = true
-    this.#tell()
+    this.#notify()
     await this.#syncing.catch(() => undefined)
     await this.#file.close()
   }
@@ -113,7 +113,7 @@ export class PartialFile implements ServedFile {
     await rm(this.source, { force: true })
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const watcher of [...this.#watchers]) watcher()
   }
 }

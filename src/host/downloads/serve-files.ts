@@ -21,13 +21,13 @@ import {
 } from './file-protocol.ts'
 
 /** How long to wait for the request after a peer opens a stream. */
-const QUESTION_MS = 10_000
+const REQUEST_TIMEOUT_MS = 10_000
 /** The request rate limit per peer. A normal peer polls at most twice per second for each of two files. */
-const QUESTIONS_PER_SECOND = 20
-const QUESTIONS_BURST = 100
+const REQUESTS_PER_SECOND = 20
+const REQUESTS_BURST = 100
 const READ_BYTES = 256 * 1024
 /** How long to wait for the peer to close a finished stream before aborting the stream. */
-const LAST_MS = 30_000
+const CLOSE_TIMEOUT_MS = 30_000
 
 export interface ServedFile {
   readonly source: string | Uint8Array
@@ -53,33 +53,33 @@ export type FileStatus = Pick<FileInfo, 'wants' | 'asks' | 'follows' | 'failed' 
 export interface FileServerOptions {
   readonly protocol: string
   readonly pace: ByteRateLimit
-  look(question: FileRequest, peer: NodeId): Promise<FileStatus>
+  look(request: FileRequest, peer: NodeId): Promise<FileStatus>
   mayHave(peer: NodeId): boolean
   onBreach(peer: NodeId, why: string): void
 }
 
 export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileServerOptions): Promise<void> {
-  const questions = new KeyedRateLimits(QUESTIONS_PER_SECOND, QUESTIONS_BURST)
-  const takers = new Map<string, Set<{ readonly peer: NodeId }>>()
+  const rateLimits = new KeyedRateLimits(REQUESTS_PER_SECOND, REQUESTS_BURST)
+  const receivers = new Map<string, Set<{ readonly peer: NodeId }>>()
 
   const answer = async (peer: NodeId, stream: Stream): Promise<void> => {
     if (!giving.mayHave(peer)) throw new Error('not a member')
-    if (!questions.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
+    if (!rateLimits.take(peer, performance.now())) throw new ProtocolViolation('asks too much')
     const asked = new TypedStream(stream, REQUEST_CODEC)
-    const question = await asked.receive(questionSchema, AbortSignal.timeout(QUESTION_MS))
-    const { file, from, others, inBlocks = false } = question
-    const { given, ...said } = await giving.look(question, peer)
-    const all = takers.get(file) ?? new Set()
-    const before = [...all].findIndex((taker) => taker.peer === peer)
+    const request = await asked.receive(questionSchema, AbortSignal.timeout(REQUEST_TIMEOUT_MS))
+    const { file, from, others, inBlocks = false } = request
+    const { given, ...status } = await giving.look(request, peer)
+    const all = receivers.get(file) ?? new Set()
+    const before = [...all].findIndex((receiver) => receiver.peer === peer)
     const followers = before === -1 ? all.size : before
     const isFree = followers <= others && followers < FOLLOWERS_MAX
     const gives = given !== null && from !== null && from <= given.bytes && isFree
     const { bytes = 0, isWhole = false } = given ?? {}
-    const taker = { peer }
-    if (gives) takers.set(file, all.add(taker))
+    const receiver = { peer }
+    if (gives) receivers.set(file, all.add(receiver))
     try {
       await asked.send({
-        ...said,
+        ...status,
         bytes,
         isWhole,
         followers,
@@ -88,10 +88,10 @@ export async function serveFiles(streams: Pick<Streams, 'handle'>, giving: FileS
       } satisfies FileInfo)
       if (gives) await sendFile(given, from, { peer, asked, giving, inBlocks })
     } finally {
-      all.delete(taker)
-      if (all.size === 0) takers.delete(file)
+      all.delete(receiver)
+      if (all.size === 0) receivers.delete(file)
     }
-    await closedByPeer(stream, LAST_MS)
+    await closedByPeer(stream, CLOSE_TIMEOUT_MS)
   }
 
   await streams.handle(giving.protocol, STREAMS_MAX, (peer, stream) => {
@@ -118,26 +118,26 @@ async function sendFile(
   let allowed = 0
   let lacks: Uint8Array | null = null
   let wake = (): void => undefined
-  const hear = async (): Promise<void> => {
+  const readMessages = async (): Promise<void> => {
     for (;;) {
-      const word = await asked.receive(receiverWordSchema)
-      if ('lacks' in word) lacks = word.lacks
-      else allowed += word.more
+      const message = await asked.receive(receiverWordSchema)
+      if ('lacks' in message) lacks = message.lacks
+      else allowed += message.more
       if (allowed > ARTEFACT_BYTES_MAX) throw new ProtocolViolation('allows more than there is')
       wake()
     }
   }
-  let fault: Error | null = null
-  hear().catch((error: unknown) => {
-    fault = asError(error)
+  let failure: Error | null = null
+  readMessages().catch((error: unknown) => {
+    failure = asError(error)
     wake()
   })
-  const until = async <T>(look: () => T | false | null): Promise<T> => {
+  const until = async <T>(condition: () => T | false | null): Promise<T> => {
     for (;;) {
-      if (fault !== null) throw fault
+      if (failure !== null) throw failure
       if (given.isGone) throw new Error('the file is gone')
       if (!giving.mayHave(peer)) throw new Error('no longer a member')
-      const found = look()
+      const found = condition()
       if (found !== false && found !== null) return found
       await new Promise<void>((resolve) => {
         wake = resolve

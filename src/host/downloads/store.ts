@@ -34,7 +34,7 @@ export class ContentStore {
   /** The complete files whose checksum this process has verified. */
   readonly #whole = new Map<string, ServedFile>()
   /** The checksum verifications in progress, so that concurrent callers share one read of the file. */
-  readonly #looking = new Map<string, Promise<ServedFile | null>>()
+  readonly #verifying = new Map<string, Promise<ServedFile | null>>()
   readonly #closing = new AbortController()
   #adoptions = 0
 
@@ -51,7 +51,7 @@ export class ContentStore {
     const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
     for (const name of [...holed, ...others, ...journals])
       await rm(join(directory, name), { force: true, recursive: true })
-    await cutAfterBoot(directory)
+    await truncateAfterReboot(directory)
     return new ContentStore(directory)
   }
 
@@ -72,12 +72,12 @@ export class ContentStore {
     const known = this.#whole.get(sha256)
     if (known !== undefined) return known
     if (this.#closing.signal.aborted) return null
-    const looking = this.#looking.get(sha256) ?? this.#look(sha256)
-    this.#looking.set(sha256, looking)
+    const verifying = this.#verifying.get(sha256) ?? this.#verify(sha256)
+    this.#verifying.set(sha256, verifying)
     try {
-      return await looking
+      return await verifying
     } finally {
-      this.#looking.delete(sha256)
+      this.#verifying.delete(sha256)
     }
   }
 
@@ -92,7 +92,7 @@ export class ContentStore {
 
   async complete(sha256: string, part: PartialFile): Promise<void> {
     await part.settle(this.path(sha256))
-    this.#enter(sha256, part.bytes)
+    this.#register(sha256, part.bytes)
   }
 
   /** Copies a local file into the store, unless its SHA-256 differs from `wanted`. Null accepts any checksum. */
@@ -112,7 +112,7 @@ export class ContentStore {
       const { size } = before
       if (!before.isFile()) throw diskError(new Error('it is not a file'), `cannot read ${source}`)
       if (size > ARTEFACT_BYTES_MAX) throw diskError(new Error('it is too large'), `cannot read ${source}`)
-      const present = await this.#sameSize(size, source, wanted)
+      const present = await this.#findCopy(size, source, wanted)
       if (present !== null) return { found: present, size }
       await this.needSpace(size, source)
       const pieces = from.createReadStream({ autoClose: false, highWaterMark: READ_BYTES })
@@ -146,14 +146,14 @@ export class ContentStore {
 
   async close(): Promise<void> {
     this.#closing.abort()
-    await Promise.allSettled(this.#looking.values())
+    await Promise.allSettled(this.#verifying.values())
   }
 
-  async #look(sha256: string): Promise<ServedFile | null> {
+  async #verify(sha256: string): Promise<ServedFile | null> {
     const path = this.path(sha256)
     try {
       const { size } = await stat(path)
-      if ((await sha256Of(path, this.#closing.signal)) === sha256) return this.#enter(sha256, size)
+      if ((await sha256Of(path, this.#closing.signal)) === sha256) return this.#register(sha256, size)
     } catch (error) {
       if (errorCode(error) === 'ENOENT' || this.#closing.signal.aborted) return null
       throw error
@@ -162,7 +162,7 @@ export class ContentStore {
     return null
   }
 
-  #enter(sha256: string, bytes: number): ServedFile {
+  #register(sha256: string, bytes: number): ServedFile {
     const given = wholeFile(this.path(sha256), bytes)
     this.#whole.set(sha256, given)
     return given
@@ -176,7 +176,7 @@ export class ContentStore {
   }
 
   /** Returns the checksum of `source` if an identical file is already stored, so that the copy can be skipped. */
-  async #sameSize(size: number, source: string, wanted: string | null): Promise<string | null> {
+  async #findCopy(size: number, source: string, wanted: string | null): Promise<string | null> {
     const { whole } = await this.names()
     const sizes = await Promise.all(whole.map(async (name) => (await stat(this.path(name))).size))
     const alike = whole.filter((name, i) => sizes[i] === size && (wanted === null || name === wanted))
@@ -192,8 +192,8 @@ export class ContentStore {
     signal?: AbortSignal,
   ): Promise<string> {
     this.#adoptions += 1
-    const beside = join(this.directory, `adopted-${this.#adoptions}`)
-    const to = await open(beside, 'wx', MODE)
+    const temporary = join(this.directory, `adopted-${this.#adoptions}`)
+    const to = await open(temporary, 'wx', MODE)
     try {
       const sum = createHash('sha256')
       let at = 0
@@ -215,9 +215,9 @@ export class ContentStore {
       if (wanted !== null && found !== wanted) return found
       await to.chmod(MODE)
       await to.sync()
-      await rename(beside, this.path(found))
+      await rename(temporary, this.path(found))
       await syncDirectory(this.directory)
-      this.#enter(found, at)
+      this.#register(found, at)
       return found
     } catch (error) {
       throw error instanceof ContentError || signal?.aborted === true
@@ -225,13 +225,13 @@ export class ContentStore {
         : diskError(error, `cannot store ${source}`)
     } finally {
       await to.close()
-      await rm(beside, { force: true })
+      await rm(temporary, { force: true })
     }
   }
 }
 
 /** Truncates partial downloads after a reboot. Unsynced data survives a daemon restart, but not a power cut. */
-async function cutAfterBoot(directory: string): Promise<void> {
+async function truncateAfterReboot(directory: string): Promise<void> {
   const note = join(directory, 'boot')
   const now = bootId() ?? ''
   if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return

@@ -109,22 +109,22 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   }
   const stopping = new AbortController()
   let kind: SlotKind = 'none'
-  let fault: SlotError | null = null
+  let slotError: SlotError | null = null
   let slots: SlotController | null = null
   let ordered: OsOrder | null = null
-  const looked = Promise.withResolvers<void>()
+  const detected = Promise.withResolvers<void>()
   const search = async (): Promise<void> => {
     const found = await searchEngine({ shell, stateDirectory: directory, root: options.root }, os, {
       signal: stopping.signal,
       ...(options.againMs === undefined ? {} : { againMs: options.againMs }),
       onError: (error) => {
-        fault = error
+        slotError = error
         log('warn', 'slots.unreadable', { message: error.message, hint: error.hint })
         options.onFacts(unreadable(os.slots, error))
-        looked.resolve()
+        detected.resolve()
       },
     })
-    fault = null
+    slotError = null
     if (found === null) {
       if (!stopping.signal.aborted) options.onFacts(null)
     } else {
@@ -132,13 +132,13 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       slots = slotsOf(found, shell, options)
       if (ordered !== null) slots.apply(ordered)
     }
-    looked.resolve()
+    detected.resolve()
   }
   const searching = search()
   const offers = new SerialQueue()
   const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
-    await looked.promise
-    if (fault !== null) throw fault
+    await detected.promise
+    if (slotError !== null) throw slotError
     const { registries } = os
     const offered = await offerImage(wanted, {
       kind,
@@ -150,7 +150,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
       uploaded: async (sha256) => (await uploads()).whole(sha256, signal),
       keys: keysOf(os),
-      ...(BY_COMMIT.has(kind) ? { pin: (words) => pinBranch(shell, words) } : {}),
+      ...(BY_COMMIT.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
     })
     await kept.offer(offered.images.map(({ digest }) => digest))
     log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
@@ -171,8 +171,8 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     },
     beginUpload: async (wanted, isOnPeer) => {
       if (wanted.form !== 'app') {
-        await looked.promise
-        if (fault !== null) throw fault
+        await detected.promise
+        if (slotError !== null) throw slotError
         refuseUnfitFile(wanted, { kind, keys: keysOf(os) })
       }
       log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
@@ -207,8 +207,8 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
     directory,
     drainer,
     prepare: async (target, signal, onProgress) => {
-      using patient = delayMissingImage(onProgress)
-      const fetching = { ...fetch, signal, progress: patient.onProgress }
+      using delayed = delayMissingImage(onProgress)
+      const fetching = { ...fetch, signal, progress: delayed.onProgress }
       return await (kind === 'kairos' ? fetchImage(target, fetching) : fetchForSystem(target, kind, fetching))
     },
     reboot: () => rebootMachine(engine, shell, root),

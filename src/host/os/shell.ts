@@ -30,8 +30,8 @@ export const QUESTION_MS = 60_000
 export const STAGE_MS = 6 * 3_600_000
 /** The number of bytes kept from the end of stdout. Only a program that logs to stdout prints more. */
 const OUTPUT_MAX = 4 * 1024 * 1024
-const LAST_WORDS = 4 * 1024
-const SHOWN = 500
+const STDERR_MAX = 4 * 1024
+const QUOTE_MAX = 500
 
 export interface ShellOptions {
   readonly env: Readonly<Record<string, string | undefined>>
@@ -51,18 +51,18 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
         reject: false,
         timeout: timeoutMs,
         killDescendants: true,
-        stdin: asked.createReadStream(KEPT),
-        stdout: answer.createWriteStream(KEPT),
-        stderr: log.createWriteStream(KEPT),
+        stdin: asked.createReadStream(KEEP_OPEN),
+        stdout: answer.createWriteStream(KEEP_OPEN),
+        stderr: log.createWriteStream(KEEP_OPEN),
         env: { ...env, LC_ALL: 'C' },
       })
       if (result.exitCode !== undefined && !result.timedOut) {
         const stdout = await readTail(answer, OUTPUT_MAX)
-        return { exitCode: result.exitCode, stdout, stderr: await readTail(log, LAST_WORDS) }
+        return { exitCode: result.exitCode, stdout, stderr: await readTail(log, STDERR_MAX) }
       }
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
-        `${[program, ...args].join(' ')}: ${result.shortMessage ?? 'it did not run'}`.slice(0, SHOWN),
+        `${[program, ...args].join(' ')}: ${result.shortMessage ?? 'it did not run'}`.slice(0, QUOTE_MAX),
         `check whether ${program} is installed, and whether it works when you run it`,
       )
     },
@@ -95,10 +95,10 @@ export function systemShell({ env, notes, root = '/' }: ShellOptions): Shell {
 }
 
 /** Stream options that keep a file open, because the child process inherits its descriptor. */
-const KEPT = { autoClose: false }
+const KEEP_OPEN = { autoClose: false }
 
 /** Matches the messages with which update tools report a registry's rate limit. */
-const LIMITED = /toomanyrequests|too many requests|\bstatus(?: code)?:? 429\b/i
+const RATE_LIMITED = /toomanyrequests|too many requests|\bstatus(?: code)?:? 429\b/i
 
 export async function runOrThrow(
   shell: Shell,
@@ -117,16 +117,16 @@ export function toolError(
   { exitCode, stdout, stderr }: ProgramResult,
 ): SlotError {
   // Some programs report errors on stdout (kairos-agent).
-  const said = (stderr.trim() || stdout.trim()).slice(-SHOWN)
-  if (LIMITED.test(said))
+  const output = (stderr.trim() || stdout.trim()).slice(-QUOTE_MAX)
+  if (RATE_LIMITED.test(output))
     return new SlotError(
       'MUSTER_E_SLOT_SOURCE',
-      `the registry refuses ${program}, because of too many requests: ${said}`,
+      `the registry refuses ${program}, because of too many requests: ${output}`,
       `each machine downloads for itself: log in to the registry, or set a mirror nearby, in the settings of ${program}; or run \`muster rollout resume\` later`,
     )
   return new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
-    `${[program, ...args].join(' ')} exited with code ${exitCode}: ${said}`,
+    `${[program, ...args].join(' ')} exited with code ${exitCode}: ${output}`,
     `the log of ${program} may say more`,
   )
 }
@@ -134,6 +134,6 @@ export function toolError(
 export const unexpectedOutput = (program: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
-    `cannot understand the answer of ${program}: ${why.slice(0, SHOWN)}`,
+    `cannot understand the answer of ${program}: ${why.slice(0, QUOTE_MAX)}`,
     `muster may not know this version of ${program}`,
   )

@@ -40,7 +40,7 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
 
 const POLL_MS = 5_000
 /** The maximum retry backoff, in poll intervals. Retries are expensive, because each may read a whole image. */
-const LOOKS_MAX = 12
+const BACKOFF_POLLS_MAX = 12
 /** Download progress is rounded to this many steps, to limit the status updates gossiped to other machines. */
 const STEPS = 20
 
@@ -50,7 +50,7 @@ export class SlotController {
   #order: OsOrder | null = null
   #problem: string | null = null
   #isBegun = false
-  #told: OsFacts | null = null
+  #reported: OsFacts | null = null
   readonly #reserve: DiskReserve
 
   constructor(options: SlotControllerOptions) {
@@ -88,25 +88,25 @@ export class SlotController {
         this.#problem = errorText(error)
         log('warn', 'slots.failed', { step: this.#order?.step.kind ?? 'none', message: this.#problem })
         await this.#report(record, this.#order)
-        return pollMs * Math.min(failures, LOOKS_MAX)
+        return pollMs * Math.min(failures, BACKOFF_POLLS_MAX)
       },
     }
   }
 
   async #report(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
     try {
-      await this.#tell(record, order)
+      await this.#collectFacts(record, order)
     } catch (error) {
       this.#options.log('warn', 'slots.status-failed', { message: String(error) })
       // Report the last known status with the error, so that other machines can show why the rollout is waiting.
       const unknown = unreadable(this.#options.name, errorIn(error))
-      this.#say({ ...(this.#told ?? unknown), problem: unknown.problem })
+      this.#publish({ ...(this.#reported ?? unknown), problem: unknown.problem })
     }
   }
 
   /** Calls `engine.begin` once, and again on every poll during a trial boot, which other programs may confirm early. */
   async #begin(): Promise<void> {
-    if (this.#isBegun && (this.#told?.trial ?? null) === null) return
+    if (this.#isBegun && (this.#reported?.trial ?? null) === null) return
     try {
       await this.#options.engine.begin()
       this.#isBegun = true
@@ -117,15 +117,15 @@ export class SlotController {
 
   #fetch(target: OsRelease, signal: AbortSignal): Promise<StageTarget> {
     return this.#options.prepare(target, signal, ({ bytes, size, problem }) => {
-      if (this.#told === null) return
+      if (this.#reported === null) return
       const step = (size ?? 0) / STEPS
       const fetched =
         size === null || size === 0 ? null : { bytes: Math.floor(Math.floor(bytes / step) * step), size }
-      this.#say({ ...this.#told, fetched, problem })
+      this.#publish({ ...this.#reported, fetched, problem })
     })
   }
 
-  async #tell(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
+  async #collectFacts(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
     const { engine, health, isOpen, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
     const status = await engine.status()
@@ -136,7 +136,7 @@ export class SlotController {
     await this.#reserve.follow(status, isLeaving)
     const isHere = order !== null && order.target !== null && isImageOf(order.target, booted.digest)
     const isTrial = turn.kind === 'trial' || isLeaving
-    this.#say({
+    this.#publish({
       engine: name,
       booted,
       staged: isHere ? order.number : stagedIn(status, record.image, declares.stageArms),
@@ -160,11 +160,11 @@ export class SlotController {
     })
   }
 
-  #say(facts: OsFacts): void {
+  #publish(facts: OsFacts): void {
     const { trialForMs: _, ...lasting } = facts
-    const { trialForMs: __, ...before } = this.#told ?? facts
-    if (this.#told !== null && isDeepStrictEqual(lasting, before)) return
-    this.#told = facts
+    const { trialForMs: __, ...before } = this.#reported ?? facts
+    if (this.#reported !== null && isDeepStrictEqual(lasting, before)) return
+    this.#reported = facts
     this.#options.onFacts(facts)
   }
 }

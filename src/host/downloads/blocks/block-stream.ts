@@ -12,7 +12,7 @@ import { BLOCK_BYTES, idsOf, lackingIn, type PieceWithGaps } from './blocks.ts'
 /** The size of the pieces in which an image is compared. Each piece costs one network round trip. */
 export const PIECE_BYTES = 1024 * BLOCK_BYTES
 /** Missing blocks are compressed in batches of this size. A dropped connection loses at most one batch. */
-const PACK_BYTES = 64 * BLOCK_BYTES
+const BATCH_BYTES = 64 * BLOCK_BYTES
 const LENGTH_BYTES = 4
 
 const message = async (bytes: Uint8Array): Promise<Uint8Array> =>
@@ -21,30 +21,30 @@ const message = async (bytes: Uint8Array): Promise<Uint8Array> =>
 /** Encodes one piece for sending: first its block IDs, then the blocks that the receiver reports as missing. */
 export async function* asBlocks(
   piece: Uint8Array,
-  hearLacks: () => Promise<Uint8Array>,
+  receiveMissing: () => Promise<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
   const head = Buffer.concat([Buffer.alloc(LENGTH_BYTES), await idsOf(piece)])
   head.writeUInt32BE(piece.length)
   yield await message(head)
-  const lacking = lackingIn(piece, await hearLacks())
-  for (let at = 0; at < lacking.length; at += PACK_BYTES)
-    yield await message(lacking.subarray(at, at + PACK_BYTES))
+  const lacking = lackingIn(piece, await receiveMissing())
+  for (let at = 0; at < lacking.length; at += BATCH_BYTES)
+    yield await message(lacking.subarray(at, at + BATCH_BYTES))
 }
 
 /** Decodes a delta transfer on the receiver, and yields the bytes of the reconstructed file. */
 export async function* fromBlocks(
   data: AsyncIterable<Uint8Array>,
   index: BlockIndex,
-  sayLacks: (lacks: Uint8Array) => Promise<void>,
+  sendMissing: (lacks: Uint8Array) => Promise<void>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   let piece: PieceWithGaps | null = null
-  for await (const packed of decode(data, { maxDataLength: 2 * PACK_BYTES })) {
-    const bytes = await promisify(zstdDecompress)(packed.subarray(), { maxOutputLength: PACK_BYTES })
+  for await (const packed of decode(data, { maxDataLength: 2 * BATCH_BYTES })) {
+    const bytes = await promisify(zstdDecompress)(packed.subarray(), { maxOutputLength: BATCH_BYTES })
     if (piece === null || piece.isWhole) {
       const length = bytes.readUInt32BE()
       piece = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
       if (piece === null) throw new ProtocolViolation('its IDs of blocks do not fit their piece')
-      await sayLacks(piece.lacks)
+      await sendMissing(piece.lacks)
     } else if (!piece.fill(bytes)) throw new ProtocolViolation('it sends blocks that nobody asked for')
     yield* piece.take()
   }

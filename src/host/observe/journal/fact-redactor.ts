@@ -5,25 +5,25 @@ import type { OsFacts } from '../../../core/plan/os.ts'
 import { Redactor } from './redactor.ts'
 
 export class FactRedactor {
-  #censor = new Redactor([])
+  #redactor = new Redactor([])
 
   constructor(known: readonly string[]) {
     this.setSecrets(known)
   }
 
   setSecrets(known: readonly string[]): void {
-    this.#censor = new Redactor(known.flatMap(andHalves))
+    this.#redactor = new Redactor(known.flatMap(withHalves))
   }
 
   text(text: string): string {
-    return this.#censor.redact(text)
+    return this.#redactor.redact(text)
   }
 
   problems(problems: readonly HostProblem[]): HostProblem[] {
     return problems.map((problem) => ({
       ...problem,
-      message: this.#censor.redact(problem.message),
-      hint: this.#censor.redact(problem.hint, redactOwnSentence),
+      message: this.#redactor.redact(problem.message),
+      hint: this.#redactor.redact(problem.hint, redactOwnSentence),
     }))
   }
 
@@ -35,15 +35,15 @@ export class FactRedactor {
     const { failedCheck, fallback, problem } = facts
     return {
       ...facts,
-      failedCheck: failedCheck && this.#censor.redact(failedCheck),
-      fallback: fallback && { ...fallback, reason: this.#censor.redact(fallback.reason) },
-      problem: problem && this.#censor.redact(problem),
+      failedCheck: failedCheck && this.#redactor.redact(failedCheck),
+      fallback: fallback && { ...fallback, reason: this.#redactor.redact(fallback.reason) },
+      problem: problem && this.#redactor.redact(problem),
     }
   }
 }
 
 /** Returns a secret and its two halves, because program output may be truncated in the middle of the secret. */
-function andHalves(text: string): string[] {
+function withHalves(text: string): string[] {
   // Do not split URLs, because the first half could match unrelated URLs.
   if (text.includes('://')) return [text]
   const half = Math.ceil(text.length / 2)

@@ -36,7 +36,7 @@ export interface JournalOptions {
 }
 
 export interface Journal {
-  read(wish: JournalQuery, signal: AbortSignal): AsyncGenerator<LogLine, void, undefined>
+  read(query: JournalQuery, signal: AbortSignal): AsyncGenerator<LogLine, void, undefined>
   stop(): void
 }
 
@@ -56,15 +56,15 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
   return {
     stop: ring.stop,
     async *read({ of, ageMs, lines, follow }, signal) {
-      const censor = new Redactor(await secrets())
+      const redactor = new Redactor(await secrets())
       let count = 0
-      const struck = async (line: LogLine): Promise<LogLine> => {
+      const redact = async (line: LogLine): Promise<LogLine> => {
         count += 1
         if (count % SLICE === 0) await breathe()
         return {
           ...line,
-          text: clipped(censor.redactLine(line.source, line.text)),
-          fields: censor.redactAll(line.fields),
+          text: clipped(redactor.redactLine(line.source, line.text)),
+          fields: redactor.redactAll(line.fields),
         }
       }
       const since = ageMs === null ? null : Date.now() - ageMs
@@ -72,16 +72,16 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
       const recent = reads.run(async () => {
         if (signal.aborted) return []
         const all = await Promise.all(readers.map((reader) => reader.recent({ since, lines })))
-        return lastOf(inOrder(all, since), lines)
+        return lastOf(mergeByTime(all, since), lines)
       })
-      for (const line of await recent) yield await struck(line)
-      if (follow) for await (const line of followed(readers, signal)) yield await struck(line)
+      for (const line of await recent) yield await redact(line)
+      if (follow) for await (const line of followed(readers, signal)) yield await redact(line)
     },
   }
 }
 
 /** Merges logs by timestamp. A line without a timestamp stays after the line that precedes it. */
-function inOrder(all: readonly (readonly LogLine[])[], since: number | null): LogLine[] {
+function mergeByTime(all: readonly (readonly LogLine[])[], since: number | null): LogLine[] {
   const from = since === null ? '' : new Date(since).toISOString()
   return all
     .flatMap((lines) => {

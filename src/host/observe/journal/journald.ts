@@ -77,8 +77,8 @@ export function journalReader(source: LogSource, units: readonly string[]): LogR
 }
 
 function lineOfEntry(source: LogSource, entry: z.infer<typeof entrySchema>): LogLine {
-  const { MESSAGE: said, __REALTIME_TIMESTAMP: microseconds } = entry
-  const message = typeof said === 'string' ? said : Buffer.from(said).toString('utf8')
+  const { MESSAGE: raw, __REALTIME_TIMESTAMP: microseconds } = entry
+  const message = typeof raw === 'string' ? raw : Buffer.from(raw).toString('utf8')
   const event = source === 'muster' ? eventIn(message) : null
   if (event !== null) return lineOfEvent(event)
   return lineOfProgram(source, message, new Date(Number(microseconds) / 1_000).toISOString())

@@ -45,12 +45,12 @@ export async function secretsIn(places: readonly string[]): Promise<string[]> {
 const CERTIFICATE = /-----BEGIN (?:CERTIFICATE|PUBLIC KEY)-----[\s\S]*?-----END [A-Z ]+-----/g
 const PRIVATE_KEY = /-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----([\s\S]*?)-----END/g
 /** Matches the kubeconfig fields that are not secret. */
-const OPEN = /^[\s-]*(?:certificate-authority-data|client-certificate-data|server): .*$/gm
+const PUBLIC_FIELDS = /^[\s-]*(?:certificate-authority-data|client-certificate-data|server): .*$/gm
 
 export function secretWords(text: string): string[] {
   const keys = [...text.matchAll(PRIVATE_KEY)].map(([, body = '']) => body)
-  const rest = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(OPEN, '')
-  const plain = rest.split(/[\s"',:=(){}[\]]+/).filter((word) => word.length >= WORD_MIN && !isOpen(word))
+  const rest = text.replace(CERTIFICATE, '').replace(PRIVATE_KEY, '').replace(PUBLIC_FIELDS, '')
+  const plain = rest.split(/[\s"',:=(){}[\]]+/).filter((word) => word.length >= WORD_MIN && !isName(word))
   // Decode base64-encoded PEM data too, because a program may print a kubeconfig's key in decoded form.
   const coded = plain
     .filter((word) => word.startsWith('LS0t'))
@@ -63,5 +63,5 @@ export function secretWords(text: string): string[] {
 }
 
 /** Returns whether a word looks like a name or a path. Redacting those would make logs useless. */
-const isOpen = (word: string): boolean =>
+const isName = (word: string): boolean =>
   /^[a-z._-]+$/i.test(word) || /^[a-z0-9]+(?:[.-][a-z0-9]+)+$/.test(word) || /^(?:\/[\w.-]+){2,}$/.test(word)

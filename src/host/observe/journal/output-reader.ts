@@ -5,7 +5,7 @@ import { type LogReader, lastOf, linesOf } from './log-reader.ts'
 
 const READ_MAX = 2 * 1024 * 1024
 /** The interval for checking whether the log file has grown. Each check costs one system call. */
-const LOOK_MS = 300
+const POLL_MS = 300
 const LINE_FEED = 0x0a
 
 export function outputReader(source: LogSource, path: string): LogReader {
@@ -43,15 +43,15 @@ export function outputReader(source: LogSource, path: string): LogReader {
       return lastOf([...before, ...lines], max)
     },
     follow(onLine) {
-      let isLooking = false
-      const look = async (): Promise<void> => {
-        if (isLooking) return
-        isLooking = true
+      let isPolling = false
+      const poll = async (): Promise<void> => {
+        if (isPolling) return
+        isPolling = true
         for (const line of await next().catch(() => [])) onLine(line)
-        isLooking = false
+        isPolling = false
       }
-      void look()
-      const timer = setInterval(() => void look(), LOOK_MS)
+      void poll()
+      const timer = setInterval(() => void poll(), POLL_MS)
       return () => clearInterval(timer)
     },
   }

@@ -52,16 +52,16 @@ export interface PreflightConfig {
   readonly root?: string
 }
 
-type Check = (prospect: PreflightConfig) => Promise<readonly HostProblem[]>
+type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>
 
 const CHECKS = {
-  programs: async (prospect) => [
-    ...(await meshPrograms(prospect)),
-    ...(await podNetwork(prospect)),
-    ...(await etcdProgram(prospect)),
+  programs: async (config) => [
+    ...(await meshPrograms(config)),
+    ...(await podNetwork(config)),
+    ...(await etcdProgram(config)),
   ],
-  ranges: async (prospect) => [...(await meshRange(prospect)), ...podRanges(prospect)],
-  ports: async (prospect) => [...(await meshPort(prospect)), ...(await datastorePorts(prospect))],
+  ranges: async (config) => [...(await meshRange(config)), ...podRanges(config)],
+  ports: async (config) => [...(await meshPort(config)), ...(await datastorePorts(config))],
   disk: diskSpace,
 } satisfies Readonly<Record<string, Check>>
 export type CheckName = keyof typeof CHECKS
@@ -74,14 +74,14 @@ export interface PreflightResult {
   readonly routes: string
 }
 
-export async function runChecks(prospect: PreflightConfig): Promise<PreflightResult> {
+export async function runChecks(config: PreflightConfig): Promise<PreflightResult> {
   const routes = readKernelRoutes()
-  return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, prospect)))).flat() }
+  return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, config)))).flat() }
 }
 
 /** Runs one check. Unexpected errors are ignored, because the affected component reports them when it starts. */
-export const runCheck = (name: CheckName, prospect: PreflightConfig): Promise<readonly HostProblem[]> =>
-  CHECKS[name](prospect).catch(asProblem)
+export const runCheck = (name: CheckName, config: PreflightConfig): Promise<readonly HostProblem[]> =>
+  CHECKS[name](config).catch(asProblem)
 
 const asProblem = (error: unknown): HostProblem[] =>
   error instanceof MeshError || error instanceof DatastoreError ? [error.problem] : []
@@ -172,7 +172,7 @@ async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<H
  * An unused loopback address on which to test the datastore's ports, because the mesh address does not exist yet.
  * Binding to it fails only if another program listens on all addresses.
  */
-const ANY_OTHER = '127.0.0.86'
+const PROBE_ADDRESS = '127.0.0.86'
 
 async function datastorePorts({
   cluster,
@@ -186,7 +186,7 @@ async function datastorePorts({
   if (kind === 'none' || !mayServe) return []
   if (isKubernetes(kind)) await checkPortFree('0.0.0.0', API_PORT)
   if (k3s?.external === true) return []
-  const address = kind === 'k3s' ? '127.0.0.1' : ANY_OTHER
+  const address = kind === 'k3s' ? '127.0.0.1' : PROBE_ADDRESS
   for (const port of [ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree(address, port)
   return []
 }

@@ -7,13 +7,13 @@ import * as z from 'zod'
 
 export const NEIGHBOUR_PROTOCOL = '/muster/neighbour/1'
 export const STREAMS_MAX = 2
-const WORD_BYTES_MAX = 16 * 1024
+const REPORT_BYTES_MAX = 16 * 1024
 
 /** The network paths that are probed: WireGuard's UDP port, and traffic inside the mesh tunnel. */
 export const NEIGHBOUR_PATHS = ['udp', 'mesh'] as const
 export type NeighbourPath = (typeof NEIGHBOUR_PATHS)[number]
 
-const wordSchema = z.object({
+const reportSchema = z.object({
   name: z.string().regex(/^[A-Za-z0-9_.-]{1,64}$/),
   /** The sender's wall-clock time in Unix milliseconds. */
   now: z.number().int().min(0),
@@ -31,10 +31,10 @@ const wordSchema = z.object({
     )
     .max(8),
 })
-export type NeighbourReport = z.infer<typeof wordSchema>
+export type NeighbourReport = z.infer<typeof reportSchema>
 
-export async function sendReport(stream: Stream, word: NeighbourReport): Promise<void> {
-  stream.send(Buffer.from(JSON.stringify(word)))
+export async function sendReport(stream: Stream, report: NeighbourReport): Promise<void> {
+  stream.send(Buffer.from(JSON.stringify(report)))
   await stream.close()
 }
 
@@ -45,8 +45,8 @@ export async function readReport(
   let length = 0
   for await (const part of stream) {
     length += part.byteLength
-    if (length > WORD_BYTES_MAX) throw new RangeError(`more than ${WORD_BYTES_MAX} bytes`)
+    if (length > REPORT_BYTES_MAX) throw new RangeError(`more than ${REPORT_BYTES_MAX} bytes`)
     parts.push(part.subarray())
   }
-  return wordSchema.parse(JSON.parse(Buffer.concat(parts).toString('utf8')))
+  return reportSchema.parse(JSON.parse(Buffer.concat(parts).toString('utf8')))
 }

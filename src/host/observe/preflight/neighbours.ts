@@ -3,7 +3,7 @@ import { codeOfNeighbour, type HostProblem } from '../../../core/base/problem.ts
 import { NEIGHBOUR_PATHS, type NeighbourPath, type NeighbourReport } from './neighbour-protocol.ts'
 
 /** The largest tolerated clock skew. With more, one machine's new certificates are not yet valid on another. */
-const CLOCK_OFF_MS = 60_000
+const CLOCK_SKEW_MAX_MS = 60_000
 /** How long a failure must last to be reported. The mesh needs about 20 s to recover from an IP or token change. */
 export const LASTS_MS = 30_000
 export const FORGET_MS = 30_000
@@ -23,7 +23,7 @@ export class Neighbours {
 
   hear(peer: string, word: NeighbourReport, wallMs: number, now: number): void {
     const aheadMs = word.now - wallMs
-    const isApart = Math.abs(aheadMs) > CLOCK_OFF_MS
+    const isApart = Math.abs(aheadMs) > CLOCK_SKEW_MAX_MS
     const apartSince = isApart ? (this.#heard.get(peer)?.apartSince ?? now) : null
     this.#heard.set(peer, { word, aheadMs, apartSince, heardAt: now })
   }

@@ -36,7 +36,7 @@ import { Neighbours } from './neighbours.ts'
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
 /** A tunnel is down after this long without traffic. WireGuard replies within 10 s even if the payload is filtered. */
-const HEARD_MS = 30_000
+const TUNNEL_IDLE_MS = 30_000
 /** The number of peers probed per round. Up to the same number of peers with failures are probed in addition. */
 const PEERS_MAX = 8
 const PROBLEMS_MAX = 8
@@ -44,9 +44,9 @@ const PROBLEMS_MAX = 8
 const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
 
-const isOfRanges = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
+const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
 /** A placeholder problem code that delays cluster bootstrap while new routes are checked for IP range overlaps. */
-const PERHAPS = 'perhaps.range-overlap'
+const POSSIBLE_OVERLAP = 'perhaps.range-overlap'
 
 export interface PreflightOptions {
   readonly prospect: PreflightConfig
@@ -81,22 +81,23 @@ export function startPreflight(options: PreflightOptions): Preflight {
   let ownAddresses = stableAddresses(interfaceName)
   let routesThen = first.routes
   let loop: Promise<void> = Promise.resolve()
-  let turn = 0
+  let round = 0
 
-  const take = (found: readonly HostProblem[]): void => {
+  const setProblems = (found: readonly HostProblem[]): void => {
     for (const { code, message } of found)
       if (!own.some((known) => known.code === code)) log('warn', 'preflight.problem', { code, message })
     own = found
   }
-  const tell = (more: readonly string[] = []): void => onProblems([...own.map(({ code }) => code), ...more])
-  const look = async (): Promise<void> => {
+  const reportProblems = (more: readonly string[] = []): void =>
+    onProblems([...own.map(({ code }) => code), ...more])
+  const recheck = async (): Promise<void> => {
     const found = isFounded() ? null : await runChecks(prospect)
     routesThen = found?.routes ?? routesThen
-    take(found?.problems ?? [])
-    tell()
+    setProblems(found?.problems ?? [])
+    reportProblems()
   }
   /** Rechecks the IP ranges if the routes changed, as they do after a late DHCP lease or a newly connected cable. */
-  const lookAtNewNetworks = async (): Promise<void> => {
+  const checkNewRoutes = async (): Promise<void> => {
     const routesNew = routes()
     if (routesNew === routesThen) return
     routesThen = routesNew
@@ -105,10 +106,10 @@ export function startPreflight(options: PreflightOptions): Preflight {
       later = await meshRangeConflicts(cluster, interfaceName).catch(() => later)
       return
     }
-    tell([PERHAPS])
+    reportProblems([POSSIBLE_OVERLAP])
     const found = await runCheck('ranges', prospect)
-    take([...own.filter((problem) => !isOfRanges(problem)), ...found])
-    tell()
+    setProblems([...own.filter((problem) => !isRangeOverlap(problem)), ...found])
+    reportProblems()
   }
   const beforeBootstrap = (): readonly HostProblem[] => (isFounded() ? [] : own)
 
@@ -128,54 +129,54 @@ export function startPreflight(options: PreflightOptions): Preflight {
     }
   }
 
-  const hearOf = (peer: NodeId, word: NeighbourReport): void =>
-    neighbours.hear(peer, word, Date.now(), performance.now())
+  const recordReport = (peer: NodeId, report: NeighbourReport): void =>
+    neighbours.hear(peer, report, Date.now(), performance.now())
 
   const probePaths = async (peer: NodeId, { idlePort }: NeighbourReport): Promise<void> => {
     const address = addresses.get(peer)
     // Probe the UDP port only before WireGuard binds it, and only on the LAN: NAT hole punching happens later.
     const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
-    const tried = (way: NeighbourPath, arrives: boolean): void =>
-      neighbours.tried(peer, way, arrives, performance.now())
+    const tried = (path: NeighbourPath, arrives: boolean): void =>
+      neighbours.tried(peer, path, arrives, performance.now())
     tried('udp', !isIdle || (await isUdpRefused(address, idlePort)))
     const { self, nodes } = status()
     const node = nodes.find(({ id }) => id === peer)
     const isMeshed = hasMesh && self.address !== null && node?.path === 'direct' && node.address !== null
     const arrives = !isMeshed || (await answersTcp(node.address, ETCD_PEER_PORT))
-    tried('mesh', arrives || !(await isHeard(peer)))
+    tried('mesh', arrives || !(await isTunnelUp(peer)))
   }
 
   /** Whether WireGuard recently received data from the peer. If not, the tunnel is down rather than firewalled. */
-  const isHeard = async (peer: NodeId): Promise<boolean> => {
+  const isTunnelUp = async (peer: NodeId): Promise<boolean> => {
     const bytes = (await traffic()).find(({ id }) => id === peer)?.receivedBytes ?? 0
     const [now, known] = [performance.now(), received.get(peer)]
     const hasGrown = known !== undefined && bytes > known.bytes
     const grewAt = hasGrown ? now : (known?.grewAt ?? Number.NEGATIVE_INFINITY)
     received.set(peer, { bytes, grewAt })
-    return now - grewAt <= HEARD_MS
+    return now - grewAt <= TUNNEL_IDLE_MS
   }
 
-  const visit = async (peer: NodeId, network: Pick<Network, 'streams'>): Promise<void> => {
+  const exchange = async (peer: NodeId, network: Pick<Network, 'streams'>): Promise<void> => {
     const signal = AbortSignal.any([ending.signal, AbortSignal.timeout(EXCHANGE_MS)])
     const stream = await network.streams.open(peer, NEIGHBOUR_PROTOCOL, STREAMS_MAX, signal)
     signal.addEventListener('abort', () => stream.abort(new Error('no answer in time')), { once: true })
     await sendReport(stream, reportFor(peer))
-    const word = await readReport(stream)
-    hearOf(peer, word)
-    await probePaths(peer, word)
+    const report = await readReport(stream)
+    recordReport(peer, report)
+    await probePaths(peer, report)
   }
 
   const nextPeers = (peers: readonly NodeId[]): NodeId[] => {
-    const first = peers.length === 0 ? 0 : (turn * PEERS_MAX) % peers.length
-    turn += 1
+    const first = peers.length === 0 ? 0 : (round * PEERS_MAX) % peers.length
+    round += 1
     return [...peers.slice(first), ...peers.slice(0, first)].slice(0, PEERS_MAX)
   }
 
-  const live = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
+  const runLoop = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
     while (!ending.signal.aborted) {
       // Repeat the checks only if they found a problem, because test-binding a port could disturb its real user.
-      if (own.length > 0) await look()
-      await lookAtNewNetworks()
+      if (own.length > 0) await recheck()
+      await checkNewRoutes()
       const peers = network.connected()
       const here = new Set(peers)
       neighbours.forgetBut(here)
@@ -185,14 +186,14 @@ export function startPreflight(options: PreflightOptions): Preflight {
       for (const peer of addresses.keys()) if (!here.has(peer)) addresses.delete(peer)
       for (const peer of received.keys()) if (!here.has(peer)) received.delete(peer)
       // Keep probing peers with known problems, to notice when an operator has fixed them.
-      const doubted = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_MAX)
-      const asked = new Set([...doubted, ...(status().self.stage === 'ready' ? [] : nextPeers(peers))])
-      await Promise.all([...asked].map((peer) => visit(peer, network).catch(() => undefined)))
+      const suspects = peers.filter((peer) => neighbours.isDoubted(peer)).slice(0, PEERS_MAX)
+      const asked = new Set([...suspects, ...(status().self.stage === 'ready' ? [] : nextPeers(peers))])
+      await Promise.all([...asked].map((peer) => exchange(peer, network).catch(() => undefined)))
       await coalescedSleep(ROUND_MS, ending.signal)
     }
   }
 
-  take(first.problems)
+  setProblems(first.problems)
   return {
     problems: () => [
       ...beforeBootstrap(),
@@ -200,7 +201,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
       ...neighbours.problems(performance.now(), meshPort, interfaceName),
     ],
     connected: (peer, seen) => {
-      void lookAtNewNetworks()
+      void checkNewRoutes()
       neighbours.changed(peer)
       const address = seen.map((text) => /^\/ip[46]\/([^/]+)/.exec(text)?.[1]).find((ip) => ip !== undefined)
       if (address !== undefined) addresses.set(peer, address)
@@ -208,17 +209,17 @@ export function startPreflight(options: PreflightOptions): Preflight {
     async join(network) {
       await network.streams.handle(NEIGHBOUR_PROTOCOL, STREAMS_MAX, (from, stream) => {
         const answer = async (): Promise<void> => {
-          const word = await readReport(stream)
-          hearOf(from, word)
+          const report = await readReport(stream)
+          recordReport(from, report)
           await sendReport(stream, reportFor(from))
           // Probe in return, because a ready machine starts no routine exchanges of its own.
-          await probePaths(from, word)
+          await probePaths(from, report)
         }
         answer().catch((error: unknown) =>
           stream.abort(error instanceof Error ? error : new Error('no word')),
         )
       })
-      loop = live(network)
+      loop = runLoop(network)
     },
     async stop() {
       ending.abort()

@@ -33,9 +33,9 @@ export function readStandIn(root: string): StandIn | null {
   if (slot !== 'passive' && slot !== 'recovery') return null
   const { assessment, fault } = layoutOf(KAIROS_PATHS)
   const fell = fallOf({ slot, fell: fallCause(commandLine) }, parseEnvBlock(read(assessment)))
-  const said = printable(read(slot === 'passive' ? fault : ERROR_IN_RECOVERY).toString())
+  const detail = printable(read(slot === 'passive' ? fault : ERROR_IN_RECOVERY).toString())
   const why =
-    fell === undefined ? null : `${CAUSES[fell]}${said === '' || fell !== 'boots' ? '' : ` (${said})`}`
+    fell === undefined ? null : `${CAUSES[fell]}${detail === '' || fell !== 'boots' ? '' : ` (${detail})`}`
   if (slot === 'passive') return why === null ? null : inPassive(why)
   const partitions = read(PARTITIONS).toString()
   return partitions === '' ? null : inRecovery(why, partitionsIn(partitions))
@@ -80,14 +80,14 @@ function inRecovery(why: string | null, partitions: readonly Partition[]): Stand
 }
 
 function hintOf(hasFallen: boolean, partitions: readonly Partition[]): string {
-  const anew = 'replace the disk, and install the machine again'
+  const reinstall = 'replace the disk, and install the machine again'
   if (partitions.some(({ state }) => state === 'missing'))
-    return `log in, and look for errors of the disk in \`dmesg\`; then \`reboot\`, or ${anew}`
+    return `log in, and look for errors of the disk in \`dmesg\`; then \`reboot\`, or ${reinstall}`
   const repairs = partitions
     .filter(({ state }) => state === 'damaged')
     .map(({ device }) => `\`e2fsck ${device}\``)
   if (repairs.length > 0)
-    return `log in, and run ${repairs.join(' and ')}, which asks before it drops damaged files; then \`reboot\`. If that fails, ${anew}`
+    return `log in, and run ${repairs.join(' and ')}, which asks before it drops damaged files; then \`reboot\`. If that fails, ${reinstall}`
   const restore = '`muster boot restore`, which writes the system anew and keeps all data'
   if (partitions.some(({ state }) => state === 'shut'))
     return `log in: \`muster disk open\` takes the recovery key, and \`e2fsck /dev/mapper/${MAPPED_NAME}\` then checks the data. If the system does not start, run ${restore}`

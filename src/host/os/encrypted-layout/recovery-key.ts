@@ -10,22 +10,22 @@ const LETTERS = 'cbdefghijklnrtuv'
 const SECRET_LETTERS = 32
 const CHECK_LETTERS = 8
 
-const inLetters = (hex: string): string =>
+const toModhex = (hex: string): string =>
   hex.replace(/./g, (digit) => LETTERS.charAt(Number.parseInt(digit, 16)))
 
-function written(secret: string): string {
-  const check = inLetters(hash('sha256', `check ${secret}`).slice(0, CHECK_LETTERS))
+function formatKey(secret: string): string {
+  const check = toModhex(hash('sha256', `check ${secret}`).slice(0, CHECK_LETTERS))
   return `${secret}${check}`.replace(/.{5}(?=.)/g, '$&-')
 }
 
 export const newRecoveryKey = (): string =>
-  written(inLetters(randomBytes(SECRET_LETTERS / 2).toString('hex')))
+  formatKey(toModhex(randomBytes(SECRET_LETTERS / 2).toString('hex')))
 
 /** Derives the JWK key pair from a recovery key, ignoring case and non-letters. @throws EncryptionError */
 export function recoveryPair(typed: string): { readonly publicHalf: string; readonly privateHalf: string } {
   const letters = typed.toLowerCase().replace(/[^a-z]/g, '')
   const secret = letters.slice(0, SECRET_LETTERS)
-  if (written(secret).replaceAll('-', '') !== letters)
+  if (formatKey(secret).replaceAll('-', '') !== letters)
     throw new EncryptionError(
       'that is no recovery key, or it has a typing error',
       `a key has eight groups of five of the letters ${LETTERS}`,

@@ -41,7 +41,7 @@ export async function detectSlots(machine: EngineContext, settings: SlotsSetting
   // A non-Kairos system that boots with muster's GRUB configuration uses the Kairos slot layout too.
   if (bootedSlot(commandLine) !== null) return 'kairos'
   if ((await shell.has('rauc')) && (await shell.read('/etc/rauc/system.conf')) !== null) return 'rauc'
-  if ((await shell.has('bootc')) && (await isOfImage(shell)) && !(await isByRpmOstree(machine)))
+  if ((await shell.has('bootc')) && (await isImageBased(shell)) && !(await isByRpmOstree(machine)))
     return 'bootc'
   const hasOstree = (await shell.read(OSTREE_BOOTED)) !== null
   if (hasOstree && (await shell.has('rpm-ostree'))) return 'rpm-ostree'
@@ -62,7 +62,7 @@ const bootcSchema = z.object({
 })
 
 /** Returns whether bootc can manage this host, which must run a container image without layered packages. */
-async function isOfImage(shell: Shell): Promise<boolean> {
+async function isImageBased(shell: Shell): Promise<boolean> {
   const { exitCode, stdout } = await shell.run('bootc', ['status', '--json'])
   if (exitCode !== 0) return false
   try {

@@ -67,67 +67,67 @@ export class ExecTool implements SlotTool {
 
   static async start(program: string, shell: Shell): Promise<ExecTool> {
     const tool = new ExecTool(program, shell, NO_TRAITS)
-    const { declares = {} } = await tool.#ask('status', {}, statusSchema, QUESTION_MS)
+    const { declares = {} } = await tool.#call('status', {}, statusSchema, QUESTION_MS)
     const given = Object.fromEntries(Object.entries(declares).filter(([, value]) => value !== undefined))
     return new ExecTool(program, shell, { ...NO_TRAITS, ...given })
   }
 
   async facts(): Promise<ToolFacts> {
-    const { booted, next, slots } = await this.#ask('status', {}, statusSchema, QUESTION_MS)
+    const { booted, next, slots } = await this.#call('status', {}, statusSchema, QUESTION_MS)
     return { booted: booted.slot, next, slots }
   }
 
   async why(): Promise<FallbackCause | null> {
-    return (await this.#ask('status', {}, statusSchema, QUESTION_MS)).fallback
+    return (await this.#call('status', {}, statusSchema, QUESTION_MS)).fallback
   }
 
   async stage({ ref, path, digest, version, size }: StageTarget): Promise<string> {
     const asked = { ref, path, digest, version, size }
-    return (await this.#ask('stage', asked, stagedSchema, STAGE_MS)).slot
+    return (await this.#call('stage', asked, stagedSchema, STAGE_MS)).slot
   }
 
   async arm({ slot, digest, attempt }: ArmedSlot): Promise<void> {
-    await this.#ask('arm', { slot, digest, attempt }, nothingSchema, QUESTION_MS)
+    await this.#call('arm', { slot, digest, attempt }, nothingSchema, QUESTION_MS)
   }
 
   async confirm({ slot, digest, attempt }: ArmedSlot): Promise<void> {
-    await this.#ask('confirm', { slot, digest, attempt }, nothingSchema, QUESTION_MS)
+    await this.#call('confirm', { slot, digest, attempt }, nothingSchema, QUESTION_MS)
   }
 
   async rollback({ slot, digest, attempt, from }: ArmedSlot, reason: string): Promise<void> {
-    await this.#ask('rollback', { slot, digest, attempt, from, reason }, nothingSchema, QUESTION_MS)
+    await this.#call('rollback', { slot, digest, attempt, from, reason }, nothingSchema, QUESTION_MS)
   }
 
-  async #ask<T>(verb: string, document: object, schema: z.ZodType<T>, timeoutMs: number): Promise<T> {
+  async #call<T>(command: string, document: object, schema: z.ZodType<T>, timeoutMs: number): Promise<T> {
     const input = `${JSON.stringify(document)}\n`
-    const ended = await this.#shell.run(this.#program, [verb], { input, timeoutMs })
-    if (ended.exitCode !== 0) throw refusal(this.#program, verb, ended)
+    const ended = await this.#shell.run(this.#program, [command], { input, timeoutMs })
+    if (ended.exitCode !== 0) throw refusal(this.#program, command, ended)
     let answer: unknown
     try {
       answer = JSON.parse(ended.stdout)
     } catch {
-      throw unexpectedOutput(this.#program, `${verb} printed no JSON document`)
+      throw unexpectedOutput(this.#program, `${command} printed no JSON document`)
     }
     const parsed = schema.safeParse(answer)
     if (parsed.success) return parsed.data
-    throw unexpectedOutput(this.#program, `${verb}: ${z.prettifyError(parsed.error)}`)
+    throw unexpectedOutput(this.#program, `${command}: ${z.prettifyError(parsed.error)}`)
   }
 }
 
-function refusal(program: string, verb: string, ended: ProgramResult): SlotError {
+function refusal(program: string, command: string, ended: ProgramResult): SlotError {
   if (ended.exitCode === NOT_SUPPORTED) {
     return new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
-      `${program} does not support ${verb}`,
+      `${program} does not support ${command}`,
       'a rollout needs all five verbs, which docs/systems.md explains',
     )
   }
   if (ended.exitCode === LATER) {
     return new SlotError(
       'MUSTER_E_SLOT_LATER',
-      `${program} cannot do \`${verb}\` now: ${ended.stderr.trim().slice(-200) || 'it does not say why'}`,
+      `${program} cannot do \`${command}\` now: ${ended.stderr.trim().slice(-200) || 'it does not say why'}`,
       'muster tries again by itself',
     )
   }
-  return toolError(program, [verb], ended)
+  return toolError(program, [command], ended)
 }

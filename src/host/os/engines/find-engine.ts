@@ -16,26 +16,26 @@ export interface FoundEngine {
 
 export interface SearchOptions {
   readonly signal: AbortSignal
-  onError(fault: SlotError): void
+  onError(failure: SlotError): void
   readonly againMs?: number
 }
 
-const AGAIN_MS = 10_000
+const RETRY_MS = 10_000
 
 export async function searchEngine(
   machine: EngineContext,
   settings: SlotsSettings,
-  { signal, onError, againMs = AGAIN_MS }: SearchOptions,
+  { signal, onError, againMs = RETRY_MS }: SearchOptions,
 ): Promise<FoundEngine | null> {
-  let told: string | null = null
+  let lastMessage: string | null = null
   while (!signal.aborted) {
     try {
       const kind = await detectSlots(machine, settings)
       return kind === 'none' ? null : { engine: await engineOf(kind, machine, settings), kind }
     } catch (error) {
-      const fault = errorIn(error)
-      if (fault.message !== told) onError(fault)
-      told = fault.message
+      const failure = errorIn(error)
+      if (failure.message !== lastMessage) onError(failure)
+      lastMessage = failure.message
     }
     await sleep(againMs, undefined, { signal }).catch(() => undefined)
   }

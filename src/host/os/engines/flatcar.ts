@@ -56,7 +56,7 @@ export class FlatcarTool implements SlotTool {
   }
 
   async prefetch(): Promise<void> {
-    await this.#refuseBesideOthers()
+    await this.#rejectOtherRebooters()
   }
 
   /** Writes a Flatcar release to the inactive partition. `ref` is its version, and `path` an optional payload file. */
@@ -69,15 +69,15 @@ export class FlatcarTool implements SlotTool {
         'give one of Flatcar’s releases',
       )
     }
-    await this.#refuseBesideOthers()
+    await this.#rejectOtherRebooters()
     // Reset a pending automatic update, which would block this update.
     if ((await this.#operation().catch(() => undefined)) === NEEDS_REBOOT)
       await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
     const payload = path === null ? [] : ['--to-payload', path]
     const options = ['--to-version', to, ...payload, ...(await this.#ports())]
     // Disable automatic updates, because the next one would overwrite the fallback partition.
-    const words = [...options, '--disable-afterwards']
-    const ended = await this.#shell.run('flatcar-update', words, { timeoutMs: STAGE_MS })
+    const args = [...options, '--disable-afterwards']
+    const ended = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_MS })
     // flatcar-update prints only this generic error for a corrupt, unsigned or missing update.
     if (/^Error: update failed$/m.test(ended.stderr)) {
       throw new SlotError(
@@ -86,7 +86,7 @@ export class FlatcarTool implements SlotTool {
         '`journalctl -u update-engine` on that machine says why',
       )
     }
-    if (ended.exitCode !== 0) throw toolError('flatcar-update', words, ended)
+    if (ended.exitCode !== 0) throw toolError('flatcar-update', args, ended)
     return (await this.facts()).next.slot ?? 'no partition'
   }
 
@@ -130,7 +130,7 @@ export class FlatcarTool implements SlotTool {
   }
 
   /** Throws if locksmithd or the Flatcar update operator would reboot the machine as soon as an update is staged. */
-  async #refuseBesideOthers(): Promise<void> {
+  async #rejectOtherRebooters(): Promise<void> {
     await refuseBesideAutoReboot(this.#shell)
     const { exitCode } = await this.#shell.run('pgrep', ['-x', 'update-agent'])
     if (exitCode !== 0) return

@@ -55,7 +55,7 @@ export class KairosAgentTool implements SlotTool {
   }
 
   prefetch(): Promise<void> {
-    return this.#refuseSudden()
+    return this.#rejectAutoReboot()
   }
 
   async stage({ path, ref }: StageTarget): Promise<string> {
@@ -76,7 +76,7 @@ export class KairosAgentTool implements SlotTool {
         'reboot this machine while the other servers are healthy: it boots the system that it runs now',
       )
     }
-    await this.#refuseSudden()
+    await this.#rejectAutoReboot()
     if (this.#isUki && (await this.facts()).booted === 'passive') await this.#keepPassive()
     await this.#agent('upgrade', '--source', source)
     await this.#shell.note(STAGED, source)
@@ -126,7 +126,7 @@ export class KairosAgentTool implements SlotTool {
   }
 
   /** Throws if the cloud-config reboots after upgrades, which no flag overrides (kairos-agent: hooks/lifecycle.go). */
-  async #refuseSudden(): Promise<void> {
+  async #rejectAutoReboot(): Promise<void> {
     for (const key of ['reboot', 'poweroff']) {
       if ((await this.#agent('config', 'get', `upgrade.${key}`)).trim() !== 'true') continue
       throw new SlotError(

@@ -6,7 +6,7 @@
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import type { StageTarget } from '../slot-engine.ts'
 
-const PLACE = '/var/cache/muster'
+const CACHE_DIRECTORY = '/var/cache/muster'
 /** Extracts the archive into a private directory, because its layers contain files such as /etc/shadow. */
 const UNPACK = `
 set -e
@@ -21,13 +21,13 @@ chown -R nobody "$1"
 export async function withLayout<T>(
   shell: Shell,
   { path, digest }: StageTarget,
-  act: (layout: string) => Promise<T>,
-  place = PLACE,
+  action: (layout: string) => Promise<T>,
+  place = CACHE_DIRECTORY,
 ): Promise<T> {
   const layout = `${place}/os-${digest.slice(0, 16)}`
   await runOrThrow(shell, 'sh', ['-c', UNPACK, path ?? '', layout], { timeoutMs: STAGE_MS })
   try {
-    return await act(layout)
+    return await action(layout)
   } finally {
     await runOrThrow(shell, 'rm', ['-rf', layout])
   }

@@ -100,8 +100,8 @@ export class OstreeTool implements SlotTool {
     await this.#admin('deploy', ...this.#deployOptions, ...args)
   }
 
-  #admin(verb: string, ...args: readonly string[]): Promise<string> {
-    return runOrThrow(this.#shell, 'ostree', ['admin', verb, ...this.#options, ...args], {
+  #admin(subcommand: string, ...args: readonly string[]): Promise<string> {
+    return runOrThrow(this.#shell, 'ostree', ['admin', subcommand, ...this.#options, ...args], {
       timeoutMs: STAGE_MS,
     })
   }
@@ -130,13 +130,13 @@ export async function deploymentOf(
  * Appends the current commit to REMOTE:BRANCH, so that every machine of a rollout gets the same one. Fetches
  * only the commit object.
  */
-export async function pinBranch(shell: Shell, words: string): Promise<string> {
-  const [remote = '', branch] = words.split(':')
-  if (branch === undefined || words.includes('@')) return words
+export async function pinBranch(shell: Shell, refspec: string): Promise<string> {
+  const [remote = '', branch] = refspec.split(':')
+  if (branch === undefined || refspec.includes('@')) return refspec
   await runOrThrow(shell, 'ostree', ['pull', '--commit-metadata-only', remote, branch], {
     timeoutMs: STAGE_MS,
   })
-  const commit = (await runOrThrow(shell, 'ostree', ['rev-parse', words])).trim()
-  if (!/^[0-9a-f]{64}$/.test(commit)) throw unexpectedOutput('ostree', `rev-parse ${words}: ${commit}`)
-  return `${words}@${commit}`
+  const commit = (await runOrThrow(shell, 'ostree', ['rev-parse', refspec])).trim()
+  if (!/^[0-9a-f]{64}$/.test(commit)) throw unexpectedOutput('ostree', `rev-parse ${refspec}: ${commit}`)
+  return `${refspec}@${commit}`
 }

@@ -62,7 +62,7 @@ export class RpmOstreeTool implements SlotTool {
 
   async prefetch(target: StageTarget): Promise<void> {
     if (target.ref !== null && this.#command.length === 1)
-      await this.#deploy(wordsFor(target.ref, target.digest), '--download-only')
+      await this.#deploy(argsFor(target.ref, target.digest), '--download-only')
   }
 
   async stage(target: StageTarget): Promise<string | null> {
@@ -74,7 +74,7 @@ export class RpmOstreeTool implements SlotTool {
         'give a version, a commit or an image',
       )
     }
-    if (ref !== null) await this.#deploy(wordsFor(ref, digest))
+    if (ref !== null) await this.#deploy(argsFor(ref, digest))
     else
       await withLayout(this.#shell, target, (layout) =>
         this.#deploy([`ostree-unverified-image:oci:${layout}`]),
@@ -117,9 +117,9 @@ export class RpmOstreeTool implements SlotTool {
    * before 2021.3 has neither drivers nor the option to bypass them.
    */
   async #deploy(words: readonly [string, ...string[]], ...options: readonly string[]): Promise<void> {
-    const verb = subcommandFor(words[0])
-    const knowsDrivers = (await this.#run(verb, '--help')).includes(BYPASS)
-    await this.#run(verb, ...(knowsDrivers ? [BYPASS] : []), ...options, ...words)
+    const subcommand = subcommandFor(words[0])
+    const knowsDrivers = (await this.#run(subcommand, '--help')).includes(BYPASS)
+    await this.#run(subcommand, ...(knowsDrivers ? [BYPASS] : []), ...options, ...words)
   }
 
   #run(...args: readonly string[]): Promise<string> {
@@ -129,7 +129,7 @@ export class RpmOstreeTool implements SlotTool {
 }
 
 /** Returns rpm-ostree's target arguments. A branch is pinned to the commit that it had when the rollout began. */
-const wordsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
+const argsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
   /^[\w.-]+:/.test(ref) && !ref.startsWith('ostree-') && /^[0-9a-f]{64}$/.test(digest) ? [ref, digest] : [ref]
 
 /** Chooses `rebase` for a container image or REMOTE:BRANCH, and `deploy` for a version or a commit. */

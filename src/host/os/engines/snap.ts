@@ -15,7 +15,7 @@ const REFERENCE = /^([a-z0-9-]+)=(\d+)$/
 const LINKS = '/boot/grub'
 const STAGED = 'snap-staged'
 /** Matches the errors that `snap` prints while snapd is shutting down for the reboot. */
-const GONE = /cannot communicate with server|connection refused/
+const SNAPD_STOPPED = /cannot communicate with server|connection refused/
 
 export class SnapTool implements SlotTool {
   readonly name = 'snap'
@@ -74,7 +74,7 @@ export class SnapTool implements SlotTool {
 
   async arm({ slot }: ArmedSlot): Promise<void> {
     const [, name = '', revision = ''] = REFERENCE.exec(slot) ?? []
-    await this.#goDown('refresh', `--revision=${revision}`, name)
+    await this.#runAndReboot('refresh', `--revision=${revision}`, name)
   }
 
   async confirm(): Promise<void> {
@@ -89,17 +89,17 @@ export class SnapTool implements SlotTool {
     const id = failed?.trim().split(/\s+/)[0]
     if (id === undefined) return null
     const log = await runOrThrow(this.#shell, 'snap', ['change', id])
-    const said = log.split('\n').find((line) => line.includes('rollback across reboot'))
-    return said === undefined ? null : { reason: 'died', evidence: said.trim().slice(0, 1_024) }
+    const logLine = log.split('\n').find((line) => line.includes('rollback across reboot'))
+    return logLine === undefined ? null : { reason: 'died', evidence: logLine.trim().slice(0, 1_024) }
   }
 
   async rollback({ slot }: ArmedSlot): Promise<void> {
-    await this.#goDown('revert', nameIn(slot))
+    await this.#runAndReboot('revert', nameIn(slot))
   }
 
-  async #goDown(...args: readonly string[]): Promise<void> {
+  async #runAndReboot(...args: readonly string[]): Promise<void> {
     const ended = await this.#shell.run('snap', args, { timeoutMs: STAGE_MS })
-    if (ended.exitCode !== 0 && !GONE.test(ended.stderr)) throw toolError('snap', args, ended)
+    if (ended.exitCode !== 0 && !SNAPD_STOPPED.test(ended.stderr)) throw toolError('snap', args, ended)
   }
 
   async #link(name: string): Promise<string | null> {

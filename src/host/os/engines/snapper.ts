@@ -28,7 +28,7 @@ const REPOSITORY = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
 /** Matches the URLs of local repositories, whose indexes differ between machines even if the packages are equal. */
 const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
 /** zypper's cache of repository indexes, which all snapshots share. */
-const OFFERED = '/var/cache/zypp/raw'
+const INDEX_CACHE = '/var/cache/zypp/raw'
 /** The transactional-update commands that install the newest packages from the repositories. */
 const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
 const sumOf = (parts: readonly string[]): string =>
@@ -36,7 +36,7 @@ const sumOf = (parts: readonly string[]): string =>
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
 const STATE = '/var/lib/misc/health-check.state'
 /** Records the default snapshot as working, so that health-checker never returns to a snapshot that muster rejected. */
-const WORKS = `
+const MARK_WORKING = `
 [ -e "$0" ] || exit 0
 set -- $(btrfs subvolume get-default /)
 printf 'LAST_WORKING_BTRFS_ID=%s\\nLAST_WORKING_SNAPSHOT=%s\\n' "$2" "$9" >"$0.new" && mv "$0.new" "$0"
@@ -83,8 +83,8 @@ export class SnapperTool implements SlotTool {
         'give one of them',
       )
     }
-    const verb = COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref]
-    await runOrThrow(this.#shell, 'transactional-update', ['--non-interactive', ...verb], {
+    const args = COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref]
+    await runOrThrow(this.#shell, 'transactional-update', ['--non-interactive', ...args], {
       timeoutMs: STAGE_MS,
     })
     const { booted, next } = await this.facts()
@@ -105,7 +105,7 @@ export class SnapperTool implements SlotTool {
       .sort((a, b) => compareText(a.alias, b.alias))
     const indexes: string[] = []
     for (const { alias } of asked) {
-      const index = await this.#shell.read(`${OFFERED}/${alias}/repodata/repomd.xml`)
+      const index = await this.#shell.read(`${INDEX_CACHE}/${alias}/repodata/repomd.xml`)
       // Machines can only compare their repository state if every index is available.
       if (index === null) return null
       indexes.push(index)
@@ -140,6 +140,6 @@ export class SnapperTool implements SlotTool {
       await runOrThrow(this.#shell, 'transactional-update', ['rollback', from ?? 'last'], {
         timeoutMs: STAGE_MS,
       })
-    if (this.declares.confirmsItself) await runOrThrow(this.#shell, 'sh', ['-c', WORKS, STATE])
+    if (this.declares.confirmsItself) await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING, STATE])
   }
 }

@@ -20,14 +20,14 @@ export class TalosTool implements SlotTool {
   readonly #shell: Shell
   readonly #node: string
 
-  private constructor(shell: Shell, node: string, isSudden: boolean) {
+  private constructor(shell: Shell, node: string, upgradeReboots: boolean) {
     this.#shell = shell
     this.#node = node
     this.declares = {
       ...NO_TRAITS,
       confirmsItself: true,
       rollbackReboots: true,
-      ...(isSudden ? { armReboots: true } : { stageArms: true }),
+      ...(upgradeReboots ? { armReboots: true } : { stageArms: true }),
     }
   }
 

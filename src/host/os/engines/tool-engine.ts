@@ -226,14 +226,14 @@ export class ToolEngine implements SlotEngine {
     if (last === null) return
     const leaving = { bootId, reason: reason.slice(0, 1_024) }
     // Record the intent first, because some tools reboot immediately. A power cut may still prevent the rollback.
-    await this.#note({ ...record, leaving })
+    await this.#writeOrCache({ ...record, leaving })
     try {
       await this.#tool.rollback(last, reason)
     } catch (error) {
-      await this.#note(record)
+      await this.#writeOrCache(record)
       throw error
     }
-    await this.#note(withEnd(record, last, 'rolled-back', leaving.reason))
+    await this.#writeOrCache(withEnd(record, last, 'rolled-back', leaving.reason))
   }
 
   async unstage(): Promise<void> {
@@ -264,7 +264,7 @@ export class ToolEngine implements SlotEngine {
     const facts = await this.#tool.facts()
     const running = facts.slots.find(({ slot }) => slot === facts.booted) ?? null
     const bootId = await this.#bootId()
-    return { ...facts, record: afterLeaving(await this.#read(), running, bootId), running, bootId }
+    return { ...facts, record: resolveRollback(await this.#read(), running, bootId), running, bootId }
   }
 
   async #read(): Promise<Record> {
@@ -280,7 +280,7 @@ export class ToolEngine implements SlotEngine {
    * Saves the record, or keeps it in memory if the write fails, because a full disk must not block a rollback. The next
    * boot then still detects the fallback, but without its reason.
    */
-  async #note(record: Record): Promise<void> {
+  async #writeOrCache(record: Record): Promise<void> {
     this.#unwritten = record
     await this.#write(record).catch(() => undefined)
   }
@@ -318,7 +318,7 @@ function withEnd(
 }
 
 /** Resolves a pending rollback after a reboot. If the failed image is still running, the rollback must be repeated. */
-function afterLeaving(record: Record, running: ToolSlot | null, bootId: string): Record {
+function resolveRollback(record: Record, running: ToolSlot | null, bootId: string): Record {
   const { leaving } = record
   const last = record.armed ?? record.ended
   if (leaving === null || last === null || leaving.bootId === bootId) return record

@@ -35,7 +35,7 @@ export function startGuardedCommandDrain({
   heldLock,
   pollMs = POLL_MS,
 }: GuardedCommandDrainOptions): GuardedCommandDrain {
-  let typed: { readonly attempt: number; readonly over: AbortController; answer: CommandAnswer } | null = null
+  let local: { readonly attempt: number; readonly over: AbortController; answer: CommandAnswer } | null = null
   /** The latest drain. Uncordoning waits for it, because an unfinished drain would cordon the node again. */
   let running: Promise<unknown> = Promise.resolve()
 
@@ -43,7 +43,7 @@ export function startGuardedCommandDrain({
     async reconcile() {
       if (!existsSync(mark)) return IDLE_MS
       const held = heldLock()
-      if (held !== typed?.attempt) typed?.over.abort()
+      if (held !== local?.attempt) local?.over.abort()
       if (held !== null) return pollMs
       await running
       await drainer.uncordon()
@@ -65,10 +65,10 @@ export function startGuardedCommandDrain({
     drain,
     ask(attempt) {
       if (heldLock() !== attempt) return no(`this node does not hold act ${attempt}`, 'ask for another one')
-      if (typed?.attempt === attempt) return typed.answer
-      typed?.over.abort()
+      if (local?.attempt === attempt) return local.answer
+      local?.over.abort()
       const own = { attempt, over: new AbortController(), answer: DRAINING }
-      typed = own
+      local = own
       drain(own.over.signal).then(
         () => {
           own.answer = yes('this machine is drained')

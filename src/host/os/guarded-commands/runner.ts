@@ -27,8 +27,8 @@ export interface GuardedCommandRunnerOptions {
   readonly env: Readonly<Record<string, string | undefined>>
   /** Whether `os.keys` requires signed updates. Commands are never signed, so the runner then rejects them. */
   readonly takesSignedOnly: boolean
-  begin(errand: GuardedCommandBegin): Promise<CommandAnswer>
-  onVerdict(attempt: number, fault: string | null): void
+  begin(command: GuardedCommandBegin): Promise<CommandAnswer>
+  onVerdict(attempt: number, failure: string | null): void
   withoutSecrets(text: string): string
   drain(over: AbortSignal): Promise<void>
   /** Throws if the machine would not come back up after a reboot. `drain` includes the same check. */
@@ -40,23 +40,23 @@ export interface GuardedCommandRunnerOptions {
 }
 
 const POLL_MS = 500
-const ASK_MS = 1_000
+const RETRY_MS = 1_000
 /** How long to wait for the health checks to pass after the command, because services take time to start. */
-const PATIENCE_MS = 10 * 60_000
-const WORDS_MAX = 300
+const HEALTH_WAIT_MS = 10 * 60_000
+const TAIL_MAX = 300
 const SIGNALLED = 128
 
 /** A wrapper script that saves the command's exit code. It traps SIGTERM so that it can do so during a shutdown. */
-const NOTE = `trap : TERM HUP
+const SAVE_EXIT_CODE = `trap : TERM HUP
 "$@"
 code=$?
 echo "$code" >"$0.new" && mv "$0.new" "$0"
 exit "$code"`
 
 export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions): GuardedCommandRunner {
-  const { directory, pollMs = POLL_MS, patienceMs = PATIENCE_MS, isGoingDown = isShuttingDown } = options
+  const { directory, pollMs = POLL_MS, patienceMs = HEALTH_WAIT_MS, isGoingDown = isShuttingDown } = options
   const stopped = new AbortController()
-  let turn: { readonly attempt: number; readonly over: AbortController } | null = null
+  let current: { readonly attempt: number; readonly over: AbortController } | null = null
 
   const pathOf = (attempt: number, kind: 'log' | 'code' | 'command'): string =>
     join(directory, `${attempt}.${kind}`)
@@ -88,7 +88,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
         gated.open()
         return gated.process
       }
-      await pause(ASK_MS, over)
+      await pause(RETRY_MS, over)
     }
     gated.shut()
     return null
@@ -99,7 +99,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
     const output = new OutputLog(pathOf(attempt, 'log')).open()
     try {
       return await startGatedProcess(
-        ['/bin/sh', '-c', NOTE, pathOf(attempt, 'code'), ...words],
+        ['/bin/sh', '-c', SAVE_EXIT_CODE, pathOf(attempt, 'code'), ...words],
         ['ignore', output, output],
         // Keeps dpkg from asking questions that nobody can answer.
         {
@@ -121,8 +121,8 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
       const isGone = !isProcessAlive(process)
       const code = codeOf(attempt)
       if (code !== null || (isGone && !(await isGoingDown()))) {
-        const fault = errorOf(order, code, log) ?? (await failedCheckAfter())
-        if (!stopped.signal.aborted) options.onVerdict(attempt, fault)
+        const failure = errorOf(order, code, log) ?? (await failedCheckAfter())
+        if (!stopped.signal.aborted) options.onVerdict(attempt, failure)
         return
       }
       log.rotate()
@@ -165,20 +165,20 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
       code === null
         ? 'the command did not finish: the machine lost power or crashed, or something killed the command'
         : `the command exited with code ${code}`
-    const said = options.withoutSecrets(stripVTControlCharacters(log.lastWords())).replace(/\s+/g, ' ').trim()
-    return said === '' ? how : `${how}: ${said.length > WORDS_MAX ? '…' : ''}${said.slice(-WORDS_MAX)}`
+    const tail = options.withoutSecrets(stripVTControlCharacters(log.lastWords())).replace(/\s+/g, ' ').trim()
+    return tail === '' ? how : `${how}: ${tail.length > TAIL_MAX ? '…' : ''}${tail.slice(-TAIL_MAX)}`
   }
 
   return {
     apply: (order) => {
-      if (order !== null && order.attempt === turn?.attempt) return
-      turn?.over.abort()
+      if (order !== null && order.attempt === current?.attempt) return
+      current?.over.abort()
       if (order === null) {
-        turn = null
+        current = null
         return
       }
       const over = new AbortController()
-      turn = { attempt: order.attempt, over }
+      current = { attempt: order.attempt, over }
       void run(order, AbortSignal.any([over.signal, stopped.signal])).catch((error: unknown) =>
         stopped.signal.aborted
           ? undefined

@@ -22,7 +22,7 @@ export interface GuardedCommandWatchOptions {
 }
 
 const POLL_MS = 500
-const ASK_MS = 5_000
+const QUERY_TIMEOUT_MS = 5_000
 
 export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): GuardedCommandWatch {
   const { onOver, root = '/', pollMs = POLL_MS, isGoingDown = () => isShuttingDown(root) } = options
@@ -30,7 +30,7 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
   const codes = new Map<string, number>()
   let watched: string | null = null
 
-  const look = async (process: string): Promise<void> => {
+  const poll = async (process: string): Promise<void> => {
     while (watched === process && !stopped.signal.aborted) {
       if (!isProcessAlive(process, root) && !(await isGoingDown())) {
         if (stopped.signal.aborted || watched !== process) return
@@ -46,14 +46,14 @@ export function startGuardedCommandWatch(options: GuardedCommandWatchOptions): G
     watch: (process) => {
       if (watched === process) return
       watched = process
-      void look(process)
+      void poll(process)
     },
     ended: (process, code) => {
       codes.set(process, code)
       // If the exit was already reported without an exit code, report it again with the code.
       if (watched === process || isProcessAlive(process, root)) return
       watched = process
-      void look(process)
+      void poll(process)
     },
     stop: () => {
       watched = null
@@ -69,12 +69,12 @@ export async function isShuttingDown(root = '/'): Promise<boolean> {
   if (existsSync(join(root, 'run/systemd/shutdown/scheduled'))) return true
   if (existsSync(join(root, 'run/openrc/rc.stopping'))) return true
   if (!existsSync(join(root, 'run/systemd/system'))) return false
-  const asking = { timeoutMs: ASK_MS } as const
+  const asking = { timeoutMs: QUERY_TIMEOUT_MS } as const
   // Ask logind first. `reboot` returns once logind has the request, but logind passes it to systemd only after programs
   // release their inhibitor locks, which can take half a minute or more.
   const ordered = await runProgram('busctl', ['get-property', ...LOGIND, 'PreparingForShutdown'], asking)
   if (ordered.stdout.trim() === 'b true') return true
   // Use the output, because only `running` exits with 0. A timeout counts as a shutdown until the next poll.
-  const said = await runProgram('systemctl', ['is-system-running'], asking)
-  return said.isTimedOut || said.stdout.trim() === 'stopping'
+  const state = await runProgram('systemctl', ['is-system-running'], asking)
+  return state.isTimedOut || state.stdout.trim() === 'stopping'
 }

@@ -16,7 +16,7 @@ import { checkedSmall, type ImageBlobs, taggedRoot } from './registry/blobs.ts'
 
 const dockerSchema = z.array(z.object({ Config: z.string(), Layers: z.array(z.string()).min(1) })).length(1)
 
-interface Kept {
+interface StoredBlob {
   readonly digest: string
   readonly size: number
 }
@@ -33,7 +33,7 @@ export async function archiveBlobs(
   const sizes = new Map([...kept.values()].map(({ digest, size }) => [digest, size]))
   const file = async ({ digest, size }: OciDescriptor): Promise<string> => {
     if (sizes.get(digest) === size) return at(digest)
-    throw unfit(name, `it has no file with the digest ${digest} and ${size} bytes`)
+    throw badArchive(name, `it has no file with the digest ${digest} and ${size} bytes`)
   }
   return {
     name,
@@ -44,7 +44,7 @@ export async function archiveBlobs(
         return tag === null ? bytes : taggedRoot(bytes, tag, name)
       }
       const docker = kept.get('manifest.json')
-      if (docker === undefined) throw unfit(name, 'it has neither index.json nor manifest.json')
+      if (docker === undefined) throw badArchive(name, 'it has neither index.json nor manifest.json')
       return manifestOf(await readFile(at(docker.digest)), kept, name)
     },
     document: async (descriptor) => readFile(await file(checkedSmall(descriptor, name))),
@@ -52,20 +52,20 @@ export async function archiveBlobs(
   }
 }
 
-function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, Kept>, name: string): Uint8Array {
+function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, StoredBlob>, name: string): Uint8Array {
   const parsed = dockerSchema.safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
-  if (!parsed.success) throw unfit(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
+  if (!parsed.success) throw badArchive(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
   const [{ Config, Layers }] = parsed.data as [z.infer<typeof dockerSchema>[number]]
-  const of = (file: string): Kept => {
+  const of = (file: string): StoredBlob => {
     const found = kept.get(posix.normalize(file))
-    if (found === undefined) throw unfit(name, `it has no file ${file}`)
+    if (found === undefined) throw badArchive(name, `it has no file ${file}`)
     return found
   }
   return Buffer.from(JSON.stringify({ config: of(Config), layers: Layers.map(of) }))
 }
 
-async function unpack(path: string, work: string, name: string): Promise<Map<string, Kept>> {
-  const kept = new Map<string, Kept>()
+async function unpack(path: string, work: string, name: string): Promise<Map<string, StoredBlob>> {
+  const kept = new Map<string, StoredBlob>()
   const links: [from: string, to: string][] = []
   try {
     for await (const { header, body } of tarEntries(createReadStream(path))) {
@@ -76,7 +76,7 @@ async function unpack(path: string, work: string, name: string): Promise<Map<str
     }
   } catch (error) {
     if (errorCode(error) !== null) throw error
-    throw unfit(name, errorText(error))
+    throw badArchive(name, errorText(error))
   }
   for (const [from, to] of links) {
     const target = kept.get(to)
@@ -85,11 +85,11 @@ async function unpack(path: string, work: string, name: string): Promise<Map<str
   return kept
 }
 
-async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<Kept> {
+async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<StoredBlob> {
   const hash = createHash('sha256')
-  const beside = join(work, 'unnamed')
+  const temporary = join(work, 'unnamed')
   let size = 0
-  const file = await open(beside, 'w', 0o600)
+  const file = await open(temporary, 'w', 0o600)
   try {
     for await (const chunk of body) {
       hash.update(chunk)
@@ -100,11 +100,11 @@ async function keep(body: AsyncIterable<Uint8Array>, work: string): Promise<Kept
     await file.close()
   }
   const hex = hash.digest('hex')
-  await rename(beside, join(work, hex))
+  await rename(temporary, join(work, hex))
   return { digest: `sha256:${hex}`, size }
 }
 
-const unfit = (name: string, why: string): SlotError =>
+const badArchive = (name: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${name} contains no container image: ${why}`,

@@ -114,7 +114,7 @@ export async function extractLayer(
   try {
     preparation = await planLayer(entriesOf(path, diffId), {
       kindOf: (at) => kindIn(tree, at),
-      leadsTo: (link) => directoryBehind(tree, link),
+      leadsTo: (link) => resolveDirectory(tree, link),
     })
   } catch (error) {
     throw refuse(error)
@@ -184,7 +184,7 @@ function kindIn(tree: string, path: string): LayerEntryKind | null {
 const LINKS_MAX = 40
 
 /** Resolves a symlink to a directory as if chrooted into `tree`. Returns null if the target is not a directory. */
-function directoryBehind(tree: string, link: string): string | null {
+function resolveDirectory(tree: string, link: string): string | null {
   let at = ''
   const ahead = link.split('/')
   for (let links = 0; ahead.length > 0; ) {
@@ -202,7 +202,7 @@ function directoryBehind(tree: string, link: string): string | null {
 }
 
 /** Builds a tar option that rewrites `link` to its target in member names and hard links, but not in symlinks. */
-const changedPath = ([link, home]: readonly [string, string]): string => {
+const transformOption = ([link, home]: readonly [string, string]): string => {
   const quoted = link.replaceAll(/[\\^$.*[\],]/g, '\\$&')
   const to = home === '' ? '' : `${home.replaceAll(/[\\&,]/g, '\\$&')}/`
   return `--transform=flags=rhS;s,^\\(\\./\\)*${quoted}/,${to},`
@@ -215,7 +215,7 @@ async function untar(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const options = ['--numeric-owner', '--same-owner', '-p', '--xattrs', '--xattrs-include=*', '--acls']
-  const names = [...[...through].map(changedPath), '--exclude=.wh.*']
+  const names = [...[...through].map(transformOption), '--exclude=.wh.*']
   const result = await runProgram('tar', ['-x', '-f', '-', '-C', tree, ...options, ...names], {
     input: await uncompressed(path),
     env: { LC_ALL: 'C' },

@@ -21,12 +21,12 @@ const descriptorSchema = z.object({
 export type OciDescriptor = z.infer<typeof descriptorSchema>
 
 /** The maximum number of layers in an image, or of manifests in an index. Real images have fewer. */
-const MANY = 512
+const ENTRIES_MAX = 512
 
-const indexSchema = z.object({ manifests: z.array(descriptorSchema).min(1).max(MANY) })
+const indexSchema = z.object({ manifests: z.array(descriptorSchema).min(1).max(ENTRIES_MAX) })
 const manifestSchema = z.object({
   config: descriptorSchema,
-  layers: z.array(descriptorSchema).min(1).max(MANY),
+  layers: z.array(descriptorSchema).min(1).max(ENTRIES_MAX),
 })
 export type OciManifest = z.infer<typeof manifestSchema>
 
@@ -34,7 +34,7 @@ const configSchema = z.object({
   architecture: z.string().max(64),
   os: z.string().max(64),
   config: z.object({ Labels: z.record(z.string(), z.string()).nullish() }).nullish(),
-  rootfs: z.object({ diff_ids: z.array(blobDigestSchema).min(1).max(MANY) }),
+  rootfs: z.object({ diff_ids: z.array(blobDigestSchema).min(1).max(ENTRIES_MAX) }),
 })
 export type ImageConfig = z.infer<typeof configSchema>
 

@@ -61,11 +61,11 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
   refuseUnsigned(wanted, source, options)
   switch (source.kind) {
     case 'file':
-      return await finished(await existing(source.path), wanted, options)
+      return await checkImage(await requireFile(source.path), wanted, options)
     case 'address':
-      return await finished(await fetched(source.url, wanted, options), wanted, options)
+      return await checkImage(await download(source.url, wanted, options), wanted, options)
     case 'directory':
-      return await built(options, (path) => makeFileSystem(source.path, path, options.signal), wanted.version)
+      return await build(options, (path) => makeFileSystem(source.path, path, options.signal), wanted.version)
     case 'registry':
     case 'archive':
     case 'layout':
@@ -93,7 +93,7 @@ function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { ke
   parseSignature(signature)
 }
 
-async function existing(path: string): Promise<string> {
+async function requireFile(path: string): Promise<string> {
   const found = await stat(path).catch(() => null)
   if (found?.isFile() === true) return path
   throw new SlotError(
@@ -103,7 +103,11 @@ async function existing(path: string): Promise<string> {
   )
 }
 
-async function fetched(url: string, { digest }: PrepareRequest, { ensure }: PrepareOptions): Promise<string> {
+async function download(
+  url: string,
+  { digest }: PrepareRequest,
+  { ensure }: PrepareOptions,
+): Promise<string> {
   if (digest === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
@@ -122,7 +126,7 @@ async function fetched(url: string, { digest }: PrepareRequest, { ensure }: Prep
   }
 }
 
-async function finished(
+async function checkImage(
   path: string,
   wanted: PrepareRequest,
   options: PrepareOptions,
@@ -135,7 +139,7 @@ async function finished(
       'the image is damaged, or a different one: fetch it again; the slots are unchanged',
     )
   }
-  await verified(path, wanted, options)
+  await checkSignature(path, wanted, options)
   const found = await inspectImage(path, options.arch)
   const { size } = await stat(path)
   return { path, digest, size, version: wanted.version ?? found.version, ref: null }
@@ -174,7 +178,7 @@ async function container(
       await extractLayer(await blobs.file(layer), diffIds[i] ?? '', tree, blobs.name, options.signal)
     }
     const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
-    const image = await built(options, make, wanted.version ?? versionIn(config))
+    const image = await build(options, make, wanted.version ?? versionIn(config))
     await rm(join(options.directory, LAYERS), { recursive: true, force: true })
     return image
   } finally {
@@ -205,8 +209,8 @@ async function blobsOf(
     case 'registry': {
       const { reference } = source
       const work = join(directory, LAYERS)
-      const patience = backoffMs === undefined ? {} : { backoffMs }
-      return registryBlobs({ reference, registries, work, env, signal, ...patience })
+      const backoff = backoffMs === undefined ? {} : { backoffMs }
+      return registryBlobs({ reference, registries, work, env, signal, ...backoff })
     }
   }
 }
@@ -229,7 +233,7 @@ async function rootOf(
   }
   const signed = join(work, 'manifest')
   await writeFile(signed, root)
-  await verified(signed, wanted, options)
+  await checkSignature(signed, wanted, options)
   let document = parseDocument(root, blobs.name)
   // `docker save` and buildx nest the image's index inside the archive's index.
   for (let depth = 0; document.kind === 'index' && depth < INDEXES_MAX; depth++) {
@@ -244,7 +248,7 @@ async function rootOf(
   )
 }
 
-async function verified(
+async function checkSignature(
   path: string,
   { signature }: PrepareRequest,
   { keys }: PrepareOptions,
@@ -253,26 +257,26 @@ async function verified(
   await verifySignature(path, parseSignature(signature), keys)
 }
 
-async function built(
+async function build(
   options: PrepareOptions,
   make: (path: string) => Promise<void>,
   version: string | null,
 ): Promise<PreparedImage> {
-  const beside = join(options.directory, 'unfinished.img')
+  const temporary = join(options.directory, 'unfinished.img')
   for (const name of await readdir(options.directory)) {
     if (name.endsWith('.img')) await rm(join(options.directory, name))
   }
   try {
-    await make(beside)
-    await addMountPoints(beside)
-    const found = await inspectImage(beside, options.arch)
-    const digest = await sha256Of(beside)
+    await make(temporary)
+    await addMountPoints(temporary)
+    const found = await inspectImage(temporary, options.arch)
+    const digest = await sha256Of(temporary)
     const path = join(options.directory, `${digest}.img`)
-    await rename(beside, path)
+    await rename(temporary, path)
     await syncDirectory(options.directory)
     const { size } = await stat(path)
     return { path, digest, size, version: version ?? found.version, ref: null }
   } finally {
-    await rm(beside, { force: true })
+    await rm(temporary, { force: true })
   }
 }

@@ -74,9 +74,9 @@ export interface ClusterRebooters {
 }
 
 /** How often to check for leadership, which determines how soon a new leader scans the cluster. */
-const LOOK_MS = 10_000
+const POLL_MS = 10_000
 /** The interval between scans of the cluster, because a reboot operator can be installed at any time. */
-const AGAIN_MS = 10 * 60_000
+const RESCAN_MS = 10 * 60_000
 
 export function watchClusterRebooters(
   options: LocalControlPlane & { readonly log: WriteLog },
@@ -90,14 +90,14 @@ export function watchClusterRebooters(
         found = []
         next = 0
       } else if (performance.now() >= next) {
-        next = performance.now() + AGAIN_MS
+        next = performance.now() + RESCAN_MS
         found = await withOwnApi(options, findClusterRebooters)
       }
-      return LOOK_MS
+      return POLL_MS
     },
     onError(error) {
       options.log('warn', 'rebooter.unknown', { message: errorText(error) })
-      return LOOK_MS
+      return POLL_MS
     },
   })
   return { found: () => found, stop: () => loop.stop() }

@@ -95,7 +95,7 @@ const REBOOTERS: readonly Rebooter[] = [
     off: mask('zincati.service'),
     // With updates disabled, Zincati stays active and reports that in its status (zincati: update_agent/actor.rs).
     isTame: (shell) =>
-      says(shell, /disabled by configuration/, 'systemctl', 'show', '-p', 'StatusText', 'zincati.service'),
+      prints(shell, /disabled by configuration/, 'systemctl', 'show', '-p', 'StatusText', 'zincati.service'),
   },
   {
     unit: 'rpm-ostreed-automatic.timer',
@@ -109,7 +109,7 @@ const REBOOTERS: readonly Rebooter[] = [
     does: 'reboots after updates that ask for it (unattended-upgrades)',
     off: `echo 'Unattended-Upgrade::Automatic-Reboot "false";' >${APT_FILE}`,
     isTame: async (shell) =>
-      !(await says(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
+      !(await prints(shell, /::Automatic-Reboot "(true|1|yes|on)"/i, 'apt-config', 'dump')),
   },
   ...['dnf-automatic.timer', 'dnf-automatic-install.timer', 'dnf5-automatic.timer'].map((unit) => ({
     unit,
@@ -125,7 +125,7 @@ const REBOOTERS: readonly Rebooter[] = [
     off: `rm -f /etc/systemd/system/${PHONE_HOME}; ${mask(PHONE_HOME)}`,
     isTame: async (shell) => {
       const asked = ['config', 'get', 'phonehome.allowed_commands']
-      const { exitCode, stdout } = await shell.run('kairos-agent', asked).catch(() => NOT_SAID)
+      const { exitCode, stdout } = await shell.run('kairos-agent', asked).catch(() => NO_OUTPUT)
       const allowed = stdout.trim()
       // By default, upgrades and reboots are allowed.
       if (exitCode !== 0 || allowed === '' || allowed === 'null') return false
@@ -139,15 +139,15 @@ const REBOOTERS: readonly Rebooter[] = [
     isTame: async (shell) =>
       // snapd reboots only on Ubuntu Core. On other systems, snaps are not part of the boot.
       !/\bsnapd_recovery_mode=|\bsnap_core=/.test((await shell.read('/proc/cmdline')) ?? '') ||
-      (await says(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
+      (await prints(shell, /\bforever\b/, 'snap', 'get', 'system', 'refresh.hold')),
   },
 ]
 
-const NOT_SAID = { exitCode: 1, stdout: '' }
+const NO_OUTPUT = { exitCode: 1, stdout: '' }
 
-async function says(shell: Shell, what: RegExp, program: string, ...args: string[]): Promise<boolean> {
+async function prints(shell: Shell, what: RegExp, program: string, ...args: string[]): Promise<boolean> {
   // The unit may exist although the program is not installed. Treat that as empty output.
-  const { stdout } = await shell.run(program, args).catch(() => NOT_SAID)
+  const { stdout } = await shell.run(program, args).catch(() => NO_OUTPUT)
   return what.test(stdout)
 }
 
@@ -189,17 +189,17 @@ export interface RebooterWatchOptions {
 }
 
 /** The interval between scans, because an updater can be installed later or re-enabled by a package update. */
-const AGAIN_MS = 10 * 60_000
+const RESCAN_MS = 10 * 60_000
 
 export function watchRebooters({
   shell,
   isAllowed,
   log,
-  againMs = AGAIN_MS,
+  againMs = RESCAN_MS,
 }: RebooterWatchOptions): RebooterWatch {
   let inCluster: ClusterRebooters | null = null
   let found: readonly Rebooter[] = []
-  const look = async (): Promise<void> => {
+  const scan = async (): Promise<void> => {
     found = await findRebooters(shell)
     if (!isAllowed || found.length === 0) return
     for (const { unit, off } of found) {
@@ -210,7 +210,7 @@ export function watchRebooters({
     found = await findRebooters(shell)
   }
   const loop = new ControllerLoop({
-    reconcile: () => look().then(() => againMs),
+    reconcile: () => scan().then(() => againMs),
     onError(error) {
       log('warn', 'rebooter.unknown', { message: String(error) })
       return againMs

@@ -43,13 +43,13 @@ export class RolloutStepActions {
   readonly #options: RolloutStepActionsOptions
   readonly #record: RolloutStepRecord
   readonly #recovery: RecoveryRenewal
-  readonly #goingDown: RebootRequest
+  readonly #rebooter: RebootRequest
 
   constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord) {
     this.#options = options
     this.#record = record
     this.#recovery = new RecoveryRenewal(options)
-    this.#goingDown = new RebootRequest(options)
+    this.#rebooter = new RebootRequest(options)
   }
 
   async carryOut({ number, target, step }: OsOrder, ordered: StepContext): Promise<void> {
@@ -80,7 +80,7 @@ export class RolloutStepActions {
         if (drainedFor(turn, status, engine.declares) === step.attempt) return
         if (turn.kind === 'up' && turn.attempt === step.attempt && turn.bootId !== status.bootId)
           await this.#refuse(step.attempt, target === null ? SAME_AGAIN : NOT_BOOTED)
-        else if (target === null) await this.#prepareWayBack(step.attempt, status, ordered)
+        else if (target === null) await this.#prepareRollback(step.attempt, status, ordered)
         else await this.#prepare(number, step.attempt, target, status, ordered)
         return
       case 'refuse':
@@ -99,11 +99,11 @@ export class RolloutStepActions {
         log('info', 'slots.confirmed', { attempt: step.attempt })
         return
       case 'disown':
-        if (!engine.declares.rollbackReboots) await this.#giveUp(step.attempt, step.reason, status)
+        if (!engine.declares.rollbackReboots) await this.#failTrial(step.attempt, step.reason, status)
         return
       case 'rollback':
-        if (await this.#giveUp(step.attempt, step.reason, status))
-          await this.#goingDown.order(step.attempt, engine.declares.rollbackReboots)
+        if (await this.#failTrial(step.attempt, step.reason, status))
+          await this.#rebooter.order(step.attempt, engine.declares.rollbackReboots)
         return
     }
   }
@@ -125,8 +125,8 @@ export class RolloutStepActions {
     if (stageArms) await engine.prefetch?.(image)
     else {
       await engine.stage(image)
-      const unjudged = await stagedImageError()
-      if (unjudged !== null) throw unjudged
+      const imageError = await stagedImageError()
+      if (imageError !== null) throw imageError
     }
     await this.#record.note({ image: { number, digest: image.digest } })
     log('info', 'slots.staged', { number, digest: image.digest })
@@ -146,16 +146,16 @@ export class RolloutStepActions {
       throw new SlotError('MUSTER_E_SLOT_NOT_STAGED', 'the image is not staged', 'wait')
     // Staging may download gigabytes, so stage before the drain if staging can be undone without a reboot.
     const isEarly = stageArms && !rollbackReboots
-    if (isEarly && !(await this.#stageInTurn(attempt, target, ordered))) return
+    if (isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
     // Make all other boot changes after the drain, so that a failed drain leaves the current image as the default.
-    if (!(await this.#empty(attempt, ordered))) return
-    if (stageArms && !isEarly && !(await this.#stageInTurn(attempt, target, ordered))) return
+    if (!(await this.#drain(attempt, ordered))) return
+    if (stageArms && !isEarly && !(await this.#stageInStep(attempt, target, ordered))) return
     if (!stageArms && !armReboots) await engine.arm({ attempt, digest: image.digest })
     await this.#becomeReady(attempt, status, null)
   }
 
   /** Stages the image during the rollout step. Returns false if the image is already running or is rejected. */
-  async #stageInTurn(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
+  async #stageInStep(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
     const { engine, stagedImageError } = this.#options
     const { trial, bootId } = await engine.status()
     if (trial?.attempt === attempt) return true
@@ -166,29 +166,29 @@ export class RolloutStepActions {
       await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
       return false
     }
-    const unjudged = await stagedImageError()
-    if (unjudged !== null) {
+    const imageError = await stagedImageError()
+    if (imageError !== null) {
       await engine.unstage?.()
-      await this.#refuse(attempt, unjudged.message)
+      await this.#refuse(attempt, imageError.message)
       return false
     }
     if (!engine.declares.armReboots) await engine.arm({ attempt, digest: image.digest })
     return true
   }
 
-  async #prepareWayBack(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
+  async #prepareRollback(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
     const { reversible } = status
     if (reversible === null) return await this.#refuse(attempt, 'has nothing to go back to')
     // If the image broke the other machines too, no replacement pod gets ready, and disruption budgets block the drain.
-    if (!(await this.#empty(attempt, ordered, this.#options.isBroken?.()))) return
+    if (!(await this.#drain(attempt, ordered, this.#options.isBroken?.()))) return
     if (!this.#options.engine.declares.rollbackReboots) {
       await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt: reversible })
-      if (!(await this.#goBack(attempt, reversible))) return
+      if (!(await this.#rollBack(attempt, reversible))) return
     }
     await this.#becomeReady(attempt, status, reversible)
   }
 
-  async #goBack(attempt: number, undone: number): Promise<boolean> {
+  async #rollBack(attempt: number, undone: number): Promise<boolean> {
     try {
       this.#options.carried?.undo()
       await this.#options.engine.rollback(undone, 'all machines went back')
@@ -206,7 +206,7 @@ export class RolloutStepActions {
   }
 
   /** Drains the node. Returns false, and records the attempt as refused, if a drain error prevents the reboot. */
-  async #empty(attempt: number, { signal }: StepContext, mayLeavePods = false): Promise<boolean> {
+  async #drain(attempt: number, { signal }: StepContext, mayLeavePods = false): Promise<boolean> {
     const { engine, drainer, log } = this.#options
     await this.#record.note({ isEmpty: true })
     try {
@@ -229,13 +229,13 @@ export class RolloutStepActions {
    */
   async #withdraw(): Promise<void> {
     try {
-      await this.#restore()
+      await this.#uncordon()
     } finally {
       await this.#disarm()
     }
   }
 
-  async #restore(): Promise<void> {
+  async #uncordon(): Promise<void> {
     if (!this.#record.isEmpty) return
     await this.#options.drainer.uncordon()
     await this.#record.note({ isEmpty: false })
@@ -261,7 +261,7 @@ export class RolloutStepActions {
 
   async #refuse(attempt: number, reason: string): Promise<void> {
     await this.#record.move(this.#offTrial(), { kind: 'refused', attempt, reason })
-    await this.#restore()
+    await this.#uncordon()
   }
 
   async #reboot(attempt: number, status: SlotStatus): Promise<void> {
@@ -273,13 +273,13 @@ export class RolloutStepActions {
     const { armReboots, rollbackReboots } = engine.declares
     if (turn.undoes === null) {
       if (armReboots) await engine.arm({ attempt, digest: image?.digest ?? '' })
-      await this.#goingDown.order(attempt, armReboots)
-    } else if (!rollbackReboots || (await this.#goBack(attempt, status.reversible ?? turn.undoes)))
-      await this.#goingDown.order(attempt, rollbackReboots)
+      await this.#rebooter.order(attempt, armReboots)
+    } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? turn.undoes)))
+      await this.#rebooter.order(attempt, rollbackReboots)
   }
 
   /** Marks the trial boot as failed and selects the previous image. Returns false if this attempt is not on trial. */
-  async #giveUp(attempt: number, reason: string, { bootId }: SlotStatus): Promise<boolean> {
+  async #failTrial(attempt: number, reason: string, { bootId }: SlotStatus): Promise<boolean> {
     const { engine, log } = this.#options
     const { turn } = this.#record
     if (turn.kind === 'leaving') return turn.attempt === attempt

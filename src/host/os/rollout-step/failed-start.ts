@@ -16,15 +16,15 @@ import type { SlotEngine } from '../slot-engine.ts'
 import { rebootMachine } from './reboot.ts'
 import { OnTrialError } from './trial-errors.ts'
 
-const BEGUN = 'run/muster.begun'
-const AGAIN_MS = 10_000
+const STARTED_MARKER = 'run/muster.begun'
+const RETRY_MS = 10_000
 const AUTO = { slots: 'auto', exec: null, talosNode: null } as const
 
 /** Records that the daemon started in this boot. Errors are ignored: a non-root daemon cannot reboot anyway. */
 export function noteStarted(root: string): void {
   try {
-    mkdirSync(dirname(join(root, BEGUN)), { recursive: true })
-    writeFileSync(join(root, BEGUN), '')
+    mkdirSync(dirname(join(root, STARTED_MARKER)), { recursive: true })
+    writeFileSync(join(root, STARTED_MARKER), '')
   } catch {}
 }
 
@@ -36,7 +36,7 @@ export async function afterFailedStart(
   stateDirectory: string,
   root = '/',
 ): Promise<unknown> {
-  const here = unstartedHere(env, stateDirectory, root)
+  const here = rollbackContext(env, stateDirectory, root)
   return (here === null ? null : await judgeFailedStart(error, here)) ?? error
 }
 
@@ -48,9 +48,9 @@ export interface FailedStart {
 }
 
 /** Returns the context for a rollback, or null if muster was started manually or already started once in this boot. */
-function unstartedHere(env: Environment, stateDirectory: string, root: string): FailedStart | null {
+function rollbackContext(env: Environment, stateDirectory: string, root: string): FailedStart | null {
   const isService = env.INVOCATION_ID !== undefined || env.RC_SVCNAME !== undefined
-  if (!isService || existsSync(join(root, BEGUN))) return null
+  if (!isService || existsSync(join(root, STARTED_MARKER))) return null
   const shell = systemShell({ env, notes: join(root, 'run/muster.notes'), root })
   const machine = { shell, stateDirectory: join(stateDirectory, 'os'), root }
   return {
@@ -65,7 +65,7 @@ function unstartedHere(env: Environment, stateDirectory: string, root: string): 
 
 export async function judgeFailedStart(
   error: unknown,
-  { engine: find, reboot, upMs, againMs = AGAIN_MS }: FailedStart,
+  { engine: find, reboot, upMs, againMs = RETRY_MS }: FailedStart,
 ): Promise<OnTrialError | null> {
   try {
     const engine = await find()
@@ -86,9 +86,9 @@ export async function judgeFailedStart(
     return new OnTrialError('this system failed its trial: the machine reboots into the previous one', {
       cause: error,
     })
-  } catch (fault) {
+  } catch (failure) {
     await sleep(againMs)
-    const message = `cannot tell yet whether this system is on trial: ${errorText(fault)}`
+    const message = `cannot tell yet whether this system is on trial: ${errorText(failure)}`
     return new OnTrialError(message, { cause: error })
   }
 }

@@ -19,7 +19,7 @@ export interface HealthChecksOptions extends HealthSettings {
 
 const PAUSE_MS = 10_000
 /** The maximum number of characters of a command, or of its output, that an error message quotes. */
-const SHOWN = 160
+const QUOTE_MAX = 160
 const OUTPUT_MAX = 16 * 1024
 
 export function startHealthChecks({
@@ -33,7 +33,7 @@ export function startHealthChecks({
   let dueAt = Number.NEGATIVE_INFINITY
   const stopped = new AbortController()
 
-  const look = async (): Promise<void> => {
+  const runChecks = async (): Promise<void> => {
     let found: string | null = null
     for (const command of commands) {
       // A check that cannot be started, for example for lack of memory, counts as failed.
@@ -50,7 +50,7 @@ export function startHealthChecks({
   return {
     failure: () => {
       const isDue = commands.length > 0 && round === null && performance.now() >= dueAt
-      if (isDue && !stopped.signal.aborted) round = look()
+      if (isDue && !stopped.signal.aborted) round = runChecks()
       return last
     },
     stop: async () => {
@@ -66,44 +66,44 @@ async function errorOf(
   env: HealthChecksOptions['env'],
   signal: AbortSignal,
 ): Promise<string | null> {
-  await using said = await anonymousFile()
+  await using output = await anonymousFile()
   // The check gets its own process group, so that its child processes can be killed with it.
   const child = spawn('/bin/sh', ['-c', command], {
     detached: true,
-    stdio: ['ignore', said.fd, said.fd],
+    stdio: ['ignore', output.fd, output.fd],
     env: { ...env, PATH: process.env.PATH },
   })
   const ended = await endOf(child, timeoutMs, signal)
   if (ended === 'good') return null
-  const words = (await readTail(said, OUTPUT_MAX)).trim().replace(/\s+/g, ' ').slice(-SHOWN)
-  return `${shortened(command)} ${ended}${words === '' ? '' : `: ${words}`}`
+  const text = (await readTail(output, OUTPUT_MAX)).trim().replace(/\s+/g, ' ').slice(-QUOTE_MAX)
+  return `${shortened(command)} ${ended}${text === '' ? '' : `: ${text}`}`
 }
 
 const shortened = (command: string): string =>
-  command.length <= SHOWN ? command : `${command.slice(0, SHOWN - 1)}…`
+  command.length <= QUOTE_MAX ? command : `${command.slice(0, QUOTE_MAX - 1)}…`
 
 function endOf(child: ChildProcess, timeoutMs: number, signal: AbortSignal): Promise<string> {
   return new Promise((resolve) => {
     let why: string | null = null
-    const end = (words: string): void => {
-      why ??= words
+    const end = (text: string): void => {
+      why ??= text
       killGroup(child)
     }
     const timer = setTimeout(() => end(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
     const leave = (): void => end('was stopped')
-    const settle = (words: string): void => {
+    const settle = (text: string): void => {
       clearTimeout(timer)
       signal.removeEventListener('abort', leave)
-      resolve(why ?? words)
+      resolve(why ?? text)
     }
     signal.addEventListener('abort', leave)
     if (signal.aborted) leave()
     child.once('error', (error) => settle(`does not run: ${error.message}`))
     child.once('exit', (code, by) => {
-      const words = code === 0 ? 'good' : code === null ? `was killed by ${by}` : `exited with code ${code}`
+      const text = code === 0 ? 'good' : code === null ? `was killed by ${by}` : `exited with code ${code}`
       // Kill any background processes that the check left running.
       killGroup(child)
-      settle(words)
+      settle(text)
     })
   })
 }

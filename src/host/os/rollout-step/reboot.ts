@@ -16,27 +16,27 @@ export async function rebootMachine(
   await (isSystemd ? runOrThrow(shell, 'systemctl', ['reboot']) : runOrThrow(shell, 'reboot', []))
 }
 
-interface GoingDownOptions {
+interface RebootOptions {
   reboot(): Promise<void>
   readonly log: WriteLog
   readonly downMs?: number
 }
 
 /** How long a shutdown may take. systemd gives each service 90 s to stop, and some services stop sequentially. */
-const DOWN_MS = 5 * 60_000
+const SHUTDOWN_TIMEOUT_MS = 5 * 60_000
 
 /** Requests a reboot, and repeats the request if the machine is still running after a timeout. */
 export class RebootRequest {
-  readonly #options: GoingDownOptions
+  readonly #options: RebootOptions
   #last: { readonly attempt: number; readonly at: number; readonly isLate: boolean } | null = null
 
-  constructor(options: GoingDownOptions) {
+  constructor(options: RebootOptions) {
     this.#options = options
   }
 
   /** @param isOrdered whether the system's update tool has already requested the reboot */
   async order(attempt: number, isOrdered: boolean): Promise<void> {
-    const { reboot, log, downMs = DOWN_MS } = this.#options
+    const { reboot, log, downMs = SHUTDOWN_TIMEOUT_MS } = this.#options
     const before = this.#last?.attempt === attempt ? this.#last : null
     if (before === null || performance.now() - before.at >= downMs) {
       log('info', 'slots.rebooting', { attempt })

@@ -47,7 +47,7 @@ export async function readRolloutStep(directory: string): Promise<RolloutStepMem
   const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
   const retried =
     tried === null || tried.again === null ? null : { digest: tried.digest, attempt: tried.again }
-  const turn = turnIn(rollout ?? NONE, tried)
+  const turn = decodeState(rollout ?? NONE, tried)
   return { turn, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
 }
 
@@ -76,11 +76,11 @@ const rolloutOf = ({ turn, image, isEmpty }: RolloutStepMemory): Rollout => ({
   staged: image,
   isEmpty,
   ...NONE,
-  ...doneFor(turn),
+  ...encodeState(turn),
 })
 
 /** Converts a state to rollout.json fields. Every release reads a null boot ID as "in an earlier boot". */
-function doneFor(turn: Turn): Partial<Done> {
+function encodeState(turn: Turn): Partial<Done> {
   if (turn.kind === 'idle') return {}
   const { attempt } = turn
   const before = { attempt, bootId: null }
@@ -119,7 +119,7 @@ function secondTryOf({ turn, retried }: RolloutStepMemory): SecondTry | null {
 }
 
 /** Reconstructs the state of the rollout step from the stored fields, using the newest attempt in any field. */
-function turnIn(done: Done, tried: SecondTry | null): Turn {
+function decodeState(done: Done, tried: SecondTry | null): Turn {
   const { emptied, rebooted, givenUp, refused, takenBack, staging } = done
   const named = [emptied, rebooted, givenUp, refused, staging].map((each) => each?.attempt)
   const attempts = [...named, takenBack, tried?.ran, tried?.again].filter((each) => each != null)

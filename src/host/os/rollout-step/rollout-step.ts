@@ -91,7 +91,7 @@ export interface RolloutStepMemory {
  * The states that take effect only after fsync, because the next boot relies on them. Other states take effect even if
  * they cannot be saved, because the image to roll back may have filled the disk.
  */
-const LASTING: ReadonlySet<Turn['kind']> = new Set(['staging', 'ready', 'down', 'again', 'refused'])
+const DURABLE_STATES: ReadonlySet<Turn['kind']> = new Set(['staging', 'ready', 'down', 'again', 'refused'])
 
 export class RolloutStepRecord {
   readonly #directory: string
@@ -121,7 +121,7 @@ export class RolloutStepRecord {
   }
 
   async note(changes: Partial<Pick<RolloutStepMemory, 'image' | 'isEmpty'>>): Promise<void> {
-    await this.#keep({ ...this.#known, ...changes })
+    await this.#save({ ...this.#known, ...changes })
   }
 
   /** Performs a state transition. `from` must be the current state, and only valid transitions compile. */
@@ -131,36 +131,36 @@ export class RolloutStepRecord {
   ): Promise<void> {
     if (from !== this.turn)
       throw new RangeError(`the turn is ${this.turn.kind} by now: it cannot be ${to.kind}`)
-    await this.#become(to)
+    await this.#setState(to)
   }
 
   async look(status: SlotStatus): Promise<void> {
     const { turn, retried } = this.#known
     const { trial, fallback } = status
-    if (trial?.isBooted === true) await this.#become(onTrial(turn, trial))
-    else if (fallback !== null && isNews(turn, fallback, status.bootId)) {
+    if (trial?.isBooted === true) await this.#setState(onTrial(turn, trial))
+    else if (fallback !== null && isNewFallback(turn, fallback, status.bootId)) {
       const { attempt, from: digest, reason } = fallback
       if (retried?.digest === digest || !mayRepeat(turn, fallback))
-        await this.#become({ kind: 'fallen', attempt, reason: reasonOf(fallback) })
+        await this.#setState({ kind: 'fallen', attempt, reason: reasonOf(fallback) })
       else {
-        await this.#become({ kind: 'again', attempt, digest })
+        await this.#setState({ kind: 'again', attempt, digest })
         this.#log('warn', 'slots.second-try', { attempt, reason })
       }
-    } else await this.#become(afterBoot(turn, status.bootId))
+    } else await this.#setState(afterBoot(turn, status.bootId))
   }
 
-  async #become(turn: Turn): Promise<void> {
+  async #setState(turn: Turn): Promise<void> {
     if (isDeepStrictEqual(turn, this.turn)) return
     const again = turn.kind === 'again' ? { digest: turn.digest, attempt: turn.attempt } : null
     const known = { ...this.#known, turn, retried: again ?? this.#known.retried }
-    if (LASTING.has(turn.kind)) return await this.#keep(known)
+    if (DURABLE_STATES.has(turn.kind)) return await this.#save(known)
     this.#known = known
-    await this.#keep(known).catch((error: unknown) => {
+    await this.#save(known).catch((error: unknown) => {
       this.#log('warn', 'slots.not-noted', { message: errorText(error) })
     })
   }
 
-  async #keep(known: RolloutStepMemory): Promise<void> {
+  async #save(known: RolloutStepMemory): Promise<void> {
     await writeRolloutStep(this.#directory, known)
     this.#known = known
   }
@@ -175,7 +175,7 @@ function onTrial(turn: Turn, { attempt, digest, triesLeft }: Trial): Turn {
 }
 
 /** Returns whether the fallback belongs to the latest rollout step, or to a later step that was never recorded. */
-function isNews(turn: Turn, { attempt }: Fallback, bootId: string | null): boolean {
+function isNewFallback(turn: Turn, { attempt }: Fallback, bootId: string | null): boolean {
   // A step that began in this boot has no outcome yet, so the fallback belongs to an earlier trial boot.
   if ('bootId' in turn && turn.bootId === bootId) return false
   if (turn.kind === 'idle' || attempt > turn.attempt) return true
@@ -189,9 +189,9 @@ function isNews(turn: Turn, { attempt }: Fallback, bootId: string | null): boole
  */
 function mayRepeat(turn: Turn, { attempt, reason }: Fallback): boolean {
   if (reason === 'unhealthy' || reason === 'unreadable') return false
-  const isOfTurn = turn.kind !== 'idle' && turn.attempt === attempt
-  if (isOfTurn && (turn.kind === 'leaving' || turn.kind === 'fallen')) return false
-  return reason === 'never-armed' || (isOfTurn && turn.kind === 'trial' && !turn.isCounted)
+  const isSameAttempt = turn.kind !== 'idle' && turn.attempt === attempt
+  if (isSameAttempt && (turn.kind === 'leaving' || turn.kind === 'fallen')) return false
+  return reason === 'never-armed' || (isSameAttempt && turn.kind === 'trial' && !turn.isCounted)
 }
 
 /** Formats a fallback reason for display, such as `never armed: the power was cut …`. */

@@ -17,7 +17,7 @@ import { runOrThrow, type Shell } from '../shell.ts'
 import { type SlotEngine, SlotError } from '../slot-engine.ts'
 
 /** A shell script that checks a system's muster installation, and prints a keyword and details for each finding. */
-const LOOK = `
+const CHECK_SCRIPT = `
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 [ -z "$1" ] || command -v "$1" >/dev/null || echo toolless
 command -v muster >/dev/null || { echo missing; exit 0; }
@@ -61,7 +61,7 @@ fi
  * A shell script that assembles the new root in a temporary mount namespace and runs the check in it. It copies
  * muster's files from /etc, because OSTree and others preserve local changes there. The Kairos layout does not.
  */
-const LAY_OUT = `
+const CHROOT_SCRIPT = `
 set -e
 mount -t tmpfs -o mode=755 tmpfs "$1"
 cd "$1"
@@ -89,9 +89,9 @@ for at in dev proc sys run; do mount -o bind "/$at" "$at"; done
 exec chroot . /bin/sh -c "$2" look "$3"
 `
 
-type Fault = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside' | 'older' | 'shut'
+type Finding = 'toolless' | 'missing' | 'idle' | 'astray' | 'ends' | 'refuses' | 'beside' | 'older' | 'shut'
 
-const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
+const MESSAGES: Readonly<Record<Finding, (detail: string) => string>> = {
   toolless: (tool) =>
     `it has no ${tool}, which muster needs to recognise it: install that when you build the image`,
   missing: () => 'it does not contain muster: install that below /usr when you build the image',
@@ -103,14 +103,14 @@ const WORDS: Readonly<Record<Fault, (said: string) => string>> = {
   older: (level) =>
     `its muster is too old for the cluster’s format level ${level}: install the current muster when you build the image`,
   shut: () => 'it cannot open an encrypted disk: build it with the current `muster image build`',
-  beside: (said) => said,
-  ends: (said) => `its muster does not start: install it again when you build the image (${said})`,
+  beside: (detail) => detail,
+  ends: (detail) => `its muster does not start: install it again when you build the image (${detail})`,
 }
 
 /** The timeout of the check. The first start of muster from a new image can be slow on an SD card. */
-const LOOK_MS = 5 * 60_000
+const CHECK_MS = 5 * 60_000
 /** The maximum number of characters of program output to quote. The message puts the fix before that output. */
-const SAID_MAX = 200
+const DETAIL_MAX = 200
 
 export interface StagedImageCheckOptions {
   readonly shell: Shell
@@ -129,18 +129,18 @@ export async function stagedImageError(
   try {
     const root = (await engine.stagedRoot?.()) ?? null
     if (root === null) return null
-    if (root.path.endsWith('.efi')) return await whyUnjudgedPacked(root.path, shell)
+    if (root.path.endsWith('.efi')) return await checkUki(root.path, shell)
     await mkdir(point, { recursive: true })
     const tool = root.tool ?? ''
-    const layOut = ['-m', 'sh', '-c', LAY_OUT, root.path, point, LOOK, tool]
-    const there = faultsIn(await runOrThrow(shell, 'unshare', layOut, { timeoutMs: LOOK_MS }), level)
-    if (there.size === 0) return null
-    const here = faultsIn(
-      await runOrThrow(shell, 'sh', ['-c', LOOK, 'look', tool], { timeoutMs: LOOK_MS }),
+    const args = ['-m', 'sh', '-c', CHROOT_SCRIPT, root.path, point, CHECK_SCRIPT, tool]
+    const inImage = findingsIn(await runOrThrow(shell, 'unshare', args, { timeoutMs: CHECK_MS }), level)
+    if (inImage.size === 0) return null
+    const inRunning = findingsIn(
+      await runOrThrow(shell, 'sh', ['-c', CHECK_SCRIPT, 'look', tool], { timeoutMs: CHECK_MS }),
       level,
     )
-    const found = [...there].find(([fault]) => !here.has(fault))
-    return found === undefined ? null : unjudged(...found, tool)
+    const found = [...inImage].find(([finding]) => !inRunning.has(finding))
+    return found === undefined ? null : imageError(...found, tool)
   } catch (error) {
     log('warn', 'slots.not-looked-into', { message: errorText(error) })
     return null
@@ -148,30 +148,30 @@ export async function stagedImageError(
 }
 
 /** Checks that a unified kernel image contains muster's files, because muster cannot be run inside such an image. */
-async function whyUnjudgedPacked(path: string, shell: Shell): Promise<SlotError | null> {
+async function checkUki(path: string, shell: Shell): Promise<SlotError | null> {
   const needed = { missing: 'usr/bin/muster', idle: 'usr/bin/agent-provider-muster' } as const
   const names = await namesInUki(path, Object.values(needed))
-  for (const fault of ['missing', 'idle'] as const) {
-    const name = needed[fault]
-    if (!names.has(name) && (await shell.has(`/${name}`))) return unjudged(fault, '', '')
+  for (const finding of ['missing', 'idle'] as const) {
+    const name = needed[finding]
+    if (!names.has(name) && (await shell.has(`/${name}`))) return imageError(finding, '', '')
   }
   return null
 }
 
-const unjudged = (fault: Fault, said: string, tool: string): SlotError =>
+const imageError = (finding: Finding, detail: string, tool: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `muster could not check the image after the reboot: ${WORDS[fault](fault === 'toolless' ? tool : said)}`,
+    `muster could not check the image after the reboot: ${MESSAGES[finding](finding === 'toolless' ? tool : detail)}`,
     'this machine keeps running its current system',
   )
 
-const faultsIn = (text: string, level: number): ReadonlyMap<Fault, string> =>
+const findingsIn = (text: string, level: number): ReadonlyMap<Finding, string> =>
   new Map(
-    text.split('\n').flatMap((line): readonly (readonly [Fault, string])[] => {
-      const [word = '', ...said] = line.trim().split(/\s+/)
-      if (word === 'version') return levelIn(said.join(' ')) < level ? [['older', String(level)]] : []
-      if (word === 'config') return errorsOf(said.join(' '))
-      return isError(word) ? [[word, said.join(' ').slice(0, SAID_MAX)]] : []
+    text.split('\n').flatMap((line): readonly (readonly [Finding, string])[] => {
+      const [word = '', ...detail] = line.trim().split(/\s+/)
+      if (word === 'version') return levelIn(detail.join(' ')) < level ? [['older', String(level)]] : []
+      if (word === 'config') return errorsOf(detail.join(' '))
+      return isError(word) ? [[word, detail.join(' ').slice(0, DETAIL_MAX)]] : []
     }),
   )
 
@@ -179,7 +179,7 @@ const faultsIn = (text: string, level: number): ReadonlyMap<Fault, string> =>
 const levelIn = (text: string): number =>
   levelOf(z.object({ level: z.number() }).safeParse(jsonOrNull(text)).data)
 
-const isError = (word: string): word is Fault => Object.hasOwn(WORDS, word)
+const isError = (word: string): word is Finding => Object.hasOwn(MESSAGES, word)
 
 const checkSchema = z.object({
   faults: z
@@ -188,7 +188,7 @@ const checkSchema = z.object({
 })
 
 /** Finds fatal errors in the output of `muster config check --json`. The matched text is the same in all releases. */
-function errorsOf(text: string): readonly (readonly [Fault, string])[] {
+function errorsOf(text: string): readonly (readonly [Finding, string])[] {
   // Ignore output that is not JSON. Any real error will show when muster starts in the trial boot.
   const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
   const unknown = faults.find(({ message }) => message === 'unknown key')

@@ -51,7 +51,7 @@ export async function fetchForSystem(
   const { keys, arch } = options
   const { digest, size, source, signature } = imageFor(target, arch)
   const { version } = target
-  if (source !== null && !isAddress(source)) {
+  if (source !== null && !isUrl(source)) {
     if (keys.length > 0) {
       // Require a pinned digest, because a tag may no longer point to the image that was signed.
       if (!source.endsWith(`@sha256:${digest}`)) throw unsignable(source)
@@ -68,7 +68,7 @@ export async function fetchForSystem(
   return { digest, version, path, size, ref: null }
 }
 
-const isAddress = (source: string | null): boolean => /^(https?|file):/.test(source ?? '')
+const isUrl = (source: string | null): boolean => /^(https?|file):/.test(source ?? '')
 
 const unsigned = (what: string): SlotError =>
   new SlotError(
@@ -82,7 +82,7 @@ async function fileOf(target: OsRelease, { ensure, signal, arch, progress }: Fet
   if (size !== null && size > ARTEFACT_BYTES_MAX) throw tooLarge(target.version ?? 'the image', size)
   return await ensure(
     // A container source has no URL here. Peers supply the file system image that one machine built from it.
-    { sha256: digest, size, url: isAddress(source) ? source : null, name: target.version ?? 'image' },
+    { sha256: digest, size, url: isUrl(source) ? source : null, name: target.version ?? 'image' },
     { signal, ...(progress === undefined ? {} : { progress }) },
   )
 }

@@ -51,7 +51,7 @@ export interface OfferOptions {
   } | null>
   uploaded?(sha256: string): Promise<{ readonly path: string; readonly size: number }>
   /** Pins a mutable reference, such as a branch, to its current commit. Absent if the update tool cannot do so. */
-  pin?(words: string): Promise<string>
+  pin?(ref: string): Promise<string>
   readonly arch?: string
   readonly backoffMs?: number
 }
@@ -71,8 +71,8 @@ const BY_ARCHIVE: ReadonlySet<SlotKind> = new Set(['bootc', 'rpm-ostree', 'kairo
 const IMAGES_MAX = 8
 
 export async function offerImage(wanted: OfferRequest, options: OfferOptions): Promise<ImageOffer> {
-  const words = nativeReference(wanted.source)
-  if (words !== null) return await offerNative(words, wanted, options)
+  const ref = nativeReference(wanted.source)
+  if (ref !== null) return await offerNative(ref, wanted, options)
   const name = /^bundle:(.+)$/.exec(wanted.source)?.[1]
   if (name !== undefined) return await offerBundled(name, wanted, options)
   const sha256 = /^upload:([0-9a-f]{64})$/.exec(wanted.source)?.[1]
@@ -183,11 +183,11 @@ export function refuseUnfitFile(
 }
 
 async function offerNative(
-  words: string,
+  ref: string,
   { source, architectures }: OfferRequest,
   { kind, keys, pin }: OfferOptions,
 ): Promise<ImageOffer> {
-  checkNativeReference(kind, words)
+  checkNativeReference(kind, ref)
   if (keys.length > 0) throw unsignable(source)
   if (architectures.length > 0) {
     throw new SlotError(
@@ -196,11 +196,11 @@ async function offerNative(
       'leave the architectures out',
     )
   }
-  const pinned = (await pin?.(words)) ?? words
+  const pinned = (await pin?.(ref)) ?? ref
   const { digest, version } = nameOfNativeReference(kind, pinned, new Date())
   // Only plain ostree needs the commit in the reference. rpm-ostree receives the commit in the digest field.
-  const said = kind === 'ostree' ? pinned : words
-  return { version, images: [{ digest, arch: null, size: null, source: `ref:${said}`, signature: null }] }
+  const spec = kind === 'ostree' ? pinned : ref
+  return { version, images: [{ digest, arch: null, size: null, source: `ref:${spec}`, signature: null }] }
 }
 
 export const unsignable = (source: string): SlotError =>
@@ -344,8 +344,8 @@ function nodeArchitecture(architecture: string): string {
 
 /** Converts an image source to the notation of the system's update tool. */
 export function referenceFor(kind: SlotKind, source: string): string {
-  const words = nativeReference(source)
-  if (words !== null) return checkNativeReference(kind, words)
+  const ref = nativeReference(source)
+  if (ref !== null) return checkNativeReference(kind, ref)
   const bare = source.replace(/^docker:\/\//, '')
   if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null)
     throw unsupportedSource(kind, source)

@@ -22,7 +22,7 @@ export class KeptImages {
     this.#path = path
     this.#keep = keep
     this.#kept = read(path)
-    this.#tell()
+    this.#notify()
   }
 
   async offer(digests: readonly string[]): Promise<void> {
@@ -41,10 +41,10 @@ export class KeptImages {
     if (isDeepStrictEqual(kept, this.#kept)) return
     this.#kept = kept
     await writeDurably(this.#path, `${JSON.stringify(kept)}\n`)
-    this.#tell()
+    this.#notify()
   }
 
-  #tell(): void {
+  #notify(): void {
     this.#keep([...this.#kept.offered, ...this.#kept.ordered])
   }
 }

@@ -3,18 +3,18 @@ import type { Progress } from '../../downloads/content.ts'
 import type { FetchProgress } from '../slot-controller.ts'
 
 /** How long to wait before reporting a missing image. This is longer than a reboot, including memory tests. */
-const PATIENCE_MS = 10 * 60_000
+const GRACE_PERIOD_MS = 10 * 60_000
 
 export interface DelayedProgress extends Disposable {
   onProgress(progress: Progress): void
 }
 
 export function delayMissingImage(
-  tell: (fetching: FetchProgress) => void,
-  patienceMs = PATIENCE_MS,
+  report: (fetching: FetchProgress) => void,
+  patienceMs = GRACE_PERIOD_MS,
 ): DelayedProgress {
   let timer: NodeJS.Timeout | null = null
-  const calm = (): void => {
+  const cancelTimer = (): void => {
     if (timer !== null) clearTimeout(timer)
     timer = null
   }
@@ -22,13 +22,13 @@ export function delayMissingImage(
     onProgress: ({ bytes, size, problem }) => {
       const fetching = { bytes, size, problem: problem?.message ?? null }
       if (problem?.code !== 'MUSTER_E_CONTENT_NOBODY') {
-        calm()
-        tell(fetching)
+        cancelTimer()
+        report(fetching)
         return
       }
-      tell({ ...fetching, problem: null })
-      timer ??= setTimeout(() => tell(fetching), patienceMs)
+      report({ ...fetching, problem: null })
+      timer ??= setTimeout(() => report(fetching), patienceMs)
     },
-    [Symbol.dispose]: calm,
+    [Symbol.dispose]: cancelTimer,
   }
 }

@@ -39,14 +39,14 @@ const NATIVE_FORMS: Partial<Record<SlotKind, NativeForm>> = {
 export const nativeReference = (source: string): string | null =>
   source.startsWith('ref:') ? source.slice(4) : null
 
-export function checkNativeReference(kind: SlotKind, words: string): string {
+export function checkNativeReference(kind: SlotKind, ref: string): string {
   const known = NATIVE_FORMS[kind]
-  if (known !== undefined && words.length <= LENGTH_MAX && known.form.test(words)) return words
+  if (known !== undefined && ref.length <= LENGTH_MAX && known.form.test(ref)) return ref
   throw new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     known === undefined
       ? `the slots of this machine (${kind}) do not support ref:`
-      : `${kind} does not support ref:${words.slice(0, LENGTH_MAX)}`,
+      : `${kind} does not support ref:${ref.slice(0, LENGTH_MAX)}`,
     known === undefined ? 'give an image, as `muster upgrade --help` says' : `such as ref:${known.example}`,
   )
 }
@@ -57,12 +57,12 @@ export function checkNativeReference(kind: SlotKind, words: string): string {
  */
 export function nameOfNativeReference(
   kind: SlotKind,
-  words: string,
+  ref: string,
   now: Date,
 ): Pick<StageTarget, 'digest' | 'version'> {
   const date = now.toISOString()
-  const commit = /@([0-9a-f]{64})$/.exec(words)?.[1]
-  if (commit === undefined && NATIVE_FORMS[kind]?.moving?.test(words) === true)
-    return { digest: `${words} ${date}`, version: `${words.slice(0, VERSION_MAX)} ${date.slice(0, 10)}` }
-  return { digest: commit ?? words, version: words.slice(0, VERSION_MAX) }
+  const commit = /@([0-9a-f]{64})$/.exec(ref)?.[1]
+  if (commit === undefined && NATIVE_FORMS[kind]?.moving?.test(ref) === true)
+    return { digest: `${ref} ${date}`, version: `${ref.slice(0, VERSION_MAX)} ${date.slice(0, 10)}` }
+  return { digest: commit ?? ref, version: ref.slice(0, VERSION_MAX) }
 }

@@ -22,7 +22,7 @@ import { ContentStore, SPACE_RESERVE } from '../../downloads/store.ts'
 import { type Compared, UPLOAD_PIECE_BYTES, type UploadPiece, type UploadRequest } from './upload-requests.ts'
 
 /** How long an upload is kept, so that the user can still resume it the next morning. */
-const KEPT_MS = 24 * 3_600_000
+const RETENTION_MS = 24 * 3_600_000
 const SWEEP_MS = 10 * 60_000
 /** The number of uploads to keep, which allows for two attempts with two architectures each. */
 const UPLOADS_MAX = 4
@@ -80,7 +80,7 @@ export class Uploads {
    * @param isOnPeer returns whether another member has the complete file, which makes the upload unnecessary
    */
   begin({ sha256, size, form }: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const others = this.#uploads.filter((each) => each.sha256 !== sha256)
       const upload = { sha256, size, at: this.#now() }
       await this.#remember([...others, upload].slice(-UPLOADS_MAX))
@@ -99,7 +99,7 @@ export class Uploads {
    * ignored: either it is a duplicate, or a power cut truncated the file.
    */
   add({ sha256, offset, only }: UploadPiece, packed: Uint8Array): Promise<number> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const upload = this.#expected(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return upload.size
       const part = await this.#partOf(sha256)
@@ -120,7 +120,7 @@ export class Uploads {
 
   /** Reports which blocks of a chunk are missing locally. @param packed the chunk's compressed block IDs */
   compare({ sha256, offset }: UploadPiece, packed: Uint8Array): Promise<Compared> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const upload = this.#expected(sha256)
       if ((await this.#options.content.find(sha256)) !== null) return { bytes: upload.size, lacks: '' }
       const part = await this.#partOf(sha256)
@@ -158,8 +158,8 @@ export class Uploads {
 
   /** Deletes expired uploads. Timestamps far in the future also expire, in case the clock was set back. */
   sweep(): Promise<void> {
-    return this.#inTurn(() =>
-      this.#remember(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < KEPT_MS)),
+    return this.#enqueue(() =>
+      this.#remember(this.#uploads.filter(({ at }) => Math.abs(this.#now() - at) < RETENTION_MS)),
     )
   }
 
@@ -181,9 +181,9 @@ export class Uploads {
     return (this.#options.now ?? Date.now)()
   }
 
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
     return this.#queue.run(work).catch((error: unknown) => {
-      throw error instanceof Error && 'syscall' in error ? unstored(error) : error
+      throw error instanceof Error && 'syscall' in error ? storageError(error) : error
     })
   }
 
@@ -247,7 +247,7 @@ export class Uploads {
 
 const MAKE_ROOM = 'make room on that machine’s disk, and run the command again: it goes on where it stopped'
 
-function unstored(error: Error): ContentError {
+function storageError(error: Error): ContentError {
   const { code, message } = diskError(error, 'cannot store the file')
   const hint = code === 'MUSTER_E_CONTENT_SPACE' ? MAKE_ROOM : 'check that machine’s disk, and `dmesg` there'
   return new ContentError(code, message, hint, { cause: error })

@@ -86,9 +86,9 @@ export class KairosEngine implements SlotEngine {
       const isTrial = name === 'active' && trial !== null && uuid === record.armed?.uuid
       const hasFailed = fallback !== null && image?.digest === fallback.from
       // Mark an active slot that failed to boot as bad, so that an upgrade to the same image does not reuse it.
-      const hasGivenWay =
+      const wasSkipped =
         booted.slot === 'passive' && assessment.fallOf(booted, facts.assessment) !== undefined
-      const isBad = name === 'active' && (hasFailed || hasGivenWay)
+      const isBad = name === 'active' && (hasFailed || wasSkipped)
       const state = isTrial ? 'trial' : isBad ? 'bad' : 'good'
       return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state }
     }
@@ -109,8 +109,8 @@ export class KairosEngine implements SlotEngine {
     const { record, uuids, booted } = facts
     refuseOnTrial(trialOf(facts))
     const isActiveRunning = booted.slot === 'active' && displacedIn(record, booted.bootId) === null
-    const isWorthIt = isActiveRunning && uuids.active !== null && !isGivenUp(record, uuids.active)
-    const needsCopy = isWorthIt && uuids.passive !== uuids.active
+    const isActiveGood = isActiveRunning && uuids.active !== null && !isRolledBack(record, uuids.active)
+    const needsCopy = isActiveGood && uuids.passive !== uuids.active
     if (target.path === null && target.ref === null) return this.#stageFormer(target, facts, needsCopy)
     const image = fileOf(target)
     if (await this.#isStaged(record, image.digest)) return
@@ -119,13 +119,15 @@ export class KairosEngine implements SlotEngine {
       await this.#clear(record)
       const [active, passive] = await this.#sizes()
       // Disk usage peaks either while the active image is copied, or when the new image is written afterwards.
-      await this.#checkRoom(Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)))
+      await this.#checkSpace(
+        Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)),
+      )
     })
     // Run the user's hooks only after the space check passes, because a failing check is retried indefinitely.
     await this.#stages.before()
     await this.#disk.writable(async () => {
       if (needsCopy) await this.#copyRunning(uuids.active ?? '')
-      await this.#fill(image)
+      await this.#writeImage(image)
     })
   }
 
@@ -147,7 +149,7 @@ export class KairosEngine implements SlotEngine {
       if (!isStaged) {
         await this.#clear(record)
         const [activeSize, passiveSize] = await this.#sizes()
-        await this.#checkRoom(isInActive ? activeSize : passiveSize + (needsCopy ? activeSize : 0))
+        await this.#checkSpace(isInActive ? activeSize : passiveSize + (needsCopy ? activeSize : 0))
         await this.#disk.copy(isInActive ? active : passive, transition)
         await this.#finish({ uuid, digest, version })
       }
@@ -274,8 +276,8 @@ export class KairosEngine implements SlotEngine {
     const env = await this.#env(path)
     const { changes, isAgain } = assessment.afterBoot(booted, env)
     await this.#assess(env, changes)
-    const isWell = booted.slot !== 'recovery' && booted.fell === undefined
-    if (isWell && (await this.#disk.size(fault)) !== null)
+    const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
+    if (isNormalBoot && (await this.#disk.size(fault)) !== null)
       await this.#disk.writable(() => this.#disk.remove(fault))
     return isAgain
   }
@@ -304,7 +306,7 @@ export class KairosEngine implements SlotEngine {
     const slot = next === 'passive' ? next : 'active'
     await this.#disk.writable(async () => {
       await this.#clear(facts.record)
-      await this.#checkRoom((await this.#disk.size(recovery.image)) ?? 0)
+      await this.#checkSpace((await this.#disk.size(recovery.image)) ?? 0)
       await this.#disk.copy(recovery.image, transition)
       await this.#disk.seal(transition, { label: LABELS[slot], uuid: own.uuid })
       await this.#disk.move(transition, this.#layout[slot])
@@ -333,7 +335,7 @@ export class KairosEngine implements SlotEngine {
     const isThere = await this.#disk.withRecovery(async () => {
       await this.#disk.remove(recovery.copy)
       const size = (await this.#disk.size(active)) ?? 0
-      await this.#checkRoom(size, dirname(recovery.copy))
+      await this.#checkSpace(size, dirname(recovery.copy))
       await this.#disk.copy(active, recovery.copy)
       await this.#disk.seal(recovery.copy, { label: LABELS.recovery, uuid: image.uuid })
       await this.#disk.move(recovery.copy, recovery.image)
@@ -370,7 +372,7 @@ export class KairosEngine implements SlotEngine {
   }
 
   /** Throws unless the partition has `bytes` of free space, plus a margin. */
-  async #checkRoom(bytes: number, on = this.#layout.state): Promise<void> {
+  async #checkSpace(bytes: number, on = this.#layout.state): Promise<void> {
     const needed = bytes + SPARE_BYTES
     const free = await this.#disk.free(on)
     if (free >= needed) return
@@ -389,7 +391,7 @@ export class KairosEngine implements SlotEngine {
     await this.#disk.move(copy, passive)
   }
 
-  async #fill(image: PreparedImage): Promise<void> {
+  async #writeImage(image: PreparedImage): Promise<void> {
     const { transition } = this.#layout
     const read = await this.#disk.copy(image.path, transition)
     if (read !== image.digest) {
@@ -467,7 +469,7 @@ function displacedIn({ armed, ended }: SlotRecord, bootId: string): { readonly u
 }
 
 /** Returns whether the image was rolled back. It may still be running, or have been booted manually. */
-const isGivenUp = ({ ended }: SlotRecord, uuid: string): boolean =>
+const isRolledBack = ({ ended }: SlotRecord, uuid: string): boolean =>
   ended?.how === 'rolled-back' && uuidOfDigest(ended.digest) === uuid
 
 function bootedUuid(

@@ -18,7 +18,7 @@ const STATE_IN_RECOVERY = '/run/cos/state'
 
 export async function installedSlots(root: string): Promise<KairosEngineOptions> {
   const state = join(root, KAIROS_PATHS.state)
-  const usual = isHidden(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
+  const usual = isEncryptedMount(root, KAIROS_PATHS.oem) ? state : join(root, KAIROS_PATHS.oem)
   const oem = isEncrypted(root) ? diskPlaces(root).clear : usual
   const recovery = join(root, KAIROS_PATHS.recovery)
   const booted: KairosEngineOptions['booted'] = () => readBooted(root)
@@ -30,16 +30,16 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   }
   const mountPoint = join(root, STATE_IN_RECOVERY)
   const disk = slotDisk({ mountPoint, oemPoint: oem, recoveryPoint: state })
-  const visit: Visit = (act) => whileMounted(STATE_DEVICE, mountPoint, 'ro', act)
+  const withMount: WithMount = (action) => whileMounted(STATE_DEVICE, mountPoint, 'ro', action)
   return {
     layout: layoutOf({ state: mountPoint, oem, recovery: state }),
-    disk: mountedOnDemand(disk, visit),
+    disk: mountedOnDemand(disk, withMount),
     booted,
   }
 }
 
 /** Whether the mount is encrypted. GRUB's environment file is then on COS_STATE (kairos-agent: bootentries.go). */
-function isHidden(root: string, point: string): boolean {
+function isEncryptedMount(root: string, point: string): boolean {
   const path = join(root, 'proc/self/mounts')
   const mounts = existsSync(path) ? readFileSync(path, 'utf8').split('\n') : []
   const source = mounts.map((line) => line.split(' ')).findLast((fields) => fields[1] === point)?.[0] ?? ''
@@ -60,16 +60,16 @@ async function checkBootArgs(state: string, image: string): Promise<void> {
   )
 }
 
-type Visit = <T>(act: () => Promise<T>) => Promise<T>
+type WithMount = <T>(action: () => Promise<T>) => Promise<T>
 
 /** Mounts the disk for each operation. Reads are cached until the next write, because the status is polled often. */
-export function mountedOnDemand(disk: SlotDisk, visit: Visit): SlotDisk {
-  const visits = new SerialQueue()
+export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk {
+  const queue = new SerialQueue()
   let isWriting = false
   const forget: (() => void)[] = []
   /** Runs operations one at a time, because each operation unmounts the disk when it finishes. */
-  const during: Visit = (act) => (isWriting ? act() : visits.run(() => visit(act)))
-  const remembered = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
+  const during: WithMount = (action) => (isWriting ? action() : queue.run(() => withMount(action)))
+  const cached = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
     const known = new Map<string, T>()
     forget.push(() => known.clear())
     return async (path) => {
@@ -82,16 +82,16 @@ export function mountedOnDemand(disk: SlotDisk, visit: Visit): SlotDisk {
   }
   return {
     ...disk,
-    read: remembered(disk.read),
-    size: remembered(disk.size),
-    superblock: remembered(disk.superblock),
+    read: cached(disk.read),
+    size: cached(disk.size),
+    superblock: cached(disk.superblock),
     free: (path) => during(() => disk.free(path)),
     digest: (path) => during(() => disk.digest(path)),
-    writable: (act) =>
+    writable: (action) =>
       during(async () => {
         isWriting = true
         try {
-          return await disk.writable(act)
+          return await disk.writable(action)
         } finally {
           isWriting = false
           for (const each of forget) each()

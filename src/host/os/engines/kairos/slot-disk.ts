@@ -27,8 +27,8 @@ export interface SlotDisk {
   seal(path: string, as: Superblock): Promise<void>
   move(from: string, to: string): Promise<void>
   remove(path: string): Promise<void>
-  writable<T>(act: () => Promise<T>): Promise<T>
-  withRecovery<T>(act: () => Promise<T>): Promise<T | null>
+  writable<T>(action: () => Promise<T>): Promise<T>
+  withRecovery<T>(action: () => Promise<T>): Promise<T | null>
 }
 
 const CHUNK_BYTES = 4 * 1024 * 1024
@@ -72,11 +72,11 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
       await rm(path, { force: true })
       await syncDirectory(dirname(path))
     },
-    writable: async (act) => {
+    writable: async (action) => {
       if ((await mountMode(oemPoint)) !== null) await thaw(oemPoint)
-      return await whileWritable(mountPoint, act)
+      return await whileWritable(mountPoint, action)
     },
-    withRecovery: (act) => whileRecoveryIsWritable(recoveryPoint, act),
+    withRecovery: (action) => whileRecoveryIsWritable(recoveryPoint, action),
   }
 }
 
@@ -115,14 +115,14 @@ async function digestOfSame(from: string, to: string): Promise<string> {
   const source = chunksOf(from)
   for await (const chunk of chunksOf(to)) {
     const { value } = await source.next()
-    if (value === undefined || !chunk.equals(value)) throw notWhatWasWritten(to)
+    if (value === undefined || !chunk.equals(value)) throw verificationError(to)
     hash.update(chunk)
   }
-  if ((await source.next()).done !== true) throw notWhatWasWritten(to)
+  if ((await source.next()).done !== true) throw verificationError(to)
   return hash.digest('hex')
 }
 
-const notWhatWasWritten = (path: string): SlotError =>
+const verificationError = (path: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IO',
     `${path} does not contain what was written`,
@@ -136,11 +136,11 @@ async function* chunksOf(path: string): AsyncGenerator<Buffer, undefined> {
   let at = 0
   let next = source.read(buffers[0], 0, CHUNK_BYTES, at)
   try {
-    for (let turn = 1; ; turn++) {
+    for (let index = 1; ; index++) {
       const { bytesRead, buffer } = await next
       if (bytesRead === 0) return undefined
       at += bytesRead
-      next = source.read(turn % 2 === 0 ? buffers[0] : buffers[1], 0, CHUNK_BYTES, at)
+      next = source.read(index % 2 === 0 ? buffers[0] : buffers[1], 0, CHUNK_BYTES, at)
       yield buffer.subarray(0, bytesRead)
     }
   } finally {
@@ -174,14 +174,14 @@ export async function seal(path: string, { label, uuid }: Superblock): Promise<v
   }
 }
 
-async function whileWritable<T>(mountPoint: string, act: () => Promise<T>): Promise<T> {
+async function whileWritable<T>(mountPoint: string, action: () => Promise<T>): Promise<T> {
   const mode = await mountMode(mountPoint)
   // The path is a plain directory, not a partition that the boot loader reads, so it needs no remount.
-  if (mode === null) return await act()
+  if (mode === null) return await action()
   if (mode === 'ro') await remount(mountPoint)
   else await thaw(mountPoint)
   try {
-    return await act()
+    return await action()
   } finally {
     // This fails while the running slot's unlinked file is in use. The partition then stays writable until reboot.
     if (mode === 'ro') await runProgram('mount', ['-o', 'remount,ro', mountPoint])
@@ -190,10 +190,10 @@ async function whileWritable<T>(mountPoint: string, act: () => Promise<T>): Prom
 
 const RECOVERY_DEVICE = '/dev/disk/by-label/COS_RECOVERY'
 
-async function whileRecoveryIsWritable<T>(mountPoint: string, act: () => Promise<T>): Promise<T | null> {
-  if ((await mountMode(mountPoint)) !== null) return await whileWritable(mountPoint, act)
+async function whileRecoveryIsWritable<T>(mountPoint: string, action: () => Promise<T>): Promise<T | null> {
+  if ((await mountMode(mountPoint)) !== null) return await whileWritable(mountPoint, action)
   if ((await orNull(stat(RECOVERY_DEVICE))) === null) return null
-  return await whileMounted(RECOVERY_DEVICE, mountPoint, 'rw', act)
+  return await whileMounted(RECOVERY_DEVICE, mountPoint, 'rw', action)
 }
 
 /** Mounts the device, runs the action, and unmounts the device, which also flushes its journal. */
@@ -201,7 +201,7 @@ export async function whileMounted<T>(
   device: string,
   mountPoint: string,
   mode: 'ro' | 'rw',
-  act: () => Promise<T>,
+  action: () => Promise<T>,
 ): Promise<T> {
   await mkdir(mountPoint, { recursive: true })
   // Remove a stale mount that a killed daemon may have left behind.
@@ -215,7 +215,7 @@ export async function whileMounted<T>(
     )
   }
   try {
-    return await act()
+    return await action()
   } finally {
     await runProgram('umount', [mountPoint])
   }

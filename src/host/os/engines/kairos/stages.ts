@@ -26,7 +26,7 @@ const AGENT = 'kairos-agent'
 const directoriesSchema = z.array(z.string().regex(/^\/?[\w.@+-]+(\/[\w.@+-]+)*\/?$/)).nullish()
 
 /** Runs the chroot stage. The script gets its own mount namespace, so that a killed daemon leaves nothing mounted. */
-const INSIDE = `
+const CHROOT_SCRIPT = `
 set -e
 mount -o loop "$0" "$1"
 bound=
@@ -53,7 +53,9 @@ export async function kairosStages(shell: Shell, point: string): Promise<KairosS
       // An image without kairos-agent cannot run cloud-config stages.
       if (!(await hasAgent(image))) return
       await mkdir(point, { recursive: true })
-      await runOrThrow(shell, 'unshare', ['-m', 'sh', '-c', INSIDE, image, point], { timeoutMs: STAGE_MS })
+      await runOrThrow(shell, 'unshare', ['-m', 'sh', '-c', CHROOT_SCRIPT, image, point], {
+        timeoutMs: STAGE_MS,
+      })
     },
     after: async () => void (await run('after-upgrade')),
   }

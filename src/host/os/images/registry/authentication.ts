@@ -13,7 +13,7 @@ import { parseChallenges } from './challenges.ts'
 import { PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
 
 const REDIRECTS_MAX = 8
-const SILENCE_MS = 30_000
+const IDLE_TIMEOUT_MS = 30_000
 
 const tokenSchema = z.union([
   z.object({ token: z.string().min(1) }).transform(({ token }) => token),
@@ -62,8 +62,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       const { statusCode = 0 } = response
       if (statusCode === 200 || statusCode === 206) return response
       response.destroy()
-      if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw wantsLogin(host)
-      if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw answered(response)
+      if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw loginRequired(host)
+      if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw httpError(response)
       // The token may have expired. Retry without it, because Harbor only offers a new token to anonymous requests.
       if (authorizations.delete(host)) continue
       renewed.add(host)
@@ -89,7 +89,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       return `Bearer ${await tokenFrom(url, host)}`
     }
     const basic = basicFor(host)
-    if (basic === null) throw wantsLogin(host)
+    if (basic === null) throw loginRequired(host)
     if (challenges.some(({ scheme }) => scheme === 'basic')) return basic
     const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
     throw new RegistryError(
@@ -108,8 +108,8 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     const { statusCode = 0 } = response
     if (statusCode !== 200) {
       response.destroy()
-      if (statusCode === 429) throw answered(response)
-      if (basic === null && [401, 403].includes(statusCode)) throw wantsLogin(host)
+      if (statusCode === 429) throw httpError(response)
+      if (basic === null && [401, 403].includes(statusCode)) throw loginRequired(host)
       const why = `${redactedUrl(url.href)} did not give a token (HTTP status ${statusCode})`
       throw new RegistryError(why, FINAL_STATUS.has(statusCode))
     }
@@ -136,7 +136,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
         const fail = (error: Error): void =>
           reject(new RegistryError(reasonOf(error), false, { cause: error }))
         const asked = request(at, { agent, signal, headers: own })
-        asked.setTimeout(SILENCE_MS, () => asked.destroy(new Error('no answer')))
+        asked.setTimeout(IDLE_TIMEOUT_MS, () => asked.destroy(new Error('no answer')))
         asked.on('response', resolve)
         asked.on('error', fail)
         asked.end()
@@ -159,7 +159,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
 /** Normalises a host as URLs do: `Registry.example.org:443` becomes `registry.example.org`. */
 const hostOf = (domain: string): string => new URL(`https://${domain}`).host
 
-const wantsLogin = (host: string): RegistryError =>
+const loginRequired = (host: string): RegistryError =>
   new RegistryError(`it requires credentials, and os.registries has none for ${host}`, true)
 
 export async function readBounded(response: IncomingMessage): Promise<Buffer> {
@@ -181,14 +181,14 @@ export async function readBounded(response: IncomingMessage): Promise<Buffer> {
 
 export const LIMITED = 'too many requests'
 
-function answered({ statusCode: status = 0, headers }: IncomingMessage): RegistryError {
-  const words: Readonly<Record<number, string>> = {
+function httpError({ statusCode: status = 0, headers }: IncomingMessage): RegistryError {
+  const reasons: Readonly<Record<number, string>> = {
     401: 'it rejects the credentials',
     403: 'access is denied',
     404: 'there is no such image',
     429: LIMITED,
   }
   const restMs = retryAfterMs(headers['retry-after'], Date.now())
-  const said = `${words[status] ?? `HTTP status ${status}`}${retryAfterText(restMs)}`
-  return new RegistryError(said, FINAL_STATUS.has(status), { restMs })
+  const description = `${reasons[status] ?? `HTTP status ${status}`}${retryAfterText(restMs)}`
+  return new RegistryError(description, FINAL_STATUS.has(status), { restMs })
 }

@@ -37,7 +37,7 @@ const ACCEPTED = [
 const TRIES_MAX = 4
 const BACKOFF_MS = 1_000
 /** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
-const REST_MAX_MS = 5 * 60_000
+const DELAY_MAX_MS = 5 * 60_000
 
 export function registryBlobs(options: RegistryOptions): ImageBlobs {
   const { reference, registries, work, env, signal } = options
@@ -50,20 +50,20 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   /** The query string that tells a mirror which upstream registry is meant. containerd sends the same. */
   const original = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
 
-  const withoutDamagedMirror = async <T>(act: () => Promise<T>): Promise<T> => {
+  const withoutDamagedMirror = async <T>(action: () => Promise<T>): Promise<T> => {
     try {
-      return await act()
+      return await action()
     } catch (error) {
       const isDamaged = error instanceof SlotError && error.code === 'MUSTER_E_SLOT_DIGEST'
       if (!isDamaged || hosts.length === 1) throw error
       hosts.shift()
-      return await act()
+      return await action()
     }
   }
 
   const get = async (path: string, headers: Record<string, string>): Promise<IncomingMessage> => {
-    const faults: string[] = []
-    const rests: number[] = []
+    const errors: string[] = []
+    const delays: number[] = []
     let isFinal = true
     for (const host of hosts) {
       try {
@@ -75,27 +75,27 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error
         isFinal &&= error.isFinal
-        faults.push(`${host}: ${error.message}`)
-        if (error.restMs !== null) rests.push(error.restMs)
+        errors.push(`${host}: ${error.message}`)
+        if (error.restMs !== null) delays.push(error.restMs)
       }
     }
-    throw new RegistryError(faults.join('; '), isFinal, {
-      restMs: rests.length === 0 ? null : Math.min(...rests),
+    throw new RegistryError(errors.join('; '), isFinal, {
+      restMs: delays.length === 0 ? null : Math.min(...delays),
     })
   }
 
-  const withRetries = async <T>(what: string, act: () => Promise<T>, progress = () => 0): Promise<T> => {
+  const withRetries = async <T>(what: string, action: () => Promise<T>, progress = () => 0): Promise<T> => {
     let failures = 0
     for (;;) {
       const before = progress()
       try {
-        return await act()
+        return await action()
       } catch (error) {
         signal.throwIfAborted()
         if (!(error instanceof RegistryError)) throw error
         failures = progress() > before ? 1 : failures + 1
         const restMs = error.restMs ?? 0
-        if (error.isFinal || failures >= TRIES_MAX || restMs > REST_MAX_MS) throw unreachable(what, error)
+        if (error.isFinal || failures >= TRIES_MAX || restMs > DELAY_MAX_MS) throw unreachable(what, error)
         await sleep(Math.max(restMs, (options.backoffMs ?? BACKOFF_MS) * 2 ** failures), undefined, {
           signal,
         })
@@ -103,7 +103,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     }
   }
 
-  const small = (path: string, headers: Record<string, string>): Promise<Uint8Array> =>
+  const getDocument = (path: string, headers: Record<string, string>): Promise<Uint8Array> =>
     withRetries(name, async () => readBounded(await get(path, headers)))
 
   const file = async (descriptor: OciDescriptor): Promise<string> => {
@@ -132,7 +132,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
         const range: Record<string, string> = got > 0 ? { range: `bytes=${got}-` } : {}
         const response = await get(`blobs/${descriptor.digest}`, range)
         if (response.statusCode === 200) got = 0
-        await received(response, part, got, descriptor.size, (count) => {
+        await saveResponse(response, part, got, descriptor.size, (count) => {
           got += count
         })
         if (got < descriptor.size) throw new RegistryError('the connection broke', false)
@@ -150,7 +150,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   }
 
   const root = async (): Promise<Uint8Array> => {
-    const bytes = await small(`manifests/${target}`, { accept: ACCEPTED })
+    const bytes = await getDocument(`manifests/${target}`, { accept: ACCEPTED })
     const found = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
     if (digest !== null && found !== digest) throw damaged(name, digest)
     return bytes
@@ -160,7 +160,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     checkedSmall(descriptor, name)
     const isManifest = /(manifest|index)/.test(descriptor.mediaType ?? '')
     const path = isManifest ? `manifests/${descriptor.digest}` : `blobs/${descriptor.digest}`
-    const bytes = await small(path, isManifest ? { accept: ACCEPTED } : {})
+    const bytes = await getDocument(path, isManifest ? { accept: ACCEPTED } : {})
     const found = `sha256:${createHash('sha256').update(bytes).digest('hex')}`
     if (found !== descriptor.digest) throw damaged(name, descriptor.digest)
     return bytes
@@ -174,7 +174,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   }
 }
 
-async function received(
+async function saveResponse(
   response: IncomingMessage,
   path: string,
   start: number,
@@ -212,12 +212,12 @@ function diskError(path: string, error: unknown): SlotError {
   )
 }
 
-const unreachable = (what: string, fault: RegistryError): SlotError =>
+const unreachable = (what: string, failure: RegistryError): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SOURCE',
-    `cannot get ${what}: ${fault.message}`,
-    fault.message.includes(LIMITED)
+    `cannot get ${what}: ${failure.message}`,
+    failure.message.includes(LIMITED)
       ? 'the registry limits requests: log in there, set a mirror (os.registries), or try again later; muster then continues where it stopped'
       : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then continues where it stopped',
-    { cause: fault },
+    { cause: failure },
   )
